@@ -96,13 +96,16 @@ async def test_its_volume_stays_when_the_primary_went_on_alone_meanwhile(monkeyp
     async def delete(kind: str, _: str, name: str, **__: object) -> None:
         deleted.append((kind, name))
 
+    async def none(*_: object) -> list[object]:
+        return []
+
     lease = replace(LEASE, voters=(B,), leaving=("orders-3",))
     monkeypatch.setattr(actions.leasetext, "from_manifest", lambda _: SimpleNamespace(state=lease))
     facts = replace(cluster(2).facts(), lease=lease)
     assert facts.wish.instances == names(2)
     view: Any = SimpleNamespace(facts=facts, blueprint=SimpleNamespace(namespace="shop", name="orders"), resource={})
     env: Any = SimpleNamespace(
-        kube=SimpleNamespace(get=nothing, delete=delete), recorder=SimpleNamespace(record=nothing)
+        kube=SimpleNamespace(get=nothing, list=none, delete=delete), recorder=SimpleNamespace(record=nothing)
     )
     lease = replace(lease, mode="alone", voters=(), k=0)
     with pytest.raises(Unavailable, match="stays for now"):
