@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -71,7 +72,7 @@ async def test_a_pod_that_ends_hands_over_to_the_best(
     monkeypatch.setattr(departure, "_short_grace", short_grace)
     instance: Any = SimpleNamespace(
         lease=QUORUM, server_role="primary", is_holder=True, config=SimpleNamespace(priorities=priorities),
-        server=SimpleNamespace(replication=replication),
+        server=SimpleNamespace(replication=replication), switchover={},
     )  # fmt: skip
     await departure.step_down(instance)
     assert chosen == [heir]
@@ -114,7 +115,7 @@ async def test_an_async_primary_says_nothing_before_its_replicas_have_all(
     monkeypatch.setattr(departure, "_short_grace", short_grace)
     instance: Any = SimpleNamespace(
         lease=replace(QUORUM, mode="async", k=0), server_role="primary", is_holder=True, wanted_stop=nullcontext,
-        server=SimpleNamespace(stop=stop, replication=replication), door="open", stopping=0,
+        server=SimpleNamespace(stop=stop, replication=replication), door="open", stopping=0, switchover={},
     )  # fmt: skip
     await departure.step_down(instance)
     watched.append(Canary(instance)._is_watched(boottime() + 60 * SECOND))  # while clients are seen off
@@ -155,7 +156,62 @@ async def test_a_hand_over_that_fails_still_ends_postgresql_in_order(
     monkeypatch.setattr(departure, "_short_grace", short_grace)
     instance: Any = SimpleNamespace(
         lease=replace(QUORUM, mode=mode), server_role="primary", is_holder=True, wanted_stop=nullcontext, config=None,
-        server=SimpleNamespace(stop=stop, replication=replication), door="open", stopping=0,
+        server=SimpleNamespace(stop=stop, replication=replication), door="open", stopping=0, switchover={},
     )  # fmt: skip
     await departure.step_down(instance)
     assert done == ["switchover", "stop", *(["fence"] if mode == "quorum" else [])]
+
+
+def ending(done: list[str], **state: object) -> Any:
+    """An instance whose PostgreSQL stops when it is told to."""
+
+    async def stop(*_: object, **__: object) -> bool:
+        done.append("stop")
+        return True
+
+    async def replication() -> list[WalSender]:
+        return []
+
+    async def disarm() -> None:
+        done.append("disarm")
+
+    server = SimpleNamespace(stop=stop, replication=replication)
+    usual = {"lease": QUORUM, "is_holder": True, "switchover": {}, "stopping": 0, "mute": False, "config": None}
+    return SimpleNamespace(**{**usual, **state}, server=server, disarm=disarm)
+
+
+async def test_a_switchover_that_runs_is_not_begun_a_second_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    done: list[str] = []
+    instance = ending(done, server_role="primary", switchover={"state": "running"})
+
+    async def short_grace(_: object) -> bool:
+        return False
+
+    async def heirs(*_: object) -> list[Member]:
+        raise AssertionError("another heir is looked for")
+
+    def over() -> None:
+        instance.server_role, instance.is_holder, instance.switchover["state"] = "stopped", False, "done"
+
+    monkeypatch.setattr(departure, "_short_grace", short_grace)
+    monkeypatch.setattr(stepdown, "heirs", heirs)
+    asyncio.get_running_loop().call_later(0.05, over)
+    await departure.step_down(instance)
+    assert instance.switchover["state"] == "done"
+
+
+@pytest.mark.parametrize(
+    ("state", "silent"),
+    [
+        pytest.param({"server_role": "standby"}, True, id="elected, and not promoted yet"),
+        pytest.param({"server_role": "starting"}, True, id="started again in place"),
+        pytest.param({"server_role": "standby", "is_holder": False}, False, id="a voter still answers"),
+        pytest.param({"server_role": "starting", "lease": replace(QUORUM, mode="async", k=0)}, False, id="async"),
+    ],
+)
+async def test_a_holder_that_has_nothing_to_hand_over_falls_silent(state: dict[str, object], *, silent: bool) -> None:
+    """Voters that hear its beats would not elect until its Pod is gone."""
+    done: list[str] = []
+    instance = ending(done, **state)
+    await departure.step_down(instance)
+    assert (instance.mute, done) == (silent, ["stop", "disarm"] if silent else ["stop"])

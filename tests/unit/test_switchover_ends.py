@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Iterator
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
@@ -106,6 +107,29 @@ async def test_nothing_is_stopped_when_the_api_server_went_away_meanwhile(monkey
     assert instance.switchover["state"] == "aborted"
 
 
+async def test_poolers_are_not_paused_by_one_that_leads_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They would wait for the successor to leave."""
+
+    async def done(*_: object, **__: object) -> None: ...
+
+    async def checkpoint(**_: object) -> None:
+        instance.lease, instance.is_holder, instance.server_role = replace(QUORUM, epoch=99), False, "stopped"
+
+    async def pause(_: object) -> None:
+        raise AssertionError("the poolers were paused")
+
+    for module, name in ((stepdown, "quiet"), (lastsegment, "prepare"), (stepdown, "await_copies")):
+        monkeypatch.setattr(module, name, done)
+    monkeypatch.setattr(stepdown, "_names", lambda *_: "")
+    monkeypatch.setattr(poolers, "pause", pause)
+    instance: Any = SimpleNamespace(
+        lease=QUORUM, switchover={}, server=SimpleNamespace(checkpoint=checkpoint), server_role="primary",
+        nudge=lambda: None, routing=SimpleNamespace(rest=done), is_holder=True,
+    )  # fmt: skip
+    with pytest.raises(Unavailable, match="leads no more"):
+        await stepdown.switchover(instance, B, pod_ends=True)
+
+
 async def test_nor_is_that_of_a_replica_cluster_left_running(monkeypatch: pytest.MonkeyPatch) -> None:
     async def change(*_: object) -> None:
         raise KeyError("a bug")
@@ -118,8 +142,9 @@ async def test_nor_is_that_of_a_replica_cluster_left_running(monkeypatch: pytest
 
 
 @pytest.mark.parametrize("named", [True, False])
+@pytest.mark.parametrize("needed", [True, False], ids=["of two", "of three"])
 async def test_postgresql_exits_by_itself_once_the_heir_is_named_and_no_deadline_counts(
-    monkeypatch: pytest.MonkeyPatch, *, named: bool
+    monkeypatch: pytest.MonkeyPatch, *, named: bool, needed: bool
 ) -> None:
     """Its last things may take longer than the deadline leaves, and PID 1 would kill the agent with it."""
     order: list[str] = []
@@ -137,6 +162,12 @@ async def test_postgresql_exits_by_itself_once_the_heir_is_named_and_no_deadline
         if not named:
             raise Unavailable("no answer")
 
+    async def ended(timeout: float) -> bool:
+        order.append("exit")
+        assert (timeout < 1) is needed, "the heir's door waits for this instance only where it is the only voter"
+        instance.server_role = "stopped"
+        return True
+
     @contextlib.contextmanager
     def wanted_stop() -> Iterator[None]:
         yield
@@ -152,8 +183,9 @@ async def test_postgresql_exits_by_itself_once_the_heir_is_named_and_no_deadline
         monkeypatch.setattr(module, name, fake)
     monkeypatch.setattr(stepdown, "_names", lambda *_: "")
     instance: Any = SimpleNamespace(
-        lease=QUORUM, switchover={}, server=SimpleNamespace(checkpoint=step(""), ended=step("exit", result=True)),
-        server_role="stopped", nudge=lambda: None, routing=SimpleNamespace(rest=step("")), disarm=step("disarm"),
+        lease=replace(QUORUM, voters=(B,)) if needed else QUORUM,
+        switchover={}, server=SimpleNamespace(checkpoint=step(""), ended=ended),
+        server_role="primary", nudge=lambda: None, routing=SimpleNamespace(rest=step("")), disarm=step("disarm"),
         leases=SimpleNamespace(read=step(""), change=change), control=asyncio.Lock(), is_holder=True,
         wanted_stop=wanted_stop, quiet_since=0,
     )  # fmt: skip

@@ -17,6 +17,8 @@ from matriarch.postgres.conninfo import CLONE_ROLE, STREAM_ROLE
 log = logging.getLogger(__name__)
 
 SHORT_GRACE = 5 * SECOND
+RUNNING_WAIT = 10 * SECOND
+"""For a switchover that was asked for before; after that the Pod's own begins, which waits for less."""
 
 
 def heirs(instance: Instance) -> int:
@@ -27,6 +29,7 @@ def heirs(instance: Instance) -> int:
 
 async def step_down(instance: Instance) -> None:
     """The pod ends: hand over if there is time, fence if there is not, and stop what runs."""
+    await _await_switchover(instance)
     lease = instance.lease
     hands_over = lease is not None and lease.mode != "alone" and lease.filling is None
     if instance.server_role == "primary" and instance.is_holder and lease is not None and hands_over:
@@ -70,8 +73,19 @@ async def step_down(instance: Instance) -> None:
     copies: list[int] = []
     with suppress(MatriarchError):  # a member that is being copied begins anew in any case
         copies = [s.pid for s in await instance.server.replication() if s.role == CLONE_ROLE]
-    if not await instance.server.stop("fast", timeout=45.0, late=copies):
-        await stepdown.end_postgres(instance)
+    gone = await instance.server.stop("fast", timeout=45.0, late=copies) or await stepdown.end_postgres(instance)
+    if gone and instance.is_holder and lease is not None and lease.mode == "quorum":
+        # It holds the Lease and had no primary to hand over. Voters that hear its beats would not elect.
+        instance.mute = True
+        await instance.disarm()
+
+
+async def _await_switchover(instance: Instance) -> None:
+    if instance.switchover.get("state") != "running" or await _short_grace(instance):
+        return
+    end = boottime() + RUNNING_WAIT
+    while instance.switchover.get("state") == "running" and boottime() < end:  # noqa: ASYNC110 - it has no event
+        await asyncio.sleep(0.02)
 
 
 async def _is_followed(instance: Instance, lease: LeaseState) -> bool:

@@ -37,6 +37,8 @@ STOP_WAIT = 15.0
 """A fast stop waits for its walsenders; one that hangs must not hold up the switchover for longer."""
 EXIT_WAIT = 2.0
 """For what PostgreSQL does after its last record: its extensions write what they keep."""
+NEEDED_EXIT_WAIT = 0.5
+"""The same where the heir lets no client in until this instance is its replica."""
 REPLAY_WAIT = 10.0
 """For an heir that replays late to catch up, while clients still work."""
 REPLAYED_WITHIN = 0.5
@@ -184,9 +186,10 @@ async def fall_silent(instance: Instance) -> None:
     await instance.sync_beats()
 
 
-async def _see_ended(instance: Instance) -> None:
+async def _see_ended(instance: Instance, lease: LeaseState) -> None:
     """After a stop in order. Whoever is left after that waits for the disk, and no start is allowed beside him."""
-    if not await instance.server.ended(EXIT_WAIT):
+    needed = len(lease.voters) <= lease.k
+    if not await instance.server.ended(NEEDED_EXIT_WAIT if needed else EXIT_WAIT):
         log.warning("PostgreSQL stopped in order, and its last processes do not end; they are killed")
     await end_postgres(instance)
 
@@ -286,6 +289,8 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
         await await_copies(instance, heir)
         if not pod_ends:
             await await_replay(instance, heir)  # again, for the checkpoint may have taken long
+        if not instance.is_holder or instance.server_role == "stopped":
+            raise Unavailable("this instance leads no more")  # poolers would wait for its successor to leave
         await poolers.pause(instance)
         await ahead.send_clients(instance, heir, pod_ends=pod_ends)
         await instance.leases.read(wait=1.0)  # without the API server nobody could take over, nor this one go on
@@ -323,7 +328,7 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
                     await _say_fenced(instance)  # after the heir is named: an election would only come in its way
                 finally:
                     if clean is not None:  # without a deadline by now: it is shorter than what this may take
-                        await _see_ended(instance)
+                        await _see_ended(instance, lease)
         instance.switchover["state"] = "done"
     except (Lost, ValueError, OSError) as e:
         instance.switchover |= {"state": "aborted", "message": str(e)}
