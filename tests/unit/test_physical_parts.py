@@ -79,7 +79,11 @@ def test_pages_of_the_backups_own_time_and_unused_ones_are_exempt() -> None:
     new[5000] ^= 1
     found = check(bytes(new) + bytes(PAGE), [1, 2], 0x2000)
     assert (found.bad, found.newest) == ((), 0x3000)
-    scribbled = bytes(100) + b"x" + bytes(PAGE - 101)
+
+
+@pytest.mark.parametrize("at", [0, 1, 7, 8, 13, 100, PAGE - 1])
+def test_a_page_that_says_it_is_unused_must_be_all_zeros_whatever_its_lsn(at: int) -> None:
+    scribbled = bytes(at) + b"x" + bytes(PAGE - at - 1)
     assert check(scribbled, [2], 0x2000).bad == (0,)
 
 

@@ -76,7 +76,8 @@ def check(data: bytes | bytearray | memoryview, blocks: Sequence[int], start_lsn
     """Look at whole pages as BASE_BACKUP does; a negative number in `blocks` is no page of a relation and is passed.
 
     A page written since the backup began (its LSN is not before `start_lsn`) may be torn: replay writes it again, so it
-    is exempt. A page that was never used is all zeros; PostgreSQL takes pd_upper = 0 for that, we look.
+    is exempt. A page that was never used is all zeros; PostgreSQL takes pd_upper = 0 for that, we look: where
+    there is more in it, what stands in the place of its LSN excuses nothing.
     """
     words = np.frombuffer(data, dtype="<u4").reshape(-1, PAGE // 4)
     numbers = np.array(blocks, dtype=np.int64)
@@ -87,6 +88,6 @@ def check(data: bytes | bytearray | memoryview, blocks: Sequence[int], start_lsn
     exempt = ours & ~unused & (lsn >= np.uint64(start_lsn))
     wrong = ours & ~unused & ~exempt & (checksums(data, numbers.astype(np.uint32)) != stored)
     for index in np.flatnonzero(ours & unused):
-        wrong[index] = bool(words[index].any()) and int(lsn[index]) < start_lsn
+        wrong[index] = bool(words[index].any())
     newest = int(lsn[exempt].max()) if exempt.any() else 0
     return Checked(int(ours.sum()), tuple(int(i) for i in np.flatnonzero(wrong)), newest)
