@@ -88,3 +88,8 @@ def test_whatever_goes_without_a_tombstone_is_missed_and_nothing_else_is(count: 
     after = [k for k, fate in zip(chain, fates, strict=True) if fate != "taken"]
     followed = any(k.previous is not None and k.previous not in {a.sha256 for a in after} for k in after)
     assert bool(what_is_lost(Expected(head=chain[-1]), holds)) == (fates[-1] == "taken" or followed)
+
+
+def test_a_deletion_that_ended_after_its_tombstone_lost_nothing() -> None:
+    """The manifest is there twice then, and of the tombstone nobody asks what preceded it."""
+    assert what_is_lost(EXPECTED, replace(HOLDS, buried=(replace(link(2), previous=None),))) == ()

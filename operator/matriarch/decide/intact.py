@@ -8,7 +8,7 @@ the manifest itself. So whatever is neither there nor buried was lost. Pure.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -18,7 +18,7 @@ class Link:
     sequence: int
     id: str
     sha256: str
-    previous: str | None = None
+    previous: str | None = field(default=None, compare=False)  # not read of a tombstone
 
 
 @dataclass(frozen=True, slots=True)
