@@ -1,16 +1,37 @@
-"""A retention pass whose store fails in the middle: what it deleted until then is told."""
+"""Backups that end in the middle of their housekeeping: what is deleted is told, and what is stored counts."""
 
 from __future__ import annotations
 
+import asyncio
+import os
+import signal
+import threading
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from matriarch.backup import job
+from matriarch.backup import catalog, job, ownership
 from matriarch.backup.jobresult import Exit, exit_code
-from matriarch.backup.jobspec import ClusterIdentity, JobSpec, LocalStore, Reason, Retention, StoreSpec
+from matriarch.backup.jobspec import (
+    BackupTask,
+    ClusterIdentity,
+    ExpectedStore,
+    JobSpec,
+    LocalStore,
+    Reason,
+    Retention,
+    Seen,
+    ServerSpec,
+    StoreSpec,
+)
+from matriarch.backup.local import Local
+from matriarch.backup.opening import find_trusted
 from matriarch.errors import Unavailable
+from tests.unit.stored_backups import KEY, add, store
+
+__all__ = ["store"]
 
 SPEC = JobSpec(
     task="retain",
@@ -38,3 +59,36 @@ def test_records_of_what_is_gone_go_too(monkeypatch: pytest.MonkeyPatch, before:
     result = work._retain(store, ())
     assert (result.ok, result.deleted) == (False, before)
     assert exit_code(result) == Exit.REFUSED, "the next attempt of this Job would know nothing of them"
+
+
+def test_what_a_killed_pass_deleted_is_told_by_the_next(store: Local) -> None:
+    gone, begun, kept = add(store, 3), add(store, 2), add(store, 1)
+    assert store.get(ownership.OWNER) is not None
+    catalog.delete_backup(store, gone)
+    store.put(catalog.tombstone_key(begun), catalog.whole(store, begun).raw)  # its manifest is still there
+    recorded = tuple(Seen(id=m.body.id, sha256=m.sha256) for m in (gone, begun, kept))
+    spec = replace(SPEC, retain=Retention(count=3, expected=ExpectedStore(backups=recorded)))
+    result = job.Job(spec, "/nowhere")._retain(store, (KEY,))
+    assert (result.ok, result.deleted, result.backups) == (True, (gone.body.id,), 2)
+
+
+async def test_sigterm_after_the_manifest_cancels_no_backup(store: Local, monkeypatch: pytest.MonkeyPatch) -> None:
+    made, over = add(store, 1), threading.Event()
+
+    async def backup(_: object) -> object:
+        return find_trusted(store, made.body.id, (KEY,), False, None), ()
+
+    def sweep(*_: object) -> None:
+        os.kill(os.getpid(), signal.SIGTERM)
+        over.wait(30)
+
+    monkeypatch.setattr(job, "open_store", lambda *_: store)
+    monkeypatch.setattr(job.backup, "backup", backup)
+    monkeypatch.setattr(job.catalog, "sweep", sweep)
+    server = ServerSpec(hosts=("/nowhere",), tls=None)
+    spec = replace(SPEC, task="backup", retain=None, server=server, backup=BackupTask(sweep=True))
+    try:
+        result = await asyncio.wait_for(job.Job(spec, "/nowhere").run(), 30)
+    finally:
+        over.set()
+    assert (result.ok, result.reason) == (True, Reason.COMPLETED)

@@ -43,6 +43,19 @@ def lacking(store: Store, expected: ExpectedStore | None) -> Callable[[Catalog],
     return lambda known: bool(what_is_lost(store, known, expected))
 
 
+def deleted(store: Store, expected: ExpectedStore | None) -> tuple[str, ...]:
+    """Ids of expected backups that were deleted in order: who did it may have been killed before it could say so."""
+    if expected is None or not expected.backups:
+        return ()
+    buried, there = ({_number_and_id(e.key)[1] for e in store.list(folder)} for folder in ("tombstones", "manifests"))
+    return tuple(b.id for b in expected.backups if b.id in buried - there)
+
+
+def _number_and_id(key: str) -> tuple[str, str]:
+    digits, _, backup_id = key.rpartition("/")[2].removesuffix(".json").partition("-")
+    return digits, backup_id
+
+
 def links(known: Catalog) -> tuple[Link, ...]:
     return tuple(Link(m.body.sequence, m.body.id, m.sha256, m.body.previous) for m in known.manifests)
 
@@ -59,7 +72,7 @@ def _buried(store: Store, there: tuple[Link, ...], wanted: Expected) -> tuple[Li
     """Tombstones that matter: of what is looked for, and the one before each manifest. Years of others are not read."""
     named = {}
     for entry in store.list("tombstones"):
-        digits, _, backup_id = entry.key.rpartition("/")[2].removesuffix(".json").partition("-")
+        digits, backup_id = _number_and_id(entry.key)
         if digits.isdecimal():
             named[entry.key] = (int(digits), backup_id)
     ids = {k.id for k in wanted.backups} | ({wanted.head.id} if wanted.head is not None else set())

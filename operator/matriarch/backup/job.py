@@ -12,7 +12,7 @@ import logging
 import os
 import signal
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -51,6 +51,7 @@ log = logging.getLogger(__name__)
 
 EVERY = 2.0  # seconds between reports
 LAST_WORD = 3.0  # seconds for the one at the end
+TO_END = 50  # seconds from SIGTERM to the result, whatever hangs: a Job's Pod is killed after 60
 GOING = 20  # backups that are named beforehand
 
 
@@ -63,8 +64,8 @@ class Job:
     tracker: Tracker = field(default_factory=Tracker)
     stop: Stop = field(default_factory=Stop)
 
-    async def run(self) -> Result:
-        """Do the task; every outcome is a Result."""
+    async def run(self, told_to_end: Callable[[], None] = lambda: None) -> Result:
+        """Do the task; every outcome is a Result. `told_to_end` is called by the signal's handler itself."""
         spec = self.spec
         if spec.max_rate is not None:
             self.tracker.throttle = Throttle(spec.max_rate, self.stop.sleep)
@@ -77,6 +78,8 @@ class Job:
 
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, end)
+            # The loop still hears of it, by its descriptor; but the loop may be what waits for the store.
+            signal.signal(number, lambda *_: told_to_end())
         reporter = asyncio.ensure_future(self._report())
         try:
             result = await work
@@ -172,6 +175,8 @@ class Job:
                 result = replace(result, deleted=done.deleted, backups=done.kept, warnings=(*warnings, *note))
         except MatriarchError as error:
             result = replace(result, warnings=(*result.warnings, f"Old backups could not be removed: {error}"))
+        except asyncio.CancelledError:
+            log.info("told to stop: the next Job does the housekeeping")
         return result
 
     async def _physical(self, store: Store, keys: tuple[Kek, ...]) -> Opened:
@@ -276,6 +281,7 @@ class Job:
             )
         catalog.sweep(store, intact.lacking(store, rules.expected))
         cluster = self.spec.cluster
+        before = intact.deleted(store, rules.expected)
         deleted: list[str] = []
         try:
             done = expire.retain(store, keys, rules, cluster.system_identifier, cluster.uid, deleted=deleted)
@@ -291,7 +297,7 @@ class Job:
             task="retain",
             reason=Reason.COMPLETED,
             message=message,
-            deleted=done.deleted,
+            deleted=(*done.deleted, *before),
             backups=done.kept,
             warnings=(done.frozen,) if done.frozen else (),
             going=tuple(Going(name=name, after=timestamp(after)) for name, after in soonest[:GOING]),
@@ -367,7 +373,15 @@ def _failure(spec: JobSpec, error: MatriarchError) -> Result:
 
 
 async def _run(spec: JobSpec, make: type[Job]) -> NoReturn:
-    result = await make(spec, os.environ.get("MATRIARCH_KEY_FOLDER", jobspec.KEY_FOLDER)).run()
+    def count_down() -> None:
+        if not signal.getitimer(signal.ITIMER_REAL)[0]:
+            signal.alarm(TO_END)
+
+    message = "The Job was told to stop, and its store or server did not answer; a later Job removes what is left."
+    overdue = Result(ok=False, task=spec.task, reason=Reason.CANCELLED, message=message, retryable=True)
+    signal.signal(signal.SIGALRM, lambda *_: _leave(overdue))
+    result = await make(spec, os.environ.get("MATRIARCH_KEY_FOLDER", jobspec.KEY_FOLDER)).run(count_down)
+    signal.alarm(0)
     _leave(result)
 
 

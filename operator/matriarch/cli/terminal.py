@@ -142,6 +142,9 @@ async def _watched(work: Coroutine[Any, Any, T], line: Callable[[], str] | None,
     task = asyncio.ensure_future(work)
 
     def interrupt() -> None:
+        if task.cancelling():  # what tidies up may wait for a store that hangs
+            note("interrupted again: what is half done stays")
+            os._exit(Exit.INTERRUPTED)
         if stop is not None:
             stop()
         task.cancel()

@@ -28,6 +28,7 @@ from matriarch.backup.local import Local
 from matriarch.backup.progress import Tracker
 from matriarch.backup.stop import Stop
 from matriarch.errors import MatriarchError, Unavailable
+from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, job_environment, keys_in, local, make_backup, s3, s3_spec
 
 NAME = "backup-2024-01-15T02:00:00.000Z-k3vq7m2xw4.sql.gz.enc"
@@ -179,12 +180,14 @@ def test_the_manifest_of_an_attempt_that_lost_its_object_does_not_count(
     whole(store)
 
 
-def job(spec: JobSpec, folder: Path) -> subprocess.Popen[bytes]:
+def job(
+    spec: JobSpec, folder: Path, program: tuple[str, ...] = ("-m", "matriarch.backup.job")
+) -> subprocess.Popen[bytes]:
     folder.mkdir(exist_ok=True)
     (folder / "termination-log").unlink(missing_ok=True)
     with (folder / "stderr").open("wb") as errors:
         return subprocess.Popen(
-            [sys.executable, "-m", "matriarch.backup.job"],
+            [sys.executable, *program],
             env=dict(job_environment(spec, folder)),
             stdout=subprocess.DEVNULL,
             stderr=errors,
@@ -262,6 +265,27 @@ def test_a_job_that_is_killed_in_its_middle(
     assert process.wait(60) == 0
     assert result(tmp_path / "job").ok
     whole(store)
+
+
+def test_a_job_whose_store_never_answers_tells_its_end_before_it_is_killed(
+    tmp_path: Path, source: Postgres, small: str, s3server: S3Server
+) -> None:
+    hasty = ("-c", "from matriarch.backup import job; job.TO_END = 2; job.main()")
+    with faultproxy.before(s3server) as proxy:
+        proxy.strike(
+            1, faultproxy.Fault.STALLED, for_good=True, of=lambda r: r.method == "PUT" and "/logical/" in r.target
+        )
+        store = StoreSpec(s3=s3_spec(proxy.server, "backups", tmp_path / "credentials", prefix="never-answers"))
+        with job(backup_spec(source, store, databases=(small,)), tmp_path / "job", hasty) as process:
+            try:
+                eventually(lambda: proxy.struck)
+                process.terminate()
+                assert process.wait(faultproxy.HELD - 5) == jobspec.Exit.CANCELLED
+            finally:
+                process.kill()
+    found = result(tmp_path / "job")
+    assert (found.ok, found.reason, found.retryable) == (False, "Cancelled", True)
+    assert "did not answer" in found.message
 
 
 def test_the_second_run_of_a_finished_job_tells_the_first_ones_result(
