@@ -10,7 +10,7 @@ from urllib.parse import urlsplit, urlunsplit
 
 from bench.history import archiving
 from bench.history.scene import revive
-from bench.patroni.cluster import Patroni, load_image
+from bench.patroni.cluster import Patroni
 from bench.runs import WHOLE
 from dev import cluster as grounds
 from dev import install
@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from dev.cluster import Ground, Nodes
 
 DEMO, OWN = "demo", "failover"
+VOLUME = "4Gi"
+"""Each promotion leaves a segment of WAL until the log has gone on by as much as is kept, and a series is many."""
 
 
 def cluster_name(given: str | None, *, demo_is_up: bool) -> str:
@@ -108,8 +110,7 @@ class Matriarch:
         return self.ground.nodes
 
     def _spec(self) -> dict[str, Any]:
-        # Each promotion leaves a segment of WAL until the log has gone on by as much as is kept: a run is many of them.
-        spec: dict[str, Any] = {"storage": {"size": "4Gi"}}
+        spec: dict[str, Any] = {"storage": {"size": VOLUME}}
         if self.pooler:
             spec["pooler"] = {}
         if self.archive:
@@ -122,8 +123,10 @@ class Matriarch:
         used = {pod and pod["spec"]["containers"][0]["image"] for pod in pods}
         return len(instances) == 3 and used == {self.images["postgres"]}
 
-    def renew(self) -> None:
+    def recover(self, *, healed: bool) -> None:
         """A new cluster in place of one that did not become whole again."""
+        if healed:
+            return
         self.kubectl.delete("databasecluster", self.name, self.namespace)
         chosen = f"matriarch.dev/cluster={self.name}"
         for kind in ("pod", "persistentvolumeclaim", "lease"):
@@ -154,6 +157,7 @@ class Peer:
     ground: Ground
     namespace: str
     settings: str
+    image: str
 
     @property
     def cluster(self) -> Patroni:
@@ -161,7 +165,13 @@ class Peer:
 
     def renew(self) -> None:
         """A new cluster of three."""
-        image = load_image(self.ground)
         say(f"making Patroni's cluster in {self.namespace}, settings {self.settings}")
-        self.cluster.create(image, cast("Settings", self.settings))
+        self.cluster.create(self.image, cast("Settings", self.settings), VOLUME)
         self.cluster.wait_ready(timeout=WHOLE)
+
+    def recover(self, *, healed: bool) -> None:
+        """Leaves nothing of a run that the next one would meet."""
+        if healed:
+            self.cluster.forget_crashes()
+        else:
+            self.renew()

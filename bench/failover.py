@@ -25,7 +25,6 @@ if not __package__:  # run as a file, perhaps by a Python that has nothing of wh
     enter("bench.failover")
 
 import argparse
-import datetime as dt
 import json
 import os
 import tempfile
@@ -36,13 +35,15 @@ from bench import together
 from bench.commandline import Ended, place, positive
 from bench.contenders import Matriarch, Peer, kubernetes, revision
 from bench.faults import FAULTS, REQUIRED
+from bench.patroni.cluster import load_image
 from bench.places import OPERATOR, place_operator, wanted
-from bench.records import Record, by_fault, line, markdown, parse, readable, record, summary
+from bench.records import Record, by_fault, markdown, parse, readable, summary
 from bench.runs import Bench
+from bench.series import Series, taking_turns
 from dev.host import PROJECT, DevError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
     from dev.cluster import Ground
 
@@ -80,7 +81,7 @@ def parser() -> argparse.ArgumentParser:
         type=positive,
         default=1,
         metavar="N",
-        help="of the peer, measured at once: a run of it is mostly waiting for its time-outs",
+        help="of each of the peer's settings, all measured at once: a run of it is mostly waiting for its time-outs",
     )
     made.add_argument("--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo if it is up)")
     made.add_argument("--namespace", default="bench")
@@ -117,54 +118,28 @@ def earlier(args: argparse.Namespace, product: str, settings: str, sources: str)
         ]
 
 
-def measure(
-    benches: Sequence[Bench],
-    args: argparse.Namespace,
-    found: list[Record],
-    *,
-    product: str,
-    settings: str,
-    renew: Sequence[Callable[[], None]],
-) -> None:
-    """Every wanted fault, so many times, on every wanted place; each run is in `found` as soon as it is over.
+def resumed(series: Series, args: argparse.Namespace) -> dict[str, int]:
+    """How many runs of each fault are due; those that were made before are counted as found."""
+    before = earlier(args, series.product, series.settings, series.revision)
+    series.found.extend(before)
+    return {fault: missing(fault, before, args) for fault in faults(args.fault)}
 
-    Faults take turns, so that what else happens on the machine meets all alike. `renew` makes each cluster anew after
-    it did not become whole again.
-    """
-    sources = revision()
-    before = earlier(args, product, settings, sources)
-    found += before
-    cluster, say = benches[0].cluster, benches[0].say
+
+def measure(series: Series, args: argparse.Namespace) -> None:
+    """Every wanted fault, so many times, on every wanted place."""
+    cluster, say = series.bench.cluster, series.bench.say
     nodes = [cluster.node_of(name) for name in cluster.instances()]
     places = wanted(args.operator, cluster.node_of(cluster.primary), nodes, each=args.each_node)
-    due = {fault: missing(fault, before, args) for fault in faults(args.fault)}
-    for number in range(0, max(due.values()), len(benches)):
-        for fault in (name for name, count in due.items() if count > number):
-            for node, there in places:
-                if over(args):
-                    say("the time is over")
-                    return
-                say(f"{product} {settings} {fault}, {number + 1} of {due[fault]}".replace("  ", " "))
-                if node and there is not None:
-                    place_operator(cluster.kubectl, node, there=there)
-                for bench, seen in zip(benches, together.run(benches, FAULTS[fault], place=node), strict=True):
-                    kept = record(
-                        seen,
-                        product=product,
-                        settings=settings,
-                        fault=fault,
-                        healed=bench.healed,
-                        read=bench.read,
-                        at=dt.datetime.now(dt.UTC).isoformat(timespec="seconds"),
-                        revision=sources,
-                        load=os.getloadavg()[0],
-                    )
-                    found.append(kept)
-                    args.records.parent.mkdir(parents=True, exist_ok=True)
-                    with args.records.open("a") as file:
-                        file.write(line(kept))
-                broken = [again for bench, again in zip(benches, renew, strict=True) if not bench.healed]
-                together.each(broken, lambda again: again())
+    plan = taking_turns(resumed(series, args))
+    for number, fault in enumerate(plan, start=1):
+        for node, there in places:
+            if over(args):
+                say("the time is over")
+                return
+            say(f"{series.product} {series.settings} {fault}, run {number} of {len(plan)}".replace("  ", " "))
+            if node and there is not None:
+                place_operator(cluster.kubectl, node, there=there)
+            series.run(fault, place=node)
 
 
 def over(args: argparse.Namespace) -> bool:
@@ -179,29 +154,44 @@ def ours(ground: Ground, args: argparse.Namespace, logs: Path, found: list[Recor
     bench = Bench(contender.cluster, ground.nodes, logs, through=contender.database, idle=args.idle)
     chosen = {"pooler": args.pooler, "archive": args.archive, "idle": args.idle}
     settings = " ".join(name for name, is_on in chosen.items() if is_on)
-    measure([bench], args, found, product="matriarch", settings=settings, renew=[contender.renew])
+    measure(Series(bench, contender.recover, "matriarch", settings, revision(), args.records, found), args)
 
 
 def peers(ground: Ground, args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
-    """The runs on the peer's cluster, which is taken away afterwards, into `found`."""
-    for settings in ("default", "fastest") if args.peer_settings == "both" else (args.peer_settings,):
+    """The runs on the peer's clusters, which are taken away afterwards, into `found`."""
+    every = ("default", "fastest") if args.peer_settings == "both" else (args.peer_settings,)
+    image, count = load_image(ground), args.peer_clusters
+    groups = [
+        [Peer(ground, f"{args.namespace}-{args.peer}-{settings}-{n}", settings, image) for n in range(count)]
+        for settings in every
+    ]
+    for some in groups if count == 1 else [[peer for group in groups for peer in group]]:
         if over(args):
             break
-        count = args.peer_clusters
-        names = [f"{args.namespace}-{args.peer}{f'-{number}' if number else ''}" for number in range(count)]
-        some = [Peer(ground, name, settings) for name in names]
-        nodes = ground.nodes if count == 1 or ground.nodes is None else together.Shared(ground.nodes, count)
         try:
             together.each(some, Peer.renew)
-            benches = [
-                Bench(peer.cluster, nodes, logs / settings / peer.namespace, idle=args.idle, beside=count)
-                for peer in some
-            ]
-            # Apart from runs alone: more work on the same processors prolongs what takes no time-out.
-            named = f"{settings}{' idle' if args.idle else ''}{f' {count} at once' if count > 1 else ''}"
-            measure(benches, args, found, product=args.peer, settings=named, renew=[peer.renew for peer in some])
+            _peers_runs(some, args, logs, found)
         finally:
             together.each(some, lambda peer: peer.cluster.remove())
+
+
+def _peers_runs(some: Sequence[Peer], args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
+    alone, local = len(some) == 1, some[0].ground.nodes
+    nodes = local if alone or local is None else together.Shared(local, len(some))
+
+    def series(peer: Peer) -> Series:
+        slower = 1 if alone else together.SLOWER
+        bench = Bench(peer.cluster, nodes, logs / peer.namespace, idle=args.idle, slower=slower)
+        # Apart from runs alone: more work on the same processors prolongs what takes no time-out.
+        named = f"{peer.settings}{' idle' if args.idle else ''}{'' if alone else ' together'}"
+        return Series(bench, peer.recover, args.peer, named, revision(), args.records, found)
+
+    every = [series(peer) for peer in some]
+    if alone:
+        measure(every[0], args)
+    else:
+        due = {settings: resumed(one, args) for settings, one in {one.settings: one for one in every}.items()}
+        together.measure(every, due, lambda: over(args))
 
 
 def told(own: Sequence[Record], others: Sequence[Record]) -> list[dict[str, Any]]:
@@ -240,6 +230,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     args = parser().parse_args(arguments)
     if args.only_peer and not args.peer:
         print("--only-peer needs --peer", file=sys.stderr)
+        return 2
+    if args.peer_clusters > 1 and (args.each_node or args.operator != "any"):
+        print("--each-node and --operator place one cluster: leave --peer-clusters out", file=sys.stderr)
         return 2
     if args.table:
         return table(args.records)

@@ -89,6 +89,15 @@ class Fault:
     hold: float = 0.0
     settle: float = 0.0
 
+    @property
+    def at_node(self) -> bool:
+        return self.name.startswith("node-")
+
+    @property
+    def strikes_all(self) -> bool:
+        """Whether other clusters of the same Kubernetes meet it too."""
+        return self.at_node or self.name.startswith("api-")
+
 
 def _pid(pid: int | None, what: str) -> int:
     if pid is None:

@@ -32,8 +32,8 @@ SETTLE = 3.0
 @dataclass(slots=True)
 class Bench:
     """Runs faults against one cluster, one after the other. `through` is how its clients reach it, if not as usual.
-    `idle`: seconds that they write nothing before each fault; they go on right after it. `beside`: how many clusters
-    are measured at once; each client writes as much less often."""
+    `idle`: seconds that they write nothing before each fault; they go on right after it. `slower`: by how many times
+    less often they write."""
 
     cluster: Contender
     nodes: Nodes | None
@@ -41,7 +41,7 @@ class Bench:
     quiet: bool = False
     through: Callable[[], Database] | None = None
     idle: float = 0.0
-    beside: int = 1
+    slower: int = 1
     results: dict[str, list[Figures]] = field(default_factory=dict)
     healed: bool = True
     read: bool = True
@@ -59,8 +59,8 @@ class Bench:
         victim = Victim(self.cluster, primary, self.nodes)
         where = victim.node
         log = self.logs / f"{fault.name}-{len(self.results.get(fault.name, []))}.log"
-        with Load((self.through or self.cluster.database)(), log, interval=INTERVAL * self.beside) as load:
-            load.flowing(more=400)
+        with Load((self.through or self.cluster.database)(), log, interval=INTERVAL * self.slower) as load:
+            load.flowing(more=400 // self.slower)
             if self.idle:
                 load.rest()
                 time.sleep(self.idle)
@@ -79,7 +79,7 @@ class Bench:
 
     def _flows(self, load: Load, timeout: float) -> bool:
         try:
-            load.flowing(more=200, timeout=timeout)
+            load.flowing(more=200 // self.slower, timeout=timeout)
         except DevError as e:
             self.say(f"writes did not come back within {timeout:.0f} s: {e}")
             return False

@@ -1,25 +1,33 @@
-"""Several clusters that are measured at once: a peer's run is mostly waiting for its time-outs."""
+"""Several clusters that are measured at once: a peer's run is mostly waiting for its time-outs.
+
+A fault of one cluster strikes them in turns, some seconds apart, so that they don't meet on the processors while they
+fail over. A fault of a machine or of the API server strikes all with one blow.
+"""
 
 from __future__ import annotations
 
 import threading
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from typing import TYPE_CHECKING, TypeVar
 
+from bench.faults import FAULTS
+from bench.series import taking_turns
 from dev.host import DevError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
-    from bench.faults import Direction, Fault, Nodes
-    from bench.figures import Figures
-    from bench.runs import Bench
+    from bench.faults import Direction, Nodes
+    from bench.series import Series
 
 T = TypeVar("T")
-R = TypeVar("R")
 
 LONGEST = 400.0
 """Seconds that one cluster waits for the others: longer than writes are waited for after a fault."""
+APART = 4.0
+"""Seconds between the beginnings of two runs: more than a promotion keeps the processors busy."""
+SLOWER = 4
+"""Clients write so many times less often. An outage seems longer by their interval at most: 40 ms."""
 
 
 class Shared:
@@ -68,18 +76,54 @@ class Shared:
             do()  # whatever became of the others
 
 
-def run(benches: Sequence[Bench], fault: Fault, *, place: str | None) -> list[Figures]:
-    """One fault at each of them. One that strikes a node finds all primaries there."""
-    if len(benches) == 1:
-        return [benches[0].run(fault, place=place)]
-    if place is None and fault.name.startswith("node-"):
-        place = benches[0].cluster.node_of(benches[0].cluster.primary)
-    return each(benches, lambda bench: bench.run(fault, place=place))
+def measure(
+    some: Sequence[Series], due: Mapping[str, Mapping[str, int]], over: Callable[[], bool], *, apart: float = APART
+) -> None:
+    """At least so many runs as are `due`, by settings and fault; none begins once the time is `over`."""
+    _in_turns(some, due, over, apart)
+    rounds = {
+        fault: max(-(-due[one.settings][fault] // sum(o.settings == one.settings for o in some)) for one in some)
+        for fault in due[some[0].settings]
+        if FAULTS[fault].strikes_all
+    }
+    for fault in taking_turns(rounds):
+        if over():
+            return
+        _one_blow(some, fault)
 
 
-def each(some: Sequence[T], do: Callable[[T], R]) -> list[R]:
-    """What `do` came to for each of them, at the same time. What one raises is raised when all have ended."""
-    if not some:
-        return []
+def _in_turns(
+    some: Sequence[Series], due: Mapping[str, Mapping[str, int]], over: Callable[[], bool], apart: float
+) -> None:
+    left = {
+        settings: iter([fault for fault in taking_turns(counts) if not FAULTS[fault].strikes_all])
+        for settings, counts in due.items()
+    }
+    turn, ended = threading.Lock(), threading.Event()
+
+    def work(series: Series) -> None:
+        while True:
+            with turn:
+                fault = next(left[series.settings], None)
+                if fault is None or ended.wait(apart) or over():
+                    return
+            series.run(fault)
+
+    each(some, work, interrupted=ended.set)
+
+
+def _one_blow(some: Sequence[Series], fault: str) -> None:
+    cluster = some[0].bench.cluster
+    place = cluster.node_of(cluster.primary) if FAULTS[fault].at_node else None  # all primaries go there
+    each(some, lambda series: series.run(fault, place=place))
+
+
+def each(some: Sequence[T], do: Callable[[T], None], *, interrupted: Callable[[], None] = lambda: None) -> None:
+    """Does it for each of them, at the same time. What one raises is raised when all have ended."""
     with ThreadPoolExecutor(len(some)) as pool:
-        return [made.result() for made in [pool.submit(do, one) for one in some]]
+        try:
+            for made in as_completed([pool.submit(do, one) for one in some]):
+                made.result()
+        except BaseException:
+            interrupted()
+            raise

@@ -2,24 +2,27 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any
 
-from bench.patroni.manifests import LABELS, NAME, VOLUME, Settings, objects
+from bench.patroni.manifests import LABELS, NAME, REST_PORT, VOLUME, Settings, objects
+from bench.places import holds_ready
 from dev import images
 from dev.cluster import Ground
 from dev.host import DevError
 from dev.kubebox import nodeimages
-from dev.kubectl import Kubectl, KubectlError, Object, condition, wait
+from dev.kubectl import Kubectl, Object, wait
 from dev.ownership import own_namespace
 from dev.product import Database, cluster_manifest
 
 CONTAINERFILE = Path(__file__).with_name("Containerfile")
-REST = "http://127.0.0.1:8008"
+SELECTOR = ",".join(f"{key}={value}" for key, value in LABELS.items())
 
 
 def load_image(ground: Ground) -> str:
@@ -67,7 +70,7 @@ class Patroni:
         uri = self.kubectl.secret(NAME, self.namespace)["uri"]
         return Database(uri, self.kubectl.resolve(uri))
 
-    def create(self, image: str, settings: Settings) -> None:
+    def create(self, image: str, settings: Settings, size: str) -> None:
         """A new cluster with these settings; one that is there goes first, with its volumes."""
         self.remove()
         own_namespace(self.kubectl, self.namespace)
@@ -79,7 +82,7 @@ class Patroni:
             settings=settings,
             passwords=passwords,
             requests=small["resources"]["requests"],
-            size=small["storage"]["size"],
+            size=size,
         )
         self.kubectl.apply(*made, namespace=self.namespace)
 
@@ -87,56 +90,64 @@ class Patroni:
         """All that belongs to it."""
         if self.kubectl.get("namespace", self.namespace) is None:
             return
-        chosen = ",".join(f"{key}={value}" for key, value in LABELS.items())
-        where = ("-n", self.namespace, "-l", chosen, "--ignore-not-found")
+        where = ("-n", self.namespace, "-l", SELECTOR, "--ignore-not-found")
         self.kubectl.run("delete", "statefulset", *where, timeout=120)
         self.kubectl.run("delete", "pod", *where, "--grace-period=0", "--force", timeout=120)
         kinds = "persistentvolumeclaim,service,endpoints,configmap,secret,role,rolebinding,serviceaccount"
         self.kubectl.run("delete", kinds, *where, timeout=120)
 
-    def members(self) -> list[dict[str, Any]]:
-        """What Patroni says of its members, asked of the first pod that answers."""
-        last: Exception | None = None
-        for instance in self.instances():
-            try:
-                text = self._inside(instance, "curl", "-sf", "--max-time", "3", f"{REST}/cluster")
-                found: list[dict[str, Any]] = json.loads(text)["members"]
-            except (KubectlError, ValueError, KeyError) as e:
-                last = e
-            else:
-                return found
-        raise DevError(f"no member of Patroni answers: {last}")
+    def address(self) -> str:
+        """At which the leader answers, whoever it is."""
+        return str(self.kubectl.need("service", NAME, self.namespace)["spec"]["clusterIP"])
 
-    def _inside(self, instance: str, *command: str) -> str:
-        return self.kubectl.run("exec", instance, "-n", self.namespace, "--", *command, timeout=15)
+    def pods(self) -> list[Object]:
+        return self.kubectl.list("pod", self.namespace, SELECTOR)
 
     def wait_ready(self, *, timeout: float = 180) -> Object:
+        address = wait("Patroni's Service", self.address, timeout=timeout, poll=1.0)
+
         def seen() -> Object | None:
-            pods = [self.kubectl.get("pod", name, self.namespace) for name in self.instances()]
-            if not all(pod and condition(pod, "Ready").get("status") == "True" for pod in pods):
+            found = members(address)
+            if not whole(found) or sum(holds_ready(pod) for pod in self.pods()) != len(self.instances()):
                 return None
-            try:
-                members = self.members()
-            except DevError:
-                return None
-            return {"members": members} if whole(members) else None
+            return {"members": found}
 
         return wait("Patroni with all members streaming", seen, timeout=timeout, poll=1.0, show=self.describe)
 
+    def forget_crashes(self) -> None:
+        """Replaces every pod whose container has ended before.
+
+        A kubelet starts a container again at once the first time, and after 10 s, 20 s and so on from then on.
+        Patroni's outage would be that wait, and tell of the runs before.
+        """
+        for pod in self.pods():
+            if any(one["restartCount"] for one in pod["status"].get("containerStatuses", ())):
+                self.kubectl.delete("pod", pod["metadata"]["name"], self.namespace)
+
     def hand_over(self, instance: str) -> None:
-        wish = json.dumps({"leader": self.primary, "candidate": instance})
-        # Patroni answers when it is over: nobody here waits for that.
-        call = f"curl -s -X POST -d '{wish}' {REST}/switchover >/dev/null 2>&1 &"
-        self._inside(self.primary, "sh", "-c", call)
+        wish = {"leader": self.primary, "candidate": instance}
+        with contextlib.closing(HTTPConnection(self.address(), REST_PORT, timeout=5)) as leader:
+            try:
+                leader.request("POST", "/switchover", json.dumps(wish))  # its answer comes when it is over
+            except OSError as e:
+                raise DevError(f"Patroni's leader can't be asked to hand over to {instance}: {e}") from e
 
     def wait_primary(self, instance: str, *, timeout: float = 60) -> None:
         wait(f"{instance} as primary", lambda: self.primary == instance or None, timeout=timeout, show=self.describe)
 
     def describe(self) -> str:
-        try:
-            return "\n".join(json.dumps(member) for member in self.members())
-        except DevError as e:
-            return str(e)
+        return "\n".join(json.dumps(member) for member in members(self.address())) or "no leader answers"
+
+
+def members(address: str) -> list[dict[str, Any]]:
+    """What the leader says of all members; nothing while none answers."""
+    try:
+        with contextlib.closing(HTTPConnection(address, REST_PORT, timeout=2)) as leader:
+            leader.request("GET", "/cluster")
+            found: list[dict[str, Any]] = json.load(leader.getresponse())["members"]
+    except (OSError, HTTPException, ValueError, KeyError):
+        return []
+    return found
 
 
 def whole(members: Sequence[dict[str, Any]]) -> bool:

@@ -48,6 +48,9 @@ NAME = "patroni"
 USER, DATABASE = "app", "app"
 VOLUME = "/var/lib/postgresql"
 LABELS = {"application": "patroni", "cluster-name": NAME}
+REST_PORT = 8008
+PORTS = [{"name": "postgresql", "port": 5432}, {"name": "rest", "port": REST_PORT}]
+"""Of the write Service. The bench asks the leader's REST API there, which costs far less than `kubectl exec`."""
 _UID = 999
 
 CREATE_DATABASE = f"""\
@@ -79,7 +82,7 @@ def configuration(settings: Settings) -> Object:
             "scope_label": "cluster-name",
             "role_label": "role",
             "use_endpoints": True,
-            "ports": [{"name": "postgresql", "port": 5432}],
+            "ports": PORTS,
         },
         "restapi": {"listen": "0.0.0.0:8008"},
         "postgresql": {
@@ -153,7 +156,6 @@ def _stateful_set(image: str, requests: Mapping[str, str], size: str, settings: 
         "serviceAccountName": NAME,
         "enableServiceLinks": False,  # Patroni would read PATRONI_PORT and its like as its own settings
         "terminationGracePeriodSeconds": 60,
-        # Only a new volume is given to the group: PostgreSQL refuses a data folder that a group may write to.
         "securityContext": {
             "runAsUser": _UID,
             "runAsGroup": _UID,
@@ -216,7 +218,6 @@ def objects(
     size: str,
 ) -> list[Object]:
     """Everything for one cluster. `passwords` for `superuser`, `replication` and `password` (the application's)."""
-    port = [{"name": "postgresql", "port": 5432, "targetPort": 5432}]
     uri = f"postgresql://{USER}:{passwords['password']}@{NAME}.{namespace}.svc:5432/{DATABASE}"
     files = {
         "patroni.yml": json.dumps(configuration(settings), indent=1),
@@ -227,7 +228,7 @@ def objects(
         {"apiVersion": "v1", "kind": "Secret", "metadata": _meta(NAME), "stringData": {**passwords, "uri": uri}},
         {"apiVersion": "v1", "kind": "ConfigMap", "metadata": _meta(f"{NAME}-files"), "data": files},
         # No selector: Patroni itself writes the Endpoints of this name.
-        {"apiVersion": "v1", "kind": "Service", "metadata": _meta(NAME), "spec": {"ports": port}},
+        {"apiVersion": "v1", "kind": "Service", "metadata": _meta(NAME), "spec": {"ports": PORTS}},
         # Without a Service of their name these Endpoints would be removed as orphans.
         *(
             {"apiVersion": "v1", "kind": "Service", "metadata": _meta(f"{NAME}-{part}"), "spec": {"clusterIP": "None"}}

@@ -145,7 +145,7 @@ class Fails:
 def _kubernetes(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """One that is only said to be there."""
     cluster = SimpleNamespace(instances=lambda: ["a"], node_of=lambda _: "n", primary="a")
-    contender = SimpleNamespace(prepare=lambda: None, cluster=cluster, database=None, renew=None)
+    contender = SimpleNamespace(prepare=lambda: None, cluster=cluster, database=None, recover=lambda **_: None)
     monkeypatch.setattr(failover, "kubernetes", lambda _: SimpleNamespace(nodes=None))
     monkeypatch.setattr(failover, "Matriarch", lambda *_, **__: contender)
     monkeypatch.setattr(failover, "Bench", Fails)

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import threading
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from bench.faults import Direction
-from bench.together import Shared
+from bench.together import Shared, measure
 from dev.host import DevError
 
 
@@ -63,3 +66,46 @@ def test_nothing_is_struck_for_some_alone_and_healing_waits_for_nobody_in_vain()
         shared.stop_api()
     shared.start_api()
     assert machines.done == ["start"]
+
+
+def clusters(made: list[tuple[str, str, str | None]], *settings: str, fails: bool = False) -> list[Any]:
+    def one(named: str) -> Any:
+        def run(fault: str, place: str | None = None) -> None:
+            made.append((named, fault, place))
+            if fails and len(made) == 1:
+                raise DevError("no leader")
+
+        cluster = SimpleNamespace(primary="first", node_of=lambda _: "node2")
+        return SimpleNamespace(settings=named, run=run, bench=SimpleNamespace(cluster=cluster))
+
+    return [one(named) for named in settings]
+
+
+def test_every_setting_gets_the_runs_that_are_due_and_a_blow_at_a_machine_meets_all() -> None:
+    made: list[tuple[str, str, str | None]] = []
+    due = {
+        "slow": {"pid1-kill": 5, "node-cut": 3, "api-down": 0},
+        "fast": {"pid1-kill": 1, "node-cut": 0, "api-down": 2},
+    }
+    measure(clusters(made, "slow", "slow", "fast", "fast"), due, lambda: False, apart=0)
+    assert Counter(made) == {
+        ("slow", "pid1-kill", None): 5,
+        ("fast", "pid1-kill", None): 1,
+        ("slow", "node-cut", "node2"): 4,
+        ("fast", "node-cut", "node2"): 4,
+        ("slow", "api-down", None): 2,
+        ("fast", "api-down", None): 2,
+    }
+
+
+def test_no_run_begins_when_the_time_is_over() -> None:
+    made: list[tuple[str, str, str | None]] = []
+    measure(clusters(made, "a", "a"), {"a": {"pid1-kill": 9, "node-cut": 9}}, lambda: True, apart=0)
+    assert made == []
+
+
+def test_a_run_that_cannot_be_made_ends_those_of_the_others() -> None:
+    made: list[tuple[str, str, str | None]] = []
+    with pytest.raises(DevError, match="no leader"):
+        measure(clusters(made, "a", "a", fails=True), {"a": {"pid1-kill": 500}}, lambda: False, apart=0.05)
+    assert len(made) < 500
