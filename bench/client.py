@@ -39,6 +39,7 @@ CONNECT_TIMEOUT = 1.0
 STATEMENT_TIMEOUT = 2.0
 INTERVAL = 0.010
 BACK_OFF = (0.0, 0.01, 0.02, 0.05)  # seconds before each further try to connect; the last one repeats
+CROWDED = 0.5  # the same where no connection is free: each try costs both sides the hash of a password
 
 TABLE = "CREATE TABLE IF NOT EXISTS outage_writes (id bigint PRIMARY KEY, written timestamptz NOT NULL DEFAULT now())"
 INSERT = "INSERT INTO outage_writes (id) VALUES ($1)"
@@ -105,7 +106,8 @@ class Writer:
                 error = await self._connect()
                 if error is not None:
                     self._record(started, 0, "failed", error)
-                    await asyncio.sleep(BACK_OFF[min(failures, len(BACK_OFF) - 1)])
+                    crowded = error.startswith(asyncpg.TooManyConnectionsError.__name__)
+                    await asyncio.sleep(CROWDED if crowded else BACK_OFF[min(failures, len(BACK_OFF) - 1)])
                     failures += 1
                     continue
             failures = 0

@@ -180,8 +180,9 @@ def _peers_runs(some: Sequence[Peer], args: argparse.Namespace, logs: Path, foun
     nodes = local if alone or local is None else together.Shared(local, len(some))
 
     def series(peer: Peer) -> Series:
-        slower = 1 if alone else together.SLOWER
-        bench = Bench(peer.cluster, nodes, logs / peer.namespace, idle=args.idle, slower=slower)
+        bench = Bench(peer.cluster, nodes, logs / peer.namespace, idle=args.idle)
+        if not alone:
+            bench.slower, bench.whole_within = together.SLOWER, together.WHOLE_WITHIN
         # Apart from runs alone: more work on the same processors prolongs what takes no time-out.
         named = f"{peer.settings}{' idle' if args.idle else ''}{'' if alone else ' together'}"
         return Series(bench, peer.recover, args.peer, named, revision(), args.records, found)

@@ -33,7 +33,7 @@ SETTLE = 3.0
 class Bench:
     """Runs faults against one cluster, one after the other. `through` is how its clients reach it, if not as usual.
     `idle`: seconds that they write nothing before each fault; they go on right after it. `slower`: by how many times
-    less often they write."""
+    less often they write. `whole_within`: seconds after writes came back."""
 
     cluster: Contender
     nodes: Nodes | None
@@ -42,6 +42,7 @@ class Bench:
     through: Callable[[], Database] | None = None
     idle: float = 0.0
     slower: int = 1
+    whole_within: float = WHOLE
     results: dict[str, list[Figures]] = field(default_factory=dict)
     healed: bool = True
     read: bool = True
@@ -68,9 +69,8 @@ class Bench:
                 if self.idle:
                     load.go_on()
                     blow = time.monotonic_ns()  # noqa: PLW2901 - nobody waited before
-                back = self._flows(load, LIMIT)
-            back = self._flows(load, LIMIT) and back
-            self.healed = self._whole(fault.settle)
+                self._flows(load, LIMIT)
+            self.healed = self._flows(load, LIMIT) and self._whole(fault.settle)
             load.stop()
             seen = self._seen(load, blow)
         self.results.setdefault(fault.name, []).append(seen)
@@ -97,7 +97,7 @@ class Bench:
     def _whole(self, settle: float) -> bool:
         time.sleep(max(SETTLE, settle))
         try:
-            self.cluster.wait_ready(timeout=WHOLE)
+            self.cluster.wait_ready(timeout=self.whole_within)
         except DevError as e:
             self.say(f"the cluster is not whole again: {e}")
             return False

@@ -28,6 +28,8 @@ APART = 4.0
 """Seconds between the beginnings of two runs: more than a promotion keeps the processors busy."""
 SLOWER = 4
 """Clients write so many times less often. An outage seems longer by their interval at most: 40 ms."""
+WHOLE_WITHIN = 120.0
+"""Seconds; no kubelet's back-off has to be waited for, since crashed pods are replaced between two runs."""
 
 
 class Shared:
