@@ -78,6 +78,11 @@ async def test_a_pause_of_replay_is_seen_and_ended(box: Box) -> None:
     two = await box.standby(2, one)
     found = await two.server.replay()
     assert (found.paused, found.patience_ms) == (False, 30000)
+
+    async def at_end() -> bool:
+        return (await two.server.replay()).at_end
+
+    await eventually(at_end, "it waits for WAL")
     await two.sql("SELECT pg_wal_replay_pause()")
     assert (await two.server.replay()).paused
     assert await two.server.lacking() == ()

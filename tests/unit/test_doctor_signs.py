@@ -30,12 +30,12 @@ class Standby:
         monkeypatch.setattr(module, "boottime", lambda: self.now)
 
         async def replay() -> Replay:
-            return Replay(paused=self.paused, patience_ms=30_000, works=self.works)
+            return Replay(paused=self.paused, patience_ms=30_000, works=self.works, at_end=self.at_end)
 
         async def lacking() -> tuple[str, ...]:
             return self.lacks
 
-        self.works = self.paused = False
+        self.works = self.paused = self.at_end = False
         self.lacks: tuple[str, ...] = ()
         self.receiver = SimpleNamespace(status="streaming") if streams else None
         instance: Any = SimpleNamespace(
@@ -71,6 +71,14 @@ async def test_a_standby_that_still_replays_what_is_here_is_not_ill(monkeypatch:
 @pytest.mark.parametrize("received", [None, 800])
 async def test_nor_is_one_that_stays_behind_on_purpose(monkeypatch: pytest.MonkeyPatch, received: int | None) -> None:
     assert await Standby(monkeypatch, delay=3600).looks(300, 100, received, pace=0) is None
+
+
+async def test_its_delay_does_not_excuse_a_record_of_which_the_rest_never_comes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    standby = Standby(monkeypatch, delay=3600)
+    standby.at_end = True
+    assert await standby.looks(300, 799, 800, pace=0) == "WalMissing"
 
 
 @pytest.mark.parametrize(("received", "ailment"), [(None, "NoStream"), (980, "ReplayStuck")])

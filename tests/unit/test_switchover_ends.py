@@ -100,7 +100,7 @@ async def test_nothing_is_stopped_when_the_api_server_went_away_meanwhile(monkey
     instance: Any = SimpleNamespace(
         lease=QUORUM, switchover={}, server=SimpleNamespace(checkpoint=done), server_role="primary",
         nudge=lambda: None, routing=SimpleNamespace(rest=done), leases=SimpleNamespace(read=read),
-        control=asyncio.Lock(), is_holder=True,
+        control=asyncio.Lock(), is_holder=True, terminating=False,
     )  # fmt: skip
     with pytest.raises(Unavailable, match="API server"):
         await stepdown.switchover(instance, B)
@@ -187,7 +187,7 @@ async def test_postgresql_exits_by_itself_once_the_heir_is_named_and_no_deadline
         switchover={}, server=SimpleNamespace(checkpoint=step(""), ended=ended),
         server_role="primary", nudge=lambda: None, routing=SimpleNamespace(rest=step("")), disarm=step("disarm"),
         leases=SimpleNamespace(read=step(""), change=change), control=asyncio.Lock(), is_holder=True,
-        wanted_stop=wanted_stop, quiet_since=0,
+        wanted_stop=wanted_stop, quiet_since=0, terminating=False,
     )  # fmt: skip
     if named:
         await stepdown.switchover(instance, B)

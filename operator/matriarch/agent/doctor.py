@@ -171,10 +171,10 @@ class Doctor:
         # that may take long, and longer where it stays behind on purpose.
         behind = instance.delay > 0
         paused, lacks, patience, works = before.paused_since, before.lacks, before.reader_patience, False
-        held = before.held
+        held, at_end = before.held, False
         with contextlib.suppress(Unavailable):
             replay = await instance.server.replay()
-            works = replay.works
+            works, at_end = replay.works, replay.at_end
             patience = None if replay.patience_ms is None else replay.patience_ms * 1_000_000
             lacks = await instance.server.lacking() if replay.paused else ()
             held = replay.paused and behind and not lacks
@@ -182,7 +182,8 @@ class Doctor:
         has_more = status.received_lsn is None or replayed < received
         moves = replayed > self._lsns[1] or (works and has_more)  # one record may take long: a database that is copied
         catches_up = status.receiver is None and moves
-        excused = streaming or catches_up or (behind and (status.received_lsn is None or replayed < received))
+        # A stream that ended in the middle of a record leaves more than is ever replayed.
+        excused = streaming or catches_up or (behind and has_more and not at_end)
         came, went = (
             received > self._lsns[0] or received >= self._goal,
             moves or replayed >= received,

@@ -292,7 +292,7 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
         if not instance.is_holder or instance.server_role == "stopped":
             raise Unavailable("this instance leads no more")  # poolers would wait for its successor to leave
         await poolers.pause(instance)
-        await ahead.send_clients(instance, heir, pod_ends=pod_ends)
+        await ahead.send_clients(instance, heir, pod_ends=pod_ends or instance.terminating)
         await instance.leases.read(wait=1.0)  # without the API server nobody could take over, nor this one go on
         async with instance.control:
             if instance.lease is None or instance.lease.epoch != lease.epoch or not instance.is_holder:

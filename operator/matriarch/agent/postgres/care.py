@@ -13,6 +13,7 @@ import asyncpg
 
 from matriarch.agent.postgres import files, processes, walfiles
 from matriarch.agent.postgres.base import DISK
+from matriarch.agent.postgres.following import WAITS_FOR_WAL
 from matriarch.agent.postgres.logical import Logical
 from matriarch.errors import Unavailable
 from matriarch.postgres.lsn import parse_lsn
@@ -28,6 +29,7 @@ _REPLAY = """
 SELECT pg_get_wal_replay_pause_state() <> 'not paused' AS paused,
        EXISTS (SELECT FROM pg_stat_activity
                 WHERE backend_type = 'startup' AND coalesce(wait_event_type, 'IO') = 'IO') AS works,
+       (SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup') AS startup,
        (SELECT setting::bigint FROM pg_settings WHERE name = 'max_standby_streaming_delay') AS patience
 """
 
@@ -38,11 +40,12 @@ _SHARED = "SELECT name, setting::int AS value FROM pg_settings WHERE name = ANY(
 @dataclass(frozen=True, slots=True)
 class Replay:
     """`patience_ms`: how long a reader may hold up replay; None for ever. `works`: a record is replayed at this moment,
-    and nothing is waited for but the disk."""
+    and nothing is waited for but the disk. `at_end`: every whole record is replayed, and more WAL is waited for."""
 
     paused: bool
     patience_ms: int | None
     works: bool
+    at_end: bool
 
 
 log = logging.getLogger(__name__)
@@ -52,7 +55,8 @@ class Care(Logical):
     async def replay(self, *, timeout: float = 2.0) -> Replay:
         """How replay goes on. Only on a standby."""
         row = await self._sessions.fetchrow("replay", _REPLAY, timeout=timeout)
-        return Replay(row["paused"], None if row["patience"] < 0 else row["patience"], row["works"])
+        patience = None if row["patience"] < 0 else row["patience"]
+        return Replay(row["paused"], patience, row["works"], at_end=row["startup"] in WAITS_FOR_WAL)
 
     async def lacking(self, *, timeout: float = 2.0) -> tuple[str, ...]:
         """The settings that keep a paused replay so, as the primary has more; none where the pause is somebody's wish.

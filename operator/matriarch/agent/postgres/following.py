@@ -29,7 +29,7 @@ _POLL = 0.005
 _RELOADS = 0.05  # seconds in which a postmaster reads its files again
 
 # The startup process waits like this when it has replayed all WAL that is here; with a receiver it waits for that.
-_END = ("RecoveryRetrieveRetryInterval", "RecoveryWalStream")
+WAITS_FOR_WAL = ("RecoveryRetrieveRetryInterval", "RecoveryWalStream")
 
 _POSITION = """
 SELECT pg_is_in_recovery() AS in_recovery,
@@ -207,7 +207,7 @@ class Following(Lifecycle):
             lsn=max(received or 0, replayed or 0),
             replayed=replayed or 0,
             received=received is not None,
-            at_end=row["startup"] in _END,
+            at_end=row["startup"] in WAITS_FOR_WAL,
         )
 
     async def _drop_dead_branches(self, here: WalPosition, line: Sequence[Switch], timeout: float) -> bool:
