@@ -236,3 +236,14 @@ def test_a_backup_of_an_older_key_is_no_reason_to_delete_it(store: Local) -> Non
     old = add(store, 60, key=Kek.of(b"o" * 32))
     assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == ()
     assert ids(store) == [old.body.id]
+
+
+def test_a_deletion_that_died_is_taken_back_once_the_backup_is_kept(store: Local) -> None:
+    """With its tombstone the backup's loss would pass for a deletion, and nothing could build on it."""
+    pinned, begun, _ = add(store, 60), add(store, 2), add(store, 1)
+    for manifest in (pinned, begun):
+        store.put(catalog.tombstone_key(manifest), manifest.raw)
+    yesterday = time.time() - 86400
+    os.utime(Path(store.address, catalog.tombstone_key(pinned)), (yesterday, yesterday))
+    assert expire.retain(store, [KEY], Retention(count=2, pinned=(pinned.body.id,)), SYSTEM).deleted == ()
+    assert [e.key for e in store.list("tombstones")] == [catalog.tombstone_key(begun)], "somebody is at that one"

@@ -6,7 +6,9 @@ import asyncio
 import os
 import signal
 import threading
+import time
 from dataclasses import replace
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -39,6 +41,7 @@ SPEC = JobSpec(
     store=StoreSpec(local=LocalStore(path="/nowhere")),
     retain=Retention(count=3),
 )
+BACKUP = replace(SPEC, task="backup", retain=None, server=ServerSpec(hosts=("/x",), tls=None), backup=BackupTask())
 
 
 @pytest.mark.parametrize("before", [(), ("a", "b")])
@@ -85,10 +88,26 @@ async def test_sigterm_after_the_manifest_cancels_no_backup(store: Local, monkey
     monkeypatch.setattr(job, "open_store", lambda *_: store)
     monkeypatch.setattr(job.backup, "backup", backup)
     monkeypatch.setattr(job.catalog, "sweep", sweep)
-    server = ServerSpec(hosts=("/nowhere",), tls=None)
-    spec = replace(SPEC, task="backup", retain=None, server=server, backup=BackupTask(sweep=True))
     try:
-        result = await asyncio.wait_for(job.Job(spec, "/nowhere").run(), 30)
+        result = await asyncio.wait_for(job.Job(BACKUP, "/nowhere").run(), 30)
     finally:
         over.set()
     assert (result.ok, result.reason) == (True, Reason.COMPLETED)
+
+
+async def test_what_dead_backups_left_does_not_keep_a_store_full(store: Local, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No backup would succeed, and so none would sweep."""
+    add(store, 1)
+    yesterday = time.time() - 86400
+    for key in (catalog.marker_key("deaddeadde"), "physical/deaddeadde/p1"):
+        store.put(key, b"{}")
+        os.utime(Path(store.address, key), (yesterday, yesterday))
+
+    async def backup(_: object) -> object:
+        raise Unavailable("no room", reason=Reason.STORE_FULL)
+
+    monkeypatch.setattr(job, "open_store", lambda *_: store)
+    monkeypatch.setattr(job.backup, "backup", backup)
+    result = await job.Job(BACKUP, "/nowhere").run()
+    assert (result.reason, result.retryable) == (Reason.STORE_FULL, True)
+    assert list(store.list("physical")) == []

@@ -15,6 +15,7 @@ from matriarch.backup.catalog import Broken, Catalog
 from matriarch.backup.format import canonical
 from matriarch.backup.jobspec import Reason, Retention
 from matriarch.backup.keys import Kek
+from matriarch.backup.manifest import Manifest
 from matriarch.backup.store import Store
 from matriarch.decide.chain import sound
 from matriarch.decide.expiry import plan_expiry
@@ -131,6 +132,8 @@ def retain(
     expiry = plan_expiry(planned, _announced(store, rules), parents, grace, now, dry_run=rules.dry_run)
     for backup_id in expiry.recall:
         store.delete(_mark(rules, backup_id))
+    if planned.frozen is None and not rules.dry_run:
+        _take_back(store, (by_id[backup_id] for backup_id in planned.keep), now)
     for backup_id in expiry.announce:
         store.put(_mark(rules, backup_id), canonical({"backup": backup_id, "announced": names.timestamp(now)}))
     for backup_id in expiry.delete[:AT_ONCE]:
@@ -146,6 +149,14 @@ def retain(
             store.delete(_mark(rules, backup_id))
     waiting = {by_id[backup_id].body.file: after for backup_id, after in expiry.waiting.items()}
     return Expired(tuple(deleted), len(known.manifests) - len(deleted), planned.frozen or stays, waiting)
+
+
+def _take_back(store: Store, kept: Iterable[Manifest], now: datetime) -> None:
+    """Tombstones that deletions left which got no further: with one, a backup's loss would pass for its deletion."""
+    keys = {catalog.tombstone_key(manifest) for manifest in kept}
+    for entry in list(store.list("tombstones")):
+        if entry.key in keys and now - entry.modified > catalog.FRESH:
+            store.delete(entry.key)
 
 
 def _mark(rules: Retention, backup_id: str) -> str:

@@ -107,7 +107,13 @@ class Job:
         store = open_store(spec.store, self.stop)
         match spec.task:
             case "backup":
-                return await self._backup(store, keys)
+                try:
+                    return await self._backup(store, keys)
+                except MatriarchError as error:
+                    if reason_of(error) is Reason.STORE_FULL:  # perhaps of what killed ones left: for the next attempt
+                        with contextlib.suppress(MatriarchError):
+                            await self._sweep(store)
+                    raise
             case "restore":
                 done = await self._restore(store, keys)
                 return replace(done, warnings=(*done.warnings, *self.tracker.warnings))
@@ -164,10 +170,7 @@ class Job:
         # From here on the backup counts, whatever happens to the housekeeping.
         try:
             self.tracker.step("Retaining")
-            lacks = intact.lacking(store, task.retention.expected if task.retention is not None else None)
-            swept = await asyncio.to_thread(catalog.sweep, store, lacks) if task.sweep else []
-            if swept:
-                log.info("removed what dead backups left: %s", ", ".join(swept))
+            await self._sweep(store)
             if task.retention is not None:
                 system = opened.body.origin.system_identifier
                 done = await asyncio.to_thread(expire.retain, store, keys, task.retention, system, spec.cluster.uid)
@@ -178,6 +181,13 @@ class Job:
         except asyncio.CancelledError:
             log.info("told to stop: the next Job does the housekeeping")
         return result
+
+    async def _sweep(self, store: Store) -> None:
+        task = self.spec.backup
+        assert task is not None
+        lacks = intact.lacking(store, task.retention.expected if task.retention is not None else None)
+        if task.sweep and (swept := await asyncio.to_thread(catalog.sweep, store, lacks)):
+            log.info("removed what dead backups left: %s", ", ".join(swept))
 
     async def _physical(self, store: Store, keys: tuple[Kek, ...]) -> Opened:
         """The engine's part for a member whose files are mounted here."""
