@@ -1404,7 +1404,8 @@ spec:
                       pattern: ^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d([.]\d{1,6})?(Z|[+-]\d\d:\d\d)$
                       type: string
                     lsn:
-                      description: A position in the write-ahead log, such as `0/3000148`; what was committed up to it.
+                      description: A position in the write-ahead log, such as `0/3000148`; what was committed before it. A
+                        record that begins there is not replayed.
                       maxLength: 17
                       pattern: ^[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}$
                       type: string

@@ -350,10 +350,12 @@ async def test_what_a_failed_restore_left_at_work_is_ended(world: World) -> None
 
 
 async def test_pods_that_are_about_to_end_are_waited_for(world: World) -> None:
-    """A Deployment's status counts them no more."""
+    """A Deployment's status counts them no more. One that only has the same labels is somebody else's."""
     await world_of(world)
     await asked(world)
-    await world.make("Pod", "web-1", POD, metadata={"labels": {"pod": "web"}})
+    await world.make("Pod", "of-a-job", POD, metadata={"labels": {"pod": "web"}})
+    await world.make("Pod", "web-1", {**POD, "nodeName": "node1"}, metadata={"labels": {"pod": "web"}})
+    await world.kube.delete("Pod", world.namespace, "web-1")  # no kubelet ends it
     await verified(world, "back")
     await settle(world, "Deployment", "web")
     await settle(world, "StatefulSet", "queue")

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from matriarch.controller.backup_status import rfc3339
 from matriarch.controller.restore_gather import _safety
 from matriarch.controller.restore_status import restore_status
 from matriarch.decide.jobs import JobState, Phase
@@ -74,6 +75,15 @@ def test_the_steps_of_a_recovery_in_place() -> None:
     assert "folder" not in done.verdict.message
     left = at(Step.START_APPLICATION, hold=NEWER, target=replace(TARGET, system="8"), left="prod/orders-7")
     assert "stay in the folder prod/orders-7 of the backup stores" in left.verdict.message
+
+
+def test_a_controller_that_was_away_takes_nothing_from_the_time_to_start() -> None:
+    plan = plan_restore(facts(Mode.REPLACE, Step.START, system="8", hold=SUSPENDED))
+    long_ago = {"name": str(Step.START), "state": "running", "startedAt": "2020-01-01T00:00:00Z"}
+    restore = {"metadata": {"name": "back"}, "status": {"steps": [long_ago]}}
+    status = restore_status(restore, plan, Mode.REPLACE, now=NOW, job=None, safety="back-before", report=None)
+    (start,) = (step for step in status["steps"] if step["name"] == Step.START)
+    assert start["startedAt"] == rfc3339(NOW)
 
 
 def test_a_cluster_with_bad_pages_is_restored_and_its_safety_backup_not_taken_for_good() -> None:

@@ -126,7 +126,8 @@ class RecoveryTarget(Model):
     ) = None
     """All that was committed up to and with this moment, such as `2026-03-01T14:05:00Z`; the zone is needed."""
     lsn: Annotated[str, Field(max_length=17, pattern=r"^[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}$")] | None = None
-    """A position in the write-ahead log, such as `0/3000148`; what was committed up to it."""
+    """A position in the write-ahead log, such as `0/3000148`; what was committed before it. A record
+    that begins there is not replayed."""
     xid: Annotated[str, Field(max_length=20, pattern=r"^[0-9]{1,20}$")] | None = None
     """A transaction's number, the last one that counts."""
     name: Annotated[str, Field(min_length=1, max_length=63)] | None = None

@@ -51,10 +51,11 @@ async def look(env: Env, namespace: str, labels: Mapping[str, str], *, ends: boo
 
 
 async def _pods(env: Env, namespace: str, workload: Object) -> int:
-    """How many have not ended."""
+    """How many were told to end and have not. The others are in its status, or only have the same labels."""
     chosen = ((workload.get("spec") or {}).get("selector") or {}).get("matchLabels") or {}
     pods = await env.kube.list("Pod", namespace, chosen) if chosen else []
-    return sum(1 for p in pods if (p.get("status") or {}).get("phase") not in ("Succeeded", "Failed"))
+    ending = (p for p in pods if p["metadata"].get("deletionTimestamp"))
+    return sum(1 for p in ending if (p.get("status") or {}).get("phase") not in ("Succeeded", "Failed"))
 
 
 def _is_ours(obj: Object) -> bool:

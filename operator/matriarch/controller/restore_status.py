@@ -87,6 +87,8 @@ def _steps(previous: Any, plan: RestorePlan, mode: Mode, now: str) -> list[dict[
         step: dict[str, Any] = {**before.get(str(name), {}), "name": str(name), "state": str(state)}
         if state is not StepState.PENDING:
             step.setdefault("startedAt", now)
+        if name is plan.step and plan.lift:
+            step["startedAt"] = now  # the cluster's time to start counts from when it may, however late that is
         if state in (StepState.DONE, StepState.FAILED):
             step.setdefault("finishedAt", now)
         if name is plan.step and plan.message:

@@ -111,7 +111,7 @@ def find_way(
     holds = known is not None and isinstance(led, Route) and led.holds(known, archive)
     # A source that lives has what is missing, and nothing is given up.
     way = look_for(archive, opened.body, target, known, torn=known is None or holds)
-    if moment.kind == "latest" and known is not None and way.timeline == known.timeline and way.end < known.lsn:
+    if moment.kind == "latest" and known is not None and _is_behind(way, known, archive):
         raise Refused(
             f"The source has written up to {format_lsn(known.lsn)}, and its archive ends at {format_lsn(way.end)}: "
             "wait until that has caught up and make a new Restore, or name a time.",
@@ -121,6 +121,13 @@ def find_way(
         choice = f"{choice} {ends_early(way, base_of(opened.body))}".strip()
     whole = known.lsn if known is not None and holds and moment.kind == "time" else None
     return Way(opened, target, archive, way, choice, whole)
+
+
+def _is_behind(way: Route, source: Written, archive: Archive) -> bool:
+    """Whether the source has WAL that is still to be archived. After a failover that may be all of its timeline."""
+    if way.timeline == source.timeline:
+        return way.end < source.lsn
+    return all(timeline < source.timeline for timeline, _ in archive.segments)
 
 
 def _is_filling(store: Store, archive: Archive, opened: Opened, target: Target, written: Written | None) -> bool:

@@ -70,3 +70,5 @@ def test_what_lies_before_the_hole_is_restored(place: Path, tmp_path: Path, monk
     late_source = world.run(Moment(kind="latest"), None, written=world.ended)
     assert late_source.reason is Reason.WAL_MISSING, "it has what the archive will get"
     assert "name a time" in late_source.message
+    failed_over = world.run(Moment(kind="latest"), None, written=WalPoint(timeline=2, lsn=end))
+    assert failed_over.reason is Reason.WAL_MISSING, "also where the archive has nothing of its timeline yet"

@@ -40,7 +40,7 @@ def test_to_what_is_older_than_the_newest_backup(
         first = physical_backup(archiver.store, server).body.name
         server.sql(*(f"INSERT INTO marks VALUES ({n})" for n in range(6)))
         server.sql("SELECT pg_create_restore_point('half')")
-        server.sql("INSERT INTO marks VALUES (6)")
+        ((before_commit,),) = server.sql("INSERT INTO marks VALUES (6) RETURNING pg_current_wal_insert_lsn()::text")
         ((lsn,),) = server.sql("SELECT pg_current_wal_insert_lsn()::text")
         second = physical_backup(archiver.store, server).body.name
         server.sql("INSERT INTO marks VALUES (7)")
@@ -58,6 +58,8 @@ def test_to_what_is_older_than_the_newest_backup(
     for moment, taken, marks in (
         (Moment(kind="xid", value=xids[3]), first, 4),
         (Moment(kind="name", value="half"), first, 6),
+        (Moment(kind="lsn", value=before_commit), first, 6),
+        (Moment(kind="lsn", value=lsn), first, 7),
         (Moment(kind="xid", value=xids[7]), second, 8),
     ):
         above = StoreSpec(local=LocalStore(path=str(tmp_path)))

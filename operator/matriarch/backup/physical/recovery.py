@@ -43,6 +43,9 @@ def wanted(target: Target, restore_command: str | None, timeline: int | None = N
     # PostgreSQL reads them in this order, and takes also an empty one after the one that is set for a second target.
     values.pop(point, None)
     values[point] = value
+    if target.kind == "lsn":
+        # PostgreSQL would replay the first record that begins there or later, too: perhaps the commit to be undone.
+        values["recovery_target_inclusive"] = "off"
     values["recovery_target_timeline"] = "current" if timeline is None else str(timeline)
     values["recovery_target_action"] = "promote"
     return values
