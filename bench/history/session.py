@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import random
 import time
 from collections.abc import Awaitable, Coroutine
 from typing import Any, TypeVar
@@ -16,6 +17,9 @@ T = TypeVar("T")
 
 CONNECT_TIMEOUT = 1.0
 BACK_OFF = (0.0, 0.02, 0.05, 0.1)  # seconds before each further try to connect; the last one repeats
+SCATTERED = 0.5
+"""Seconds by which a random pause grows from the third time-out in a row on, to four times as much. On a starved
+machine clients that all try at once take from each other the time that one of them needs, for ever."""
 
 # The server ends the session, or does not know itself: what was sent may have been carried out.
 UNKNOWN_CLASSES = ("08", "57P", "58", "XX", "F0")
@@ -54,20 +58,22 @@ class Session:
         self._host = host
         self._timeout = timeout
         self._connection: Any = None
-        self._failures = 0
+        self._failures = self._timeouts = 0
         self.warned = False
 
     async def connection(self) -> Any | None:
         """An open connection, or None after a failed try, which was waited for."""
         if self._connection is not None and not self._connection.is_closed():
             return self._connection
-        await asyncio.sleep(BACK_OFF[min(self._failures, len(BACK_OFF) - 1)])
+        scattered = random.uniform(0, SCATTERED * min(max(self._timeouts - 2, 0), 4))
+        await asyncio.sleep(BACK_OFF[min(self._failures, len(BACK_OFF) - 1)] + scattered)
         try:
             self._connection = await asyncpg.connect(self._uri, host=self._host, timeout=CONNECT_TIMEOUT)
-        except ERRORS:
+        except ERRORS as e:
             self._failures += 1
+            self._timeouts = self._timeouts + 1 if isinstance(e, TimeoutError) else 0
             return None
-        self._failures = 0
+        self._failures = self._timeouts = 0
         self._connection.add_log_listener(self._listen)
         return self._connection
 
