@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import platform
+import threading
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
 DEMO, OWN = "demo", "failover"
 VOLUME = "4Gi"
 """Each promotion leaves a segment of WAL until the log has gone on by as much as is kept, and a series is many."""
+_MAKING = threading.Semaphore(4)
+"""Of a peer's clusters at a time: sixteen that began at once starved each other until one never had a leader."""
 
 
 def cluster_name(given: str | None, *, demo_is_up: bool) -> str:
@@ -165,9 +168,17 @@ class Peer:
 
     def renew(self) -> None:
         """A new cluster of three."""
+        with _MAKING:
+            try:
+                self._make()
+            except DevError as e:
+                say(f"{self.namespace} did not come up: {e}")
+                self._make()
+
+    def _make(self) -> None:
         say(f"making Patroni's cluster in {self.namespace}, settings {self.settings}")
         self.cluster.create(self.image, cast("Settings", self.settings), VOLUME)
-        self.cluster.wait_ready(timeout=WHOLE)
+        self.cluster.wait_ready(timeout=120)
 
     def recover(self, *, healed: bool) -> None:
         """Leaves nothing of a run that the next one would meet."""

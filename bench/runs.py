@@ -53,9 +53,7 @@ class Bench:
         Afterwards `healed` says whether the cluster was whole again without a hand; where it was not, `read` says
         whether it could be asked at least which writes it has.
         """
-        self.cluster.wait_ready(timeout=WHOLE)
-        if place:
-            place_primary(self.cluster, place)
+        self.prepare(place)
         primary = self.cluster.primary
         victim = Victim(self.cluster, primary, self.nodes)
         where = victim.node
@@ -76,6 +74,12 @@ class Bench:
         self.results.setdefault(fault.name, []).append(seen)
         self.say(f"{fault.name} at {primary} on {where}: {_sentence(seen)}")
         return seen
+
+    def prepare(self, place: str | None) -> None:
+        """Until the cluster is whole, with its primary on the node `place` if that is given. Raises DevError."""
+        self.cluster.wait_ready(timeout=self.whole_within)
+        if place:
+            place_primary(self.cluster, place)
 
     def _flows(self, load: Load, timeout: float) -> bool:
         try:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import threading
 from concurrent.futures import ThreadPoolExecutor, as_completed
+from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from bench.faults import FAULTS
@@ -109,7 +110,7 @@ def _in_turns(
                 fault = next(left[series.settings], None)
                 if fault is None or ended.wait(apart) or over():
                     return
-            series.run(fault)
+            _or_anew(series, partial(series.run, fault))
 
     each(some, work, interrupted=ended.set)
 
@@ -117,7 +118,18 @@ def _in_turns(
 def _one_blow(some: Sequence[Series], fault: str) -> None:
     cluster = some[0].bench.cluster
     place = cluster.node_of(cluster.primary) if FAULTS[fault].at_node else None  # all primaries go there
-    each(some, lambda series: series.run(fault, place=place))
+    each(some, lambda series: _or_anew(series, partial(series.bench.prepare, place)))
+    each(some, lambda series: series.run(fault))
+
+
+def _or_anew(series: Series, do: Callable[[], None]) -> None:
+    """Once more on a new cluster: of hundreds of runs one may find its cluster ill, which must not end all others."""
+    try:
+        do()
+    except DevError as e:
+        series.bench.say(f"no run, and the cluster is made anew: {e}")
+        series.recover(healed=False)
+        do()
 
 
 def each(some: Sequence[T], do: Callable[[T], None], *, interrupted: Callable[[], None] = lambda: None) -> None:

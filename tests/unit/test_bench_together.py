@@ -68,17 +68,26 @@ def test_nothing_is_struck_for_some_alone_and_healing_waits_for_nobody_in_vain()
     assert machines.done == ["start"]
 
 
-def clusters(made: list[tuple[str, str, str | None]], *settings: str, fails: bool = False) -> list[Any]:
-    def one(named: str) -> Any:
-        def run(fault: str, place: str | None = None) -> None:
-            made.append((named, fault, place))
-            if fails and len(made) == 1:
+def clusters(made: list[tuple[str, str, str | None]], *settings: str, fails: int = 0) -> list[Any]:
+    """The first of them fails so many times."""
+
+    def one(named: str, failures: int) -> Any:
+        def run(fault: str) -> None:
+            nonlocal failures
+            if failures:
+                failures -= 1
                 raise DevError("no leader")
+            made.append((named, fault, bench.place))
+
+        def recover(*, healed: bool) -> None:
+            made.append((named, "anew", None))
 
         cluster = SimpleNamespace(primary="first", node_of=lambda _: "node2")
-        return SimpleNamespace(settings=named, run=run, bench=SimpleNamespace(cluster=cluster))
+        bench = SimpleNamespace(cluster=cluster, place=None, say=lambda _: None)
+        bench.prepare = lambda place: setattr(bench, "place", place)
+        return SimpleNamespace(settings=named, run=run, recover=recover, bench=bench)
 
-    return [one(named) for named in settings]
+    return [one(named, 0 if number else fails) for number, named in enumerate(settings)]
 
 
 def test_every_setting_gets_the_runs_that_are_due_and_a_blow_at_a_machine_meets_all() -> None:
@@ -104,8 +113,14 @@ def test_no_run_begins_when_the_time_is_over() -> None:
     assert made == []
 
 
-def test_a_run_that_cannot_be_made_ends_those_of_the_others() -> None:
+def test_a_run_that_cannot_be_made_is_made_on_a_new_cluster() -> None:
+    made: list[tuple[str, str, str | None]] = []
+    measure(clusters(made, "a", fails=1), {"a": {"pid1-kill": 2}}, lambda: False, apart=0)
+    assert [what for _, what, _ in made] == ["anew", "pid1-kill", "pid1-kill"]
+
+
+def test_one_that_cannot_be_made_there_either_ends_those_of_the_others() -> None:
     made: list[tuple[str, str, str | None]] = []
     with pytest.raises(DevError, match="no leader"):
-        measure(clusters(made, "a", "a", fails=True), {"a": {"pid1-kill": 500}}, lambda: False, apart=0.05)
+        measure(clusters(made, "a", "a", fails=2), {"a": {"pid1-kill": 500}}, lambda: False, apart=0.05)
     assert len(made) < 500
