@@ -30,7 +30,7 @@ DEMO, OWN = "demo", "failover"
 VOLUME = "4Gi"
 """Each promotion leaves a segment of WAL until the log has gone on by as much as is kept, and a series is many."""
 _MAKING = threading.Semaphore(4)
-"""Of a peer's clusters at a time: sixteen that began at once starved each other until one never had a leader."""
+"""Of a peer's clusters at a time: of sixteen that began at once on two processors, one never had a leader."""
 
 
 def cluster_name(given: str | None, *, demo_is_up: bool) -> str:

@@ -90,6 +90,7 @@ def configuration(settings: Settings) -> Object:
             "data_dir": f"{VOLUME}/pgdata",
             "bin_dir": "/usr/lib/postgresql/17/bin",
             "pgpass": "/tmp/pgpass",
+            "basebackup": {"checkpoint": "fast"},  # or a new cluster's replicas wait for a minute and a half
             "parameters": {"unix_socket_directories": "/run/postgresql"},
             "pg_hba": [
                 "local all all trust",
