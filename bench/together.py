@@ -1,7 +1,7 @@
 """Several clusters that are measured at once: a peer's run is mostly waiting for its time-outs.
 
-A fault of one cluster strikes them in turns, some seconds apart, so that they don't meet on the processors while they
-fail over. A fault of a machine or of the API server strikes all with one blow.
+A fault of one cluster strikes them in turns, each when the processors have time to spare: else runs prolong each other,
+and more and more are under way. A fault of a machine or of the API server strikes all with one blow.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import threading
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from bench.faults import FAULTS
@@ -25,8 +26,10 @@ T = TypeVar("T")
 
 LONGEST = 400.0
 """Seconds that one cluster waits for the others: longer than writes are waited for after a fault."""
-APART = 4.0
-"""Seconds between the beginnings of two runs: more than a promotion keeps the processors busy."""
+APART = 3.0
+"""Seconds between the beginnings of two runs, at least: by then the first has struck."""
+SPARE = 0.3
+"""The share of the processors' time that has to be idle, for a second, before a run begins."""
 SLOWER = 4
 """Clients write so many times less often. An outage seems longer by their interval at most: 40 ms."""
 WHOLE_WITHIN = 120.0
@@ -79,11 +82,27 @@ class Shared:
             do()  # whatever became of the others
 
 
-def measure(
-    some: Sequence[Series], due: Mapping[str, Mapping[str, int]], over: Callable[[], bool], *, apart: float = APART
-) -> None:
+def calm(ended: threading.Event) -> None:
+    """Until the next run may begin, or all is `ended`. On a machine that never has time to spare: for a minute."""
+    ended.wait(APART - 1)
+    for _ in range(60):
+        idle, whole = _ticks()
+        if ended.wait(1):
+            return
+        idle_now, whole_now = _ticks()
+        if idle_now - idle >= SPARE * (whole_now - whole):
+            return
+
+
+def _ticks() -> tuple[int, int]:
+    """Of all processors since the machine began: idle or waiting for a disk, and all (proc_stat(5))."""
+    ticks = [int(field) for field in Path("/proc/stat").read_text().split(maxsplit=9)[1:9]]
+    return ticks[3] + ticks[4], sum(ticks)
+
+
+def measure(some: Sequence[Series], due: Mapping[str, Mapping[str, int]], over: Callable[[], bool]) -> None:
     """At least so many runs as are `due`, by settings and fault; none begins once the time is `over`."""
-    _in_turns(some, due, over, apart)
+    _in_turns(some, due, over)
     rounds = {
         fault: max(-(-due[one.settings][fault] // sum(o.settings == one.settings for o in some)) for one in some)
         for fault in due[some[0].settings]
@@ -95,9 +114,7 @@ def measure(
         _one_blow(some, fault)
 
 
-def _in_turns(
-    some: Sequence[Series], due: Mapping[str, Mapping[str, int]], over: Callable[[], bool], apart: float
-) -> None:
+def _in_turns(some: Sequence[Series], due: Mapping[str, Mapping[str, int]], over: Callable[[], bool]) -> None:
     left = {
         settings: iter([fault for fault in taking_turns(counts) if not FAULTS[fault].strikes_all])
         for settings, counts in due.items()
@@ -108,8 +125,11 @@ def _in_turns(
         while True:
             with turn:
                 fault = next(left[series.settings], None)
-                if fault is None or ended.wait(apart) or over():
+                if fault is None or over():
                     return
+                calm(ended)
+            if ended.is_set():
+                return
             _or_anew(series, partial(series.run, fault))
 
     each(some, work, interrupted=ended.set)

@@ -10,8 +10,9 @@ from typing import Any
 
 import pytest
 
+from bench import together
 from bench.faults import Direction
-from bench.together import Shared, measure
+from bench.together import Shared, calm, measure
 from dev.host import DevError
 
 
@@ -68,6 +69,19 @@ def test_nothing_is_struck_for_some_alone_and_healing_waits_for_nobody_in_vain()
     assert machines.done == ["start"]
 
 
+@pytest.fixture(autouse=True)
+def _no_turn_waits_long(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(together, "calm", lambda ended: ended.wait(0.02))
+
+
+def test_a_run_begins_when_the_processors_have_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    ticks = [(0, 0), (10, 200), (10, 200), (110, 400), (0, 0)]
+    monkeypatch.setattr(together, "_ticks", lambda: ticks.pop(0))
+    at_once: Any = SimpleNamespace(wait=lambda _: False)
+    calm(at_once)
+    assert len(ticks) == 1, "a twentieth was not enough, and half was"
+
+
 def clusters(made: list[tuple[str, str, str | None]], *settings: str, fails: int = 0) -> list[Any]:
     """The first of them fails so many times."""
 
@@ -96,7 +110,7 @@ def test_every_setting_gets_the_runs_that_are_due_and_a_blow_at_a_machine_meets_
         "slow": {"pid1-kill": 5, "node-cut": 3, "api-down": 0},
         "fast": {"pid1-kill": 1, "node-cut": 0, "api-down": 2},
     }
-    measure(clusters(made, "slow", "slow", "fast", "fast"), due, lambda: False, apart=0)
+    measure(clusters(made, "slow", "slow", "fast", "fast"), due, lambda: False)
     assert Counter(made) == {
         ("slow", "pid1-kill", None): 5,
         ("fast", "pid1-kill", None): 1,
@@ -109,18 +123,18 @@ def test_every_setting_gets_the_runs_that_are_due_and_a_blow_at_a_machine_meets_
 
 def test_no_run_begins_when_the_time_is_over() -> None:
     made: list[tuple[str, str, str | None]] = []
-    measure(clusters(made, "a", "a"), {"a": {"pid1-kill": 9, "node-cut": 9}}, lambda: True, apart=0)
+    measure(clusters(made, "a", "a"), {"a": {"pid1-kill": 9, "node-cut": 9}}, lambda: True)
     assert made == []
 
 
 def test_a_run_that_cannot_be_made_is_made_on_a_new_cluster() -> None:
     made: list[tuple[str, str, str | None]] = []
-    measure(clusters(made, "a", fails=1), {"a": {"pid1-kill": 2}}, lambda: False, apart=0)
+    measure(clusters(made, "a", fails=1), {"a": {"pid1-kill": 2}}, lambda: False)
     assert [what for _, what, _ in made] == ["anew", "pid1-kill", "pid1-kill"]
 
 
 def test_one_that_cannot_be_made_there_either_ends_those_of_the_others() -> None:
     made: list[tuple[str, str, str | None]] = []
     with pytest.raises(DevError, match="no leader"):
-        measure(clusters(made, "a", "a", fails=2), {"a": {"pid1-kill": 500}}, lambda: False, apart=0.05)
+        measure(clusters(made, "a", "a", fails=2), {"a": {"pid1-kill": 500}}, lambda: False)
     assert len(made) < 500
