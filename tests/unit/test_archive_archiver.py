@@ -89,9 +89,11 @@ async def test_store_errors_at_every_call_and_crashes_at_any_moment(tmp_path: Pa
     left.append(data.write("00000002.history", b"1\t0/6000000\tpromoted\n"))
     left.append(data.finish(2, 6))
     acknowledged: list[WalName] = []
+    stretch = 1.0
     while left:
+        stretch *= 1.3  # on a slow machine no life would be long enough for one file
         async with running(data, store) as archiver:  # forgets everything each time
-            life = asyncio.get_running_loop().time() + rng.uniform(0.05, 0.6)
+            life = asyncio.get_running_loop().time() + rng.uniform(0.05, 0.6) * stretch
             order = sorted(left, key=lambda n: n.order)
             while order and asyncio.get_running_loop().time() < life:
                 with suppress(TimeoutError):
