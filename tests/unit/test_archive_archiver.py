@@ -62,6 +62,15 @@ async def push(archiver: Archiver, data: DataFolder, name: WalName) -> str:
     return answer.word
 
 
+async def briefly(archiver: Archiver, data: DataFolder, name: WalName) -> str:
+    """A push that is expected to wait in vain. One that is to succeed gets its time: machines differ."""
+    usual, archiver._patience = archiver._patience, 0.5
+    try:
+        return await push(archiver, data, name)
+    finally:
+        archiver._patience = usual
+
+
 async def test_a_backlog_is_stored_ahead_of_the_asking(tmp_path: Path) -> None:
     data, store = DataFolder(tmp_path / "d"), MemoryStore()
     names = [data.finish(1, n, fill=bytes([n])) for n in range(1, 9)]
@@ -209,9 +218,9 @@ async def test_a_replica_keeps_what_the_primary_has_not_stored(tmp_path: Path) -
     data, store = DataFolder(tmp_path / "d"), MemoryStore()
     one, two = data.finish(1, 1), data.finish(1, 2)
     vault(store).put(one, (data.wal / one.text).read_bytes())
-    async with running(data, store, leads=False, patience=0.5) as archiver:
+    async with running(data, store, leads=False) as archiver:
         assert await push(archiver, data, one) == "ok"
-        assert await push(archiver, data, two) == "no"
+        assert await briefly(archiver, data, two) == "no"
         assert two.key(encrypted=True) not in store.objects
         assert archiver.report().error == ""  # waiting is no failure
         archiver.leads = True
@@ -225,9 +234,9 @@ async def test_a_replica_stores_what_nobody_else_does(tmp_path: Path) -> None:
     old, new = data.finish(1, 1), data.finish(1, 2)
     before = time.time() - module.STORES_ITSELF - 10
     os.utime(data.status / f"{old}.ready", (before, before))
-    async with running(data, store, leads=False, patience=0.5) as archiver:
+    async with running(data, store, leads=False) as archiver:
         assert await push(archiver, data, old) == "ok"
-        assert await push(archiver, data, new) == "no"
+        assert await briefly(archiver, data, new) == "no"
     assert [k for k in store.order if k.startswith("wal/")] == [old.key(encrypted=True)]
 
 
@@ -244,16 +253,14 @@ async def test_a_segment_that_was_left_in_its_middle_waits_for_the_one_that_goes
     vault(store).put(left, wal(1, 3, fill=b"old primary's"))
     data.write("00000002.history", b"# a number that was passed over\n")
     data.write("00000005.history", b"1\t0/3800000\tpromoted\n")
-    async with running(data, store, leads=leads, patience=0.3) as archiver:
+    async with running(data, store, leads=leads) as archiver:
         assert await push(archiver, data, before) == "ok"
-        answer = await archiver.push(*data.push_arguments(left))
-        assert answer.word == "no"
+        assert await briefly(archiver, data, left) == "no"
         assert archiver.report().reason == ""
         assert await push(archiver, data, named("00000002.history")) == "ok"
         after = data.finish(5, 3, fill=b"goes on")
         assert await push(archiver, data, named("00000005.history")) == "ok"
         assert await push(archiver, data, after) == "ok"
-        archiver._patience = 20.0
         assert await push(archiver, data, left) == "ok"
         assert archiver.report().reason == ""
     assert vault(store).get(left) == wal(1, 3, fill=b"old primary's")
