@@ -5,6 +5,8 @@ PYTHON_ENV := .venv/bin/python
 NAME ?= dev
 UV := 0.13.9
 export PYTHONPATH := operator:.
+# Many container images set it. Then each of the thousands of processes of a test run compiles all that it imports.
+unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help venv setup lock images cluster cluster-down install generate check unit model test test-long test-faults fuzz kills demo failover creation clean
 

@@ -31,7 +31,9 @@ def variables(project: Path, present: dict[str, str]) -> dict[str, str]:
     """The environment's variables: the project's sources first, whatever else was on the path after them."""
     before = [p for p in present.get("PYTHONPATH", "").split(os.pathsep) if p]
     ours = [str(project / "operator"), str(project)]
-    return {**present, "PYTHONPATH": os.pathsep.join([*ours, *(p for p in before if p not in ours)])}
+    # Without bytecode every process that is measured would first compile all that it imports, as none in an image does.
+    kept = {name: value for name, value in present.items() if name != "PYTHONDONTWRITEBYTECODE"}
+    return {**kept, "PYTHONPATH": os.pathsep.join([*ours, *(p for p in before if p not in ours)])}
 
 
 def enter(module: str, also: tuple[str, ...] = ()) -> None:

@@ -7,6 +7,7 @@ they apply manifests, read objects and Secrets, and connect to what a Secret nam
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
 import shutil
 import subprocess
@@ -17,6 +18,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
+from dev import reads
 from dev.host import CACHE, DevError
 
 Object = dict[str, Any]
@@ -66,6 +68,8 @@ class Kubectl:
 
     def get(self, kind: str, name: str, namespace: str | None = None) -> Object | None:
         """The object, or None when it is not there."""
+        with contextlib.suppress(reads.NotPlain):
+            return reads.of(self.kubeconfig).get(kind, name, namespace)
         text = self.run("get", kind, name, *_scope(namespace), "--ignore-not-found", "-o", "json")
         found: Object | None = json.loads(text) if text.strip() else None
         return found
@@ -79,6 +83,8 @@ class Kubectl:
 
     def list(self, kind: str, namespace: str | None = None, labels: str = "") -> list[Object]:
         """All objects of a kind, in one namespace or in all."""
+        with contextlib.suppress(reads.NotPlain):
+            return reads.of(self.kubeconfig).list(kind, namespace, labels)
         where = _scope(namespace) or ["--all-namespaces"]
         chosen = ["-l", labels] if labels else []
         items: list[Object] = json.loads(self.run("get", kind, *where, *chosen, "-o", "json"))["items"]

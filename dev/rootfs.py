@@ -86,6 +86,17 @@ class Rootfs:
         )
         return [sys.executable, "-I", enter.__file__, json.dumps(asdict(spec)), *argv]
 
+    def compile(self) -> None:
+        """Writes the bytecode of the package for the image's Python, as the image has it; what is up to date stays.
+
+        Programs inside can't write it, and each would take a second longer to start than in a Pod.
+        """
+        owner = self.package.stat()
+        spec = enter.Spec(str(self.path), owner.st_uid, owner.st_gid, binds={PACKAGE: str(self.package)}, env=ENV)
+        inside = ("python", "-m", "compileall", "-q", PACKAGE)
+        # A file that does not compile is told by the test that needs it.
+        succeeds(sys.executable, "-I", enter.__file__, json.dumps(asdict(spec)), *inside)
+
     def run(self, argv: Sequence[str], *, stdin: str | None = None, timeout: float = 120, **how: object) -> str:
         """The output of a program inside that must succeed. `how` is what `command` takes."""
         return run(*self.command(argv, **how), stdin=stdin, timeout=timeout)  # type: ignore[arg-type]  # passed through
@@ -117,7 +128,9 @@ def ensure() -> Rootfs:
             if not path.exists():
                 say(f"exporting {name} to {path}")
                 _export(name, path)
-    return Rootfs(path)
+    rootfs = Rootfs(path)
+    rootfs.compile()
+    return rootfs
 
 
 def _export(image: str, path: Path) -> None:

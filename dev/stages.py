@@ -36,6 +36,7 @@ SERVERS = ("-n", "3", "--dist", "loadfile")
 """Tests of real servers wait for half of their time, and not for the processor."""
 GROUND = "tests/e2e/test_ground.py"
 HISTORIES = "tests/faults/test_histories.py"
+BOTH = '"$0" -m dev.images build & "$0" -m dev.programs --tests; built=$?; wait $! && exit $built'
 FEW = 5
 """So many failures of a stage may be run once more. Below any `--maxfail`: after that some tests were never run."""
 
@@ -99,19 +100,24 @@ def test_stages() -> list[Stage]:
     """From the cheapest to the dearest; set-up that all share comes first, where its failure is seen as its own."""
     python = (sys.executable, "-m")
     return [
-        Stage("set-up: programs", (*python, "dev.programs", "--tests"), limit=3000),
+        # Side by side: the one compiles, the other mostly downloads and unpacks.
+        Stage("set-up: programs and images", ("sh", "-c", BOTH, sys.executable), limit=3000),
         *check_stages(helm=True),
         _pytest("model", "tests/model", 300, *TWO),
         _pytest("monitoring", "tests/monitoring", 300, *TWO, again=True),
-        _pytest("apiserver", "tests/apiserver", 1800, "-m", "not long", *FILES, again=True),
-        Stage("set-up: images", (*python, "dev.images", "build"), limit=1200),
+        _pytest("apiserver", "tests/apiserver", 1800, "-m", "not long", *SERVERS, again=True),
         Stage("set-up: root file system", (*python, "dev.rootfs"), limit=600),
         _pytest("postgres", "tests/postgres", 3300, "-m", "not long", *SERVERS, again=True),
         # The ground's own tests switch nodes off: before anything stands on them. The cluster stays for the next stage.
         _pytest("ground", GROUND, 600, env={"KEEP": "1"}, again=True),
         # A cluster that is ill fails one test after the other, each after minutes of waiting.
         _pytest(
-            *("e2e", "tests/e2e", 3000, f"--ignore={GROUND}", "-m", "not long", "--maxfail=6"),
+            *("e2e", "tests/e2e", 2400, f"--ignore={GROUND}", "-m", "not long and not beside", "--maxfail=6"),
+            env={"KEEP": "1"},
+            again=True,
+        ),
+        _pytest(
+            *("e2e side by side", "tests/e2e", 1800, "-m", "beside and not long", "--maxfail=6", *SERVERS),
             env={"KEEP": "1"},
             again=True,
         ),

@@ -11,7 +11,7 @@ import pytest
 from bench.faults import Nodes
 from bench.history.keep import PodLogs
 from dev import cluster, install
-from dev.host import DevError
+from dev.host import STATE, DevError, lock
 from dev.kubectl import Kubectl
 from dev.product import Cluster
 from tests.e2e.fixtures import Operator, artifacts, namespace, orders, pytest_runtest_makereport
@@ -60,5 +60,6 @@ def lawful(ground: cluster.Ground, orders: Cluster, artifacts: Path) -> Iterator
 @pytest.fixture(scope="session")
 def operator(ground: cluster.Ground, kubectl: Kubectl) -> Operator:
     """The operator of the present sources, installed by its chart."""
-    install.Helm(ground.kubeconfig).install(install.values(ground.load_images()))
+    with lock(STATE / f"install-{NAME}.lock"):  # of tests side by side each process comes here
+        install.Helm(ground.kubeconfig).install(install.values(ground.load_images()))
     return Operator(kubectl)

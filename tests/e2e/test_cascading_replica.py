@@ -8,7 +8,7 @@ from dev.kubectl import Kubectl, wait
 from dev.product import Cluster
 from tests.e2e.inside import Inside
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 
 
 def upstream(cluster: Cluster) -> str | None:

@@ -13,7 +13,7 @@ from dev.s3 import S3Server
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import wait_archived, wait_condition
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.timeout(900), pytest.mark.beside]
 
 BUCKET = "e2e-drill"
 

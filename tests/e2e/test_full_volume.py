@@ -12,7 +12,7 @@ from dev.product import Cluster
 from tests.e2e.inside import VOLUME, Inside, condition_of, events, wait_condition
 
 MB = 1 << 20
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 
 
 def _fill(cluster: Cluster, rows: int = 4, limit: int = 400) -> list[int]:

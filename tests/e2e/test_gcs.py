@@ -15,7 +15,7 @@ from dev.product import Cluster, one_shot, resource
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import wait_archived
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.timeout(900), pytest.mark.beside]
 
 BUCKET = "e2e-gcs"
 END = 300.0  # seconds in which every Backup and Restore here comes to an end, on a busy machine

@@ -16,7 +16,7 @@ from dev.kubectl import Kubectl, wait
 from dev.product import Cluster
 from tests.e2e.inside import Inside
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 
 
 class Consumer:

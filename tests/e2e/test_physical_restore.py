@@ -18,7 +18,7 @@ from dev.product import Cluster, Database, one_shot, resource, s3_store
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import VOLUME, Inside, wait_archived
 
-pytestmark = pytest.mark.timeout(1500)
+pytestmark = [pytest.mark.timeout(1500), pytest.mark.beside]
 
 BUCKET = "e2e-recovery"
 END = 600.0  # seconds in which every Backup and Restore here comes to an end, on a busy machine

@@ -14,7 +14,7 @@ from dev.product import Cluster, s3_store
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import condition_of, wait_condition
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 
 BUCKET = "e2e-wal"
 

@@ -15,7 +15,7 @@ from dev.product import Cluster, one_shot, resource, s3_store
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import condition_of, wait_condition
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.timeout(900), pytest.mark.beside]
 
 BUCKET = "e2e-expiry"
 

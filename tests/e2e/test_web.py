@@ -16,7 +16,7 @@ from dev.kubectl import Kubectl, wait
 from dev.product import Cluster, s3_store
 from tests.e2e.fixtures import Operator
 
-pytestmark = pytest.mark.timeout(1200)
+pytestmark = [pytest.mark.timeout(1200), pytest.mark.beside]
 
 BUCKET, NAME = "e2e-web", "matriarch-web"
 BACKUPS = "/api/database/backup"

@@ -213,7 +213,7 @@ async def test_the_archive_bridges_a_broken_line(far: Far) -> None:
     away.wish(host="127.0.0.99")
     await far.writes(1)
     await far.replays()
-    assert "127.0.0.99" in away.instance.site["problem"]
+    await eventually(lambda: "127.0.0.99" in away.instance.site["problem"], "it says whom it does not reach")
     for row in (2, 3, 4):
         await far.writes(row)
     await far.brings(4)

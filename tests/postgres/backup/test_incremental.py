@@ -105,8 +105,8 @@ def test_under_load_into_s3(server: Postgres, s3server: S3Server, folder: Path, 
         assert (own.parent, own.full, own.increments) == (first.body.id, full.body.id, 2)
         assert second.body.physical is not None
         assert second.body.physical.pages == "passed"
-        assert of(second) < of(full) - (30 << 20)  # all but the quiet table and the catalogues
-        assert own.whole_size > of(second)
+        # Without the quiet table and the catalogues. Not against the full one: the load's table has grown since.
+        assert of(second) < own.whole_size - (30 << 20)
         assert keys_in(store, "running") == []
         below = unpacking.verify(store, second, Tracker(), Stop(), keys=(KEY,))
         assert below == (first.body.name, full.body.name)
