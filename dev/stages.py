@@ -121,7 +121,7 @@ def test_stages() -> list[Stage]:
             env={"KEEP": "1"},
             again=True,
         ),
-        _pytest("histories", HISTORIES, 900),
+        _pytest("histories", HISTORIES, 900, "-m", "not long"),
     ]
 
 
@@ -132,6 +132,7 @@ def long_stages() -> list[Stage]:
         _pytest("apiserver-long", "tests/apiserver", 3600, "-m", "long", *FILES),
         _pytest("postgres-long", "tests/postgres", 3600, "-m", "long"),
         _pytest("e2e-long", "tests/e2e", 3600, f"--ignore={GROUND}", "-m", "long", env={"KEEP": "1"}),
+        _pytest("histories-long", HISTORIES, 1200, "-m", "long", env={"KEEP": "1"}),
         _pytest("faults", "tests/faults", 6 * 3600, f"--ignore={HISTORIES}"),
     ]
 

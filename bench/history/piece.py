@@ -88,13 +88,14 @@ class _Span:
 @dataclass(slots=True)
 class Piece:
     """`run` strikes, heals, waits and checks; it raises only what makes going on pointless. `archive`: must have all
-    WAL in the end."""
+    WAL in the end. `behind`: nanoseconds by which reads may be old."""
 
     cluster: Cluster
     nodes: Nodes
     folder: Path
     rng: random.Random
     archive: Archive | None = None
+    behind: int = 0
     spans: list[_Span] = field(default_factory=list)
     stale: list[tuple[int, int]] = field(default_factory=list)
     stuck: str = ""
@@ -217,7 +218,7 @@ class Piece:
             self.stuck = self.stuck or f"the last read: {type(e).__name__}: {e}"
             return Verdict()
         (self.folder / "final.json").write_text(json.dumps(asdict(there)))
-        return check(ops, there, stale_allowed=self.stale)
+        return check(ops, there, stale_allowed=self.stale, behind=self.behind)
 
     def _hole(self) -> str:
         if self.archive is None:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 import random
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
 
 from bench.history.ground import Ground
-from bench.history.piece import Piece, PieceResult
+from bench.history.piece import SECOND, Piece, PieceResult
 from bench.history.report import table
 from bench.history.schedule import Blow, Round
 from dev.cluster import Ground as Kubernetes
@@ -48,3 +48,19 @@ def test_nothing_is_lost_and_no_read_is_wrong(histories: Ground, artifacts: Path
     assert sum(r.acknowledged for r in result.rounds) > 1000
     assert sum(r.epochs for r in result.rounds) >= 3
     assert result.notes["transitions"] > 30
+
+
+@pytest.mark.long
+@pytest.mark.timeout(840)
+def test_bounded_reads_are_at_most_two_seconds_old(histories: Ground, artifacts: Path) -> None:
+    """Where the old primary says nothing, so that only the wait which these reads give up would be left."""
+    rounds = [Round((Blow(fault, "primary", 0.0, 6.0),)) for fault in ("node-cut", "node-cut-out", "node-kill")]
+    bounded = replace(histories, spec={"replication": {"reads": "bounded"}})
+    bounded.renew()
+    try:
+        piece = Piece(bounded.cluster, bounded.nodes, artifacts / "bounded", random.Random(1), behind=2 * SECOND)
+        result = piece.run(1, 0, rounds)
+    finally:
+        histories.renew()
+    assert (result.stuck, result.violations, result.lost) == ("", (), 0)
+    assert all(r.epochs >= 1 and r.acknowledged > 100 for r in result.rounds)

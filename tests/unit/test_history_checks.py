@@ -229,6 +229,17 @@ def test_a_write_that_was_given_up_may_come_late_and_once(
     assert rules(register.check([*ops, *again])) & {"undone", "stale"}
 
 
+@pytest.mark.parametrize(("begun", "rule"), [(39, None), (41, "stale")])
+def test_a_bounded_read_may_be_so_old_and_no_older(begun: int, rule: str | None) -> None:
+    ops = [
+        op(1, (1, 5), [1, 1], workload="register", kind="write"),
+        op(2, (20, 30), [1, 2], workload="register", kind="write"),
+        op(3, (begun, begun + 2), [1, 1], workload="register", kind="read"),
+    ]
+    assert rules(register.check(ops, behind=10)) == ({rule} if rule else set())
+    assert rules(register.check(ops)) == {"stale"}
+
+
 def test_what_was_read_once_does_not_go_away() -> None:
     ops = [
         op(1, (1, None), [1, 1], workload="register", kind="write", how="info"),

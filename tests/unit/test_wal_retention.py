@@ -193,3 +193,11 @@ def test_no_backup_reaches_less_far_after_any_part_of_the_deletion(
     # And no history is left out of the numbers that PostgreSQL counts up from a backup's timeline.
     lowest = min(b.timeline for b in before.backups)
     assert all(int(name[:8], 16) < lowest for name in gone if name.endswith(".history"))
+
+
+def test_the_segment_that_the_controller_remembers_stays() -> None:
+    """The word of the run that marked was lost. Were this one's lost too, the next would call the archive set back."""
+    files = [segment(1, n) for n in (1, 2, 3, 4)]
+    found = archive(*files, backups=(backup(1, 4),), remembered=segment(1, 2).name)
+    turn = next_step(plan_wal(found, None), Mark(4 * SEGMENT_SIZE, NOW - 2 * WAIT), found)
+    assert (turn.step, turn.gone) == (Step.DELETE, names(segment(1, 1)))

@@ -22,9 +22,14 @@ class Final:
     lists: Mapping[str, Mapping[str, Sequence[int]]]
 
 
-def check(ops: Sequence[Op], final: Final, *, stale_allowed: Sequence[register.Span] = ()) -> Verdict:
-    """Every check of every workload."""
-    verdict = bank.check(ops, final.bank) + register.check(ops, stale_allowed=stale_allowed)
+def check(ops: Sequence[Op], final: Final, *, stale_allowed: Sequence[register.Span] = (), behind: int = 0) -> Verdict:
+    """Every check of every workload.
+
+    `behind`: nanoseconds by which a read may be old. Then the register alone is judged against real time.
+    """
+    verdict = bank.check(ops, final.bank) + register.check(ops, stale_allowed=stale_allowed, behind=behind)
+    if behind:
+        stale_allowed = [(0, max((op.ended or op.invoked for op in ops), default=0))]
     for workload in SETS:
         verdict += sets.check(ops, final.sets[workload], workload=workload)
     for workload, serializable in APPENDS.items():

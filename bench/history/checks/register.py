@@ -18,20 +18,21 @@ WORKLOAD = "register"
 Span = tuple[int, int]
 
 
-def check(ops: Sequence[Op], *, stale_allowed: Sequence[Span] = ()) -> Verdict:
+def check(ops: Sequence[Op], *, stale_allowed: Sequence[Span] = (), behind: int = 0) -> Verdict:
     """Writes are of kind `write`, reads of kind `read`, both with [register, value].
 
     `stale_allowed`: spans of boot time in which the protocol itself lets a deposed primary answer (a paused machine
     that has just resumed, forged resets). Stale reads that ended in one are counted and not judged.
+    `behind`: nanoseconds by which every read may be old (`reads: bounded`).
     """
     mine = [op for op in ops if op.workload == WORKLOAD]
     verdict = Verdict()
     for register in sorted({op.value[0] for op in mine}):
-        verdict += _one(register, [op for op in mine if op.value[0] == register], stale_allowed)
+        verdict += _one(register, [op for op in mine if op.value[0] == register], stale_allowed, behind)
     return verdict
 
 
-def _one(register: int, ops: Sequence[Op], allowed: Sequence[Span]) -> Verdict:
+def _one(register: int, ops: Sequence[Op], allowed: Sequence[Span], behind: int) -> Verdict:
     writes = [op for op in ops if op.kind == "write"]
     reads = [op for op in ops if op.kind == "read" and op.ok]
     begun = _Highest((op.invoked, op.value[1]) for op in writes if op.outcome != "fail")
@@ -42,7 +43,8 @@ def _one(register: int, ops: Sequence[Op], allowed: Sequence[Span]) -> Verdict:
     violations, tolerated, stale = [], 0, 0
     for op in reads:
         value, ended = op.value[1], op.ended or op.invoked
-        floor, seen, ceiling = acknowledged.before(op.invoked), shown.before(op.invoked), begun.before(ended)
+        as_of = op.invoked - behind
+        floor, seen, ceiling = acknowledged.before(as_of), shown.before(as_of), begun.before(ended)
         problem = None
         if value > ceiling or value in refused:
             problem = ("from-nowhere", f"{value} was not written by then, or refused")

@@ -126,10 +126,13 @@ class Holder:
 
         -rw alone: kube-proxy acts at once on the first change that it hears of, and then rests for 1 s. The Services of
         the replicas would come after that in any case, so they do not cost their part of the processor now."""
+        begun = boottime()
         try:
             await self._instance.routing.lead_here(lease.epoch, timeout=1.0)
         except MatriarchError as e:
             log.warning("routing: %s", e)
+        else:
+            log.info("the write Service leads here, %d ms after promotion began", (boottime() - begun) // MILLISECOND)
 
     async def promote(self) -> float:
         instance = self._instance

@@ -125,6 +125,7 @@ def look(
         elsewhere=tuple(elsewhere),
         lost=lost,
         shared=sharing.shared(store, uid, now),
+        remembered=expected.wal if expected is not None else None,
     )
     return Looked(archive, plan_wal(archive, window), _read_mark(store), listing, known)
 

@@ -66,6 +66,8 @@ class Archive:
     """What the store should have and has not, as sentences."""
     shared: str | None = None
     """That another cluster has its backups here too, as a sentence."""
+    remembered: str | None = None
+    """The newest segment that the controller knows of. The next look asks for it, unless this one's word arrives."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,6 +164,8 @@ def next_step(plan: WalPlan, mark: Mark | None, archive: Archive) -> Turn:
 def _up_to(plan: WalPlan, before: int, archive: Archive) -> tuple[str, ...]:
     """What the plan and the mark agree on; histories only once no older WAL than the plan's stays unmarked."""
     ends = {f.name: f.end for f in archive.files}
+    if archive.remembered in plan.gone and (end := ends[archive.remembered]) is not None:
+        before = min(before, end - SEGMENT_SIZE)
     if before >= plan.before:
         return plan.gone
     return tuple(n for n in plan.gone if (end := ends[n]) is not None and end <= before)

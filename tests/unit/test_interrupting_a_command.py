@@ -1,0 +1,46 @@
+"""Ctrl-C lets a command tidy up; a second one ends it although that hangs."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from dev.host import PROJECT
+
+COMMAND = """
+import asyncio, sys
+from matriarch.cli import terminal
+
+async def work():
+    try:
+        print("works", flush=True)
+        await asyncio.sleep(600)
+    finally:
+        print("tidies up", flush=True)
+        await asyncio.to_thread(sys.stdin.readline)  # as a call to a store: it can't be cancelled
+
+terminal.run(work())
+"""
+
+
+@pytest.mark.parametrize(("again", "said"), [(False, "nothing half done"), (True, "what is half done stays")])
+def test_it_says_what_is_left(again: bool, said: str) -> None:
+    env, pipe = {**os.environ, "PYTHONPATH": str(PROJECT / "operator")}, subprocess.PIPE
+    words = [sys.executable, "-c", COMMAND]
+    with subprocess.Popen(words, env=env, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as command:
+        try:
+            assert command.stdout.readline() == "works\n"
+            command.send_signal(signal.SIGINT)
+            assert command.stdout.readline() == "tidies up\n"
+            if again:
+                command.send_signal(signal.SIGINT)
+            else:
+                command.stdin.close()
+            assert command.wait(60) == 130
+            assert said in command.stderr.read()
+        finally:
+            command.kill()
