@@ -17,6 +17,7 @@ T = TypeVar("T")
 
 LEFT_OUT = {"left out": True}
 """Metadata of a field that came later: at its default it is not written, so that older programs read the rest."""
+_PLAIN = (str, int, bool)
 
 
 def encode(value: Any) -> Any:
@@ -49,10 +50,19 @@ def _hints(kind: type) -> dict[str, Any]:
     return typing.get_type_hints(kind)
 
 
+@cache
+def _required(kind: type) -> dict[str, bool]:
+    """Of each field, whether it has no default."""
+    missing = dataclasses.MISSING
+    return {f.name: f.default is missing and f.default_factory is missing for f in dataclasses.fields(kind)}
+
+
 def _decode(kind: Any, value: Any, path: str) -> Any:
-    origin, args = typing.get_origin(kind), typing.get_args(kind)
+    if type(value) is kind and kind in _PLAIN:  # most values, of which a map of a big server has millions
+        return value
     if dataclasses.is_dataclass(kind):
         return _decode_dataclass(typing.cast(type, kind), value, path)
+    origin, args = typing.get_origin(kind), typing.get_args(kind)
     if origin is typing.Literal:
         if value not in args:
             raise ValueError(f"{path}: must be one of {', '.join(map(str, args))}")
@@ -83,13 +93,12 @@ def _decode(kind: Any, value: Any, path: str) -> Any:
 def _decode_dataclass(kind: type, value: Any, path: str) -> Any:
     if not isinstance(value, dict):
         raise ValueError(f"{path}: must be an object")
-    fields = {f.name: f for f in dataclasses.fields(kind)}
+    fields = _required(kind)
     if unknown := sorted(value.keys() - fields.keys()):
         raise ValueError(f"{path}.{unknown[0]}: unknown field")
     hints = _hints(kind)
     given = {name: _decode(hints[name], item, f"{path}.{name}") for name, item in value.items()}
-    for name, f in fields.items():
-        required = f.default is dataclasses.MISSING and f.default_factory is dataclasses.MISSING
+    for name, required in fields.items():
         if required and name not in given:
             raise ValueError(f"{path}.{name}: is missing")
         if given.get(name, 0) is None and not _optional(hints[name]):

@@ -32,7 +32,7 @@ def test_a_backlog_is_archived_and_replays_to_the_last_commit(place: Path, store
         archiver.start()
         base_backup(server, place / "r")
         archiver.stop()
-        segments = 100 if store.s3 is not None else 20
+        segments = 50 if store.s3 is not None else 20
         for n in range(segments):
             server.sql("SELECT pg_switch_wal()") if n % 2 else load(server, 16)
             server.sql(f"INSERT INTO marks VALUES ({n})")

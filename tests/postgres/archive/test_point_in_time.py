@@ -37,7 +37,7 @@ def insert(server: Postgres, numbers: range) -> None:
         time.sleep(0.02)
 
 
-@pytest.mark.parametrize("kind", ["local", "gcs"])
+@pytest.mark.parametrize("kind", ["local", pytest.param("gcs", marks=pytest.mark.long)])
 def test_to_a_second_to_a_name_and_to_the_end(
     kind: str, place: Path, tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -18,7 +18,7 @@ import time
 from collections.abc import Coroutine, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 import asyncpg
 
@@ -60,12 +60,14 @@ class Postgres:
     folder: Path  # short: a socket's path has at most 107 bytes
     port: int = 5432
     process: subprocess.Popen[bytes] | None = None
+    flushes: ClassVar[bool] = True
+    """Whether servers wait for the disk, as those of a benchmark must. What a killed process wrote stays anyway."""
 
     def create(self) -> Postgres:
         self.folder.mkdir(parents=True)
         data = str(self.folder / "data")
         subprocess.run(
-            ["initdb", "-D", data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8", "-k"],
+            ["initdb", "-D", data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8", "-k", "-N"],
             check=True,
             capture_output=True,
         )
@@ -83,7 +85,7 @@ class Postgres:
         folder.mkdir(parents=True)
         where = f"host={self.folder} user=postgres"
         subprocess.run(
-            ["pg_basebackup", "-D", str(folder / "data"), "-d", where, "-R", "-X", "stream", "-c", "fast"],
+            ["pg_basebackup", "-D", str(folder / "data"), "-d", where, "-R", "-X", "stream", "-c", "fast", "-N"],
             check=True,
             capture_output=True,
         )
@@ -93,9 +95,8 @@ class Postgres:
 
     def start(self) -> Postgres:
         with (self.folder / "log").open("ab") as log:
-            self.process = subprocess.Popen(
-                ["postgres", "-D", str(self.folder / "data")], stdout=log, stderr=log, stdin=subprocess.DEVNULL
-            )
+            words = ["postgres", "-D", str(self.folder / "data"), *(() if self.flushes else ("-F",))]
+            self.process = subprocess.Popen(words, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
         for _ in range(300):
             try:
                 self.sql("SELECT 1")

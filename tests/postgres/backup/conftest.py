@@ -30,10 +30,10 @@ def tools(pg_rootfs: Rootfs, short_folder: Path) -> Iterator[Path]:
     folder = short_folder / "bin"
     folder.mkdir()
     install_tools(pg_rootfs.path, folder)
-    before = os.environ["PATH"]
-    os.environ["PATH"] = f"{folder}:{before}"
-    yield folder
-    os.environ["PATH"] = before
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PATH", str(folder), prepend=os.pathsep)
+        patch.setattr(Postgres, "flushes", False)
+        yield folder
 
 
 @pytest.fixture(scope="session")

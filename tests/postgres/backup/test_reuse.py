@@ -344,8 +344,8 @@ def test_a_damaged_pack_is_still_found(store: Counted, old: Path, made: Path, tm
 
 def copy_packs(store: Local) -> tuple[Pack, ...]:
     """Those of the biggest file."""
-    contents = the_map(store)
-    (file,) = (f for f in contents.files if f.path == biggest(store))
+    contents, path = the_map(store), biggest(store)
+    (file,) = (f for f in contents.files if f.path == path)
     return tuple(contents.packs[p.pack] for p in file.pieces)
 
 

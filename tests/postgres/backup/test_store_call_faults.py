@@ -21,7 +21,7 @@ from matriarch.backup.store import Exists
 from matriarch.errors import Refused, Unavailable
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import s3_spec
-from tests.postgres.backup.faultbed import OUTAGE, Hasty, Place, count, proxy, rounds
+from tests.postgres.backup.faultbed import Hasty, Place, count, proxy, rounds
 from tests.postgres.backup.faultproxy import PASSING, Fault, FaultProxy, Request
 
 __all__ = ["proxy"]
@@ -249,7 +249,7 @@ def test_over_tls(fault: Fault, tls_server: S3Server, proxy: FaultProxy, tmp_pat
         spec = s3_spec(secured.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
         assert tls_server.ca_file is not None
         (tmp_path / "credentials" / "ca.crt").write_bytes(tls_server.ca_file.read_bytes())
-        store = S3(spec, Hasty(), outage=OUTAGE)
+        store = S3(spec, Hasty())  # with all its patience: the first call also makes the client
         secured.strike(1, fault)
         store.put("new", SMALL, if_absent=True)
         assert len(secured.struck) == 1
