@@ -59,7 +59,7 @@ model: ## check the protocol's formal model and its mutants (Spin): ARGS="--quic
 	@dev/setup.sh packages venv
 	@$(PYTHON_ENV) -m model.check $(ARGS)
 
-test: ## everything from nothing, then every test; uses a cluster of its own named `test`
+test: ## everything from nothing, then all tests but the long ones; uses a cluster of its own named `test`
 	@dev/setup.sh packages venv
 	@$(PYTHON_ENV) -m dev.stages test
 

@@ -12,7 +12,7 @@ import pytest
 
 from dev import cluster as dev_cluster
 from dev.host import PROJECT
-from dev.kubectl import Kubectl, condition
+from dev.kubectl import Kubectl, condition, wait
 from dev.product import Cluster, one_shot, resource, s3_store
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import condition_of, wait_condition
@@ -45,7 +45,11 @@ def test_the_files_of_a_replica_are_in_the_store(
     assert status["physical"]["pages"] == "passed"
     assert status["physical"]["pagesChecked"] > 1000
     assert status["sizeBytes"] > status["storedBytes"] > 0
-    assert (cluster.get() or {})["status"]["backup"]["lastBackup"] == "files"
+    wait(
+        "its name in the cluster's status",
+        lambda: (cluster.get() or {})["status"].get("backup", {}).get("lastBackup") == "files",
+        timeout=60,
+    )
     cluster.wait_ready(timeout=60)  # the member that was read is as it was
     wait_condition(cluster, "ArchivingWal", "Archiving", timeout=60)
     assert pods <= {pod["metadata"]["uid"] for pod in kubectl.list("pod", namespace)}, "an instance was replaced"

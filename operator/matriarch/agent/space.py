@@ -105,7 +105,8 @@ class Volume:
         instance.nudge()  # the loop writes the settings that follow
         log.warning("the volume: %s", said or "there is room again")
         name = instance.env.instance
-        if now.state == "full" and before.state != "full":
+        # A ballast that went at the same look leaves no full volume to be seen, and writes are stopped all the same.
+        if (now.state == "full" and before.state != "full") or (now.writes_stopped and not before.writes_stopped):
             await self._notices.warn("VolumeFull", f"{name}: {said}")
         elif before.writes_stopped and not now.writes_stopped:
             await self._notices.tell("VolumeHasRoom", f"{name} takes writes again: its volume has room.")
