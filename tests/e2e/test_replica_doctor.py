@@ -107,6 +107,7 @@ def test_a_data_directory_that_cannot_be_read_is_copied_anew(sick: Cluster) -> N
     _follows(sick, replica)
 
 
+@pytest.mark.long  # a minute of waiting for the doctor
 def test_a_paused_replay_is_resumed(sick: Cluster) -> None:
     replica = _replicas(sick)[0]
     before = replica.status()["incarnation"]
