@@ -72,13 +72,44 @@ class Local:
             yield pieces()
 
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
-        upload = _LocalUpload(self._path(key), replace=not if_absent)
+        folder, _, name = key.partition("/")
+        if folder == "manifests":  # while there is room: a folder takes a block
+            with _explained(self._base):
+                self._base.mkdir(mode=0o700, parents=True, exist_ok=True)
+                (self._base / "tombstones").mkdir(mode=0o700, exist_ok=True)
+        try:
+            self._write(key, data, replace=not if_absent)
+        except Unavailable as error:
+            full = error.reason == Reason.STORE_FULL
+            if not (full and folder == "tombstones" and self._link(f"manifests/{name}", key, data)):
+                raise
+
+    def _write(self, key: str, data: bytes, *, replace: bool) -> None:
+        upload = _LocalUpload(self._path(key), replace=replace)
         try:
             upload.write(data)
             upload.finish()
         except BaseException:
             upload.abort()
             raise
+
+    def _link(self, source: str, key: str, data: bytes) -> bool:
+        """Whether `key` is a second name of `source` now, which holds `data`. Raises Exists.
+
+        Deleting a backup is what makes room on a full volume, and begins with a tombstone, a copy of its manifest.
+        """
+        if self.get(source) != data:
+            return False
+        path = self._path(key)
+        try:
+            os.utime(self._path(source))  # a tombstone's age tells whether its deletion is still under way
+            os.link(self._path(source), path)
+            _sync_folder(path.parent)
+        except FileExistsError:
+            raise Exists(path) from None
+        except OSError:
+            return False
+        return True
 
     def upload(self, key: str, *, estimate: int, part: int | None = None) -> _LocalUpload:
         return _LocalUpload(self._path(key), replace=False)
