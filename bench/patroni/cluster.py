@@ -51,11 +51,14 @@ class Patroni:
 
     @property
     def primary(self) -> str:
-        found = self.kubectl.get("endpoints", NAME, self.namespace) or {}
-        leader = found.get("metadata", {}).get("annotations", {}).get("leader")
-        if not leader:
+        if not (leader := self._leader()):
             raise DevError("Patroni has no leader")
-        return str(leader)
+        return leader
+
+    def _leader(self) -> str:
+        """Empty while nobody has the key, as in the middle of every switchover."""
+        found = self.kubectl.get("endpoints", NAME, self.namespace) or {}
+        return str(found.get("metadata", {}).get("annotations", {}).get("leader") or "")
 
     def instances(self) -> Sequence[str]:
         return [f"{NAME}-{number}" for number in range(3)]
@@ -133,7 +136,7 @@ class Patroni:
                 raise DevError(f"Patroni's leader can't be asked to hand over to {instance}: {e}") from e
 
     def wait_primary(self, instance: str, *, timeout: float = 60) -> None:
-        wait(f"{instance} as primary", lambda: self.primary == instance or None, timeout=timeout, show=self.describe)
+        wait(f"{instance} as primary", lambda: self._leader() == instance, timeout=timeout, show=self.describe)
 
     def describe(self) -> str:
         return "\n".join(json.dumps(member) for member in members(self.address())) or "no leader answers"

@@ -18,7 +18,7 @@ from bench.contenders import cluster_name, replaced
 from bench.failover import earlier, faults, main, missing, over, parser, told
 from bench.faults import FAULTS, REQUIRED
 from bench.figures import Figures, Gap
-from bench.patroni.cluster import whole
+from bench.patroni.cluster import Patroni, whole
 from bench.patroni.manifests import SETTINGS, configuration
 from bench.places import wanted
 from bench.records import line
@@ -242,3 +242,11 @@ def test_no_run_begins_after_the_time() -> None:
     assert not over(parser().parse_args([]))
     assert over(parser().parse_args(["--minutes", "-1"]))
     assert not over(parser().parse_args(["--minutes", "1000000"]))
+
+
+def test_the_peer_s_switchover_has_a_moment_without_a_leader() -> None:
+    """It was taken for an ill cluster, which was then made anew."""
+    seen = iter([{"leader": "patroni-0"}, {}, {"leader": "patroni-1"}])
+    kubectl: Any = SimpleNamespace(get=lambda *_: {"metadata": {"annotations": next(seen)}})
+    Patroni(kubectl, "any").wait_primary("patroni-1")
+    assert next(seen, None) is None
