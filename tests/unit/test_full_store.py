@@ -25,7 +25,7 @@ def volume(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
     image.touch()
     os.truncate(image, 300 << 20)
     if not (succeeds(f"mkfs.{request.param}", "-q", image) and succeeds("mount", "-o", "loop", image, place)):
-        pytest.skip("mounting a volume needs root")
+        pytest.skip("a volume of its own needs root, a loop device and mkfs")
     try:
         yield place
     finally:
