@@ -94,9 +94,10 @@ class Patroni:
         if self.kubectl.get("namespace", self.namespace) is None:
             return
         where = ("-n", self.namespace, "-l", SELECTOR, "--ignore-not-found")
-        self.kubectl.run("delete", "statefulset", *where, timeout=120)
+        # Its rights go first: a Patroni outlives its pod's object, and could leave its keys to the next cluster.
+        self.kubectl.run("delete", "rolebinding,statefulset", *where, timeout=120)
         self.kubectl.run("delete", "pod", *where, "--grace-period=0", "--force", timeout=120)
-        kinds = "persistentvolumeclaim,service,endpoints,configmap,secret,role,rolebinding,serviceaccount"
+        kinds = "persistentvolumeclaim,service,endpoints,configmap,secret,role,serviceaccount"
         self.kubectl.run("delete", kinds, *where, timeout=120)
 
     def address(self) -> str:
