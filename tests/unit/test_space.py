@@ -140,3 +140,21 @@ def test_wal_of_former_timelines_goes_where_it_takes_a_sixteenth_of_the_volume(
     former: int, total: int, sheds: bool
 ) -> None:
     assert space.sheds(former, total) is sheds
+
+
+@given(SIZES, st.floats(0, 1), st.floats(0, 1), st.booleans())
+def test_a_primary_waits_only_for_room_with_which_writes_would_go_on(
+    total: int, free: float, temporary: float, released: bool
+) -> None:
+    kept = 0 if released else space.ballast(total)
+    now = Space(total, int(free * 2 * space.ballast(total)), kept, "ok", writes_stopped=True)
+    gone = int(temporary * 2 * space.enough_above(total))
+    goes_on = not seen(now, total, now.free_bytes + gone, kept).writes_stopped
+    assert space.passes(now, gone, 0.0) == goes_on
+
+
+def test_the_room_of_a_released_ballast_does_not_put_off_the_hand_over() -> None:
+    total = 4 * GB
+    now = seen(seen(Space(), total, 0, space.ballast(total)), total, space.ballast(total), 0)
+    assert now.writes_stopped
+    assert not space.passes(now, 0, 0.0)

@@ -111,8 +111,10 @@ def passes(space: Space, temporary: int, stopped_for: float) -> bool:
     """Whether a full volume has room again without anybody's doing: once the `temporary` bytes of queries are gone.
 
     They go with their query, which fails when it finds no more room; a new primary would have ended it, and all others.
+    Room is what lets writes go on, so that of a released ballast is none.
     """
-    return stopped_for < PASSES_WITHIN and space.free_bytes + temporary >= enough_above(space.total_bytes)
+    after = seen(space, space.total_bytes, space.free_bytes + temporary, space.ballast_bytes)
+    return stopped_for < PASSES_WITHIN and not after.writes_stopped
 
 
 def successor(streaming: Mapping[str, Space | None]) -> str | None:
