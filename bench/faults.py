@@ -29,6 +29,9 @@ API_AWAY = 90.0  # seconds that the API server is stopped
 ROUTES_AGAIN = 60.0
 """Seconds until every kube-proxy has heard from an API server that was away: it asks again after 30 s at most, and a
 random time as long (client-go's reflector). Until then a node sends clients where they went before."""
+RESTED = 15.0
+"""Seconds after a full volume, so that two runs take more than a minute: an instance hands over for want of room once
+in that time, and the run after the next may strike it again."""
 
 
 class Nodes(Protocol):
@@ -217,7 +220,7 @@ FAULTS: Mapping[str, Fault] = {
             API_AWAY,
             ROUTES_AGAIN,
         ),
-        Fault("disk-full", "the primary's volume is filled while WAL goes on being written", _disk_full, hold=CUT),
+        Fault("disk-full", "the primary's volume is filled while WAL goes on being written", _disk_full, CUT, RESTED),
         Fault("switchover", "another instance is asked for as primary", _switchover),
     )
 }
