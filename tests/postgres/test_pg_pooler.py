@@ -15,7 +15,7 @@ import pytest
 from dev.rootfs import Rootfs
 from matriarch.agent import poolers
 from matriarch.agent.tls import Tls
-from matriarch.errors import Refused
+from matriarch.errors import Refused, Unavailable
 from matriarch.postgres.pgbouncer import POOLER_ROLE, Pool, render
 from tests.postgres.pgbox import Box, Member, eventually
 from tests.postgres.pgpooler import Pooler, Service, pair, pooler, service
@@ -87,6 +87,34 @@ async def test_a_pause_that_leads_to_nothing_ends_when_it_is_called_off(pooler: 
     assert not waiting.done()
     pooler.gate.resume()
     assert await asyncio.wait_for(waiting, 2.0) == 1
+
+
+async def test_a_primary_that_leaves_is_spared_logins(pooler: Pooler, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each would prolong its stop. That the switchover is called off is heard all the same."""
+    looks: list[float] = []
+
+    async def look(seconds: float) -> None:
+        looks.append(seconds)
+        raise Unavailable("nobody")
+
+    monkeypatch.setattr("matriarch.agent.pooler.gate.LATER", 600.0)
+    monkeypatch.setattr(pooler.gate, "_meet", look)
+    assert await pooler.gate.pause(1.0)
+    await asyncio.sleep(0.3)
+    pooler.gate.resume()
+    await eventually(lambda: not pooler.gate.held, "clients go on")
+    assert looks == []
+
+
+async def test_the_successor_of_a_primary_that_never_ends_is_found(
+    pair: tuple[Member, Member], service: Service, pooler: Pooler
+) -> None:
+    """As when its disk hangs in the middle of the switchover: the sentinel stays."""
+    _, two = pair
+    assert await pooler.gate.pause(1.0)
+    await two.server.promote(2)
+    service.target = two
+    await eventually(lambda: pooler.gate.sees == "orders-2", "the successor is found")
 
 
 async def test_a_pause_waits_for_transactions_no_longer_than_its_limit(pooler: Pooler) -> None:

@@ -90,13 +90,15 @@ class Gate:
         if not self.held:
             self._hold(self._sentinel.identity if self._sentinel is not None else None, seconds + HOLD)
         end = asyncio.get_running_loop().time() + seconds
+        nap = 0.002  # most transactions are over at once, and clients wait from now on
         while self.held and (left := end - asyncio.get_running_loop().time()) > 0:
             try:
                 if not await self._busy(timeout=left):
                     return True
             except MatriarchError as e:
                 log.warning("pausing: %s", e)
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(nap)
+            nap = min(2 * nap, 0.01)
         return False
 
     def resume(self) -> None:
@@ -150,15 +152,19 @@ class Gate:
         pause = asyncio.create_task(self._pause(seconds))
         loop = asyncio.get_running_loop()
         began = loop.time()
-        limit = SHORTEST
+        limit = SHORTEST if before is None else 2 * SHORTEST  # an heir keeps the look at its door until it opens
         try:
-            while loop.time() - began < seconds and not self._released.is_set():
+            while loop.time() - began < seconds:
+                await self._while_there(before)
+                if self._released.is_set():
+                    break
                 asked = loop.time()
                 try:
                     found = await self._meet(limit)
                 except Unavailable:
                     if loop.time() - asked >= limit:
                         limit = min(limit * 2, LONGEST)
+                        continue  # it has waited enough
                 else:
                     if found.identity != before and not found.lost.is_set():
                         self._forget()
@@ -176,6 +182,19 @@ class Gate:
             self._pausing.close()
             await self._resume()
             log.info("clients were held for %.0f ms", (loop.time() - began) * 1000)
+
+    async def _while_there(self, before: Identity | None) -> None:
+        """Until the primary that leaves has ended the sentinel: a look before that is one more login there, at the cost
+        of the stop that clients wait for. No longer than `LATER`, for one whose disk hangs ends nothing."""
+        sentinel = self._sentinel
+        if sentinel is None or sentinel.identity != before or sentinel.lost.is_set():
+            return
+        news = [asyncio.create_task(event.wait()) for event in (sentinel.lost, self._released)]
+        try:
+            await asyncio.wait(news, timeout=LATER, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for one in news:
+                one.cancel()
 
     async def _pause(self, seconds: float) -> None:
         try:
