@@ -23,7 +23,7 @@ from bench.patroni.manifests import SETTINGS, configuration
 from bench.places import wanted
 from bench.records import line
 from dev.host import DevError
-from tests.unit.test_bench_records import RUN
+from tests.tools.test_bench_records import RUN
 
 
 @pytest.mark.parametrize(
