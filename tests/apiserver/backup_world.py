@@ -49,11 +49,6 @@ class Clocked(Env):
         return datetime.fromtimestamp(datetime.now(UTC).timestamp() + self.ahead[0], UTC)
 
 
-def writes(count: int, every: int) -> list[Any]:
-    """Parameters of a test whose controller dies before each of its writes; `make test` takes one of so many."""
-    return [pytest.param(n, marks=() if n % every == 0 else pytest.mark.long) for n in range(count)]
-
-
 class Dying(BaseException):
     """The controller's process ends here."""
 

@@ -16,6 +16,7 @@ from tests.apiserver.backup_world import IMAGE, S3, SYSTEM, Dying, World, backup
 from tests.apiserver.backup_world import task as task_of
 
 
+@pytest.mark.core
 async def test_a_backup_by_hand_becomes_a_job_and_then_complete(world: World) -> None:
     await world.credentials()
     await world.cluster()
@@ -67,6 +68,7 @@ async def test_no_job_runs_under_the_account_of_somebody_else(world: World) -> N
     assert pod.get("serviceAccountName", "default") == "default"
 
 
+@pytest.mark.core
 async def test_the_job_s_pod_is_restricted_bounded_and_holds_no_secret(world: World) -> None:
     await world.credentials()
     await world.cluster()

@@ -11,7 +11,7 @@ import pytest
 from matriarch.backup.jobresult import DatabaseResult, RestoreResult, Result
 from matriarch.backup.jobspec import Reason
 from matriarch.kube.client import Object
-from tests.apiserver.backup_world import KEY_TEXT, S3, SYSTEM, Dying, World, backup_result, condition, failure, writes
+from tests.apiserver.backup_world import KEY_TEXT, S3, SYSTEM, Dying, World, backup_result, condition, failure
 from tests.apiserver.backup_world import task as task_of
 
 FILE = "backup-2026-03-01T02:00:00.000Z-abcdef2345.sql.gz.enc"
@@ -51,6 +51,7 @@ def states(restore: Object) -> dict[str, str]:
     return {step["name"]: step["state"] for step in restore["status"]["steps"]}
 
 
+@pytest.mark.core
 async def test_into_a_new_cluster_step_by_step(world: World) -> None:
     await source(world)
     overrides = {"instances": 1, "parameters": {"work_mem": "8MB"}}
@@ -295,7 +296,7 @@ async def test_a_restore_job_that_vanished_is_never_repeated(world: World) -> No
     assert await world.jobs("restore") == []
 
 
-@pytest.mark.parametrize("dies_before", writes(24, 4))
+@pytest.mark.parametrize("dies_before", range(24))
 async def test_a_controller_that_dies_before_any_of_its_writes_restores_once(world: World, dies_before: int) -> None:
     """Every write of the way is the last one of some controller; the Jobs that ran are counted by what was let go."""
     await source(world)

@@ -40,6 +40,7 @@ async def complete(world: World, name: str) -> Object:
     return await world.look("Backup", name)
 
 
+@pytest.mark.core
 async def test_a_backup_when_it_is_due_named_by_its_time(world: World) -> None:
     await world.credentials()
     await world.cluster()
@@ -95,6 +96,7 @@ async def test_no_second_backup_while_one_is_at_work_and_none_while_suspended(wo
     assert len(await world.kube.list("Backup", world.namespace)) == 2
 
 
+@pytest.mark.core
 async def test_retention_follows_a_success_and_takes_the_records_along(world: World) -> None:
     await world.credentials()
     await world.cluster()

@@ -12,12 +12,12 @@ from matriarch import pki
 from matriarch.controller.databasecluster import MEANWHILE
 from matriarch.decide.leasetext import from_manifest
 from matriarch.resources import names
-from tests.apiserver.backup_world import writes
 from tests.apiserver.cluster_world import EXPECTED, KEPT, KEPT_SECRETS, ClusterWorld, Dying, cluster_world
 
 __all__ = ["cluster_world"]
 
 
+@pytest.mark.core
 async def test_one_round_makes_everything(cluster_world: ClusterWorld) -> None:
     made = await cluster_world.create()
     await cluster_world.reconcile()
@@ -33,6 +33,7 @@ async def test_one_round_makes_everything(cluster_world: ClusterWorld) -> None:
     assert (lease.epoch, lease.bootstrap, lease.holder) == (0, "orders-1", None)
 
 
+@pytest.mark.core
 async def test_a_second_round_writes_nothing(cluster_world: ClusterWorld) -> None:
     await cluster_world.create()
     await cluster_world.reconcile(2)
@@ -170,7 +171,7 @@ async def test_pods_know_their_volume_and_secrets_work_together(cluster_world: C
     assert pki.text(app, "uri") == f"postgresql://app:{password}@orders-rw.{cluster_world.namespace}.svc:5432/app"
 
 
-@pytest.mark.parametrize("step", writes(33, 4)[1:])
+@pytest.mark.parametrize("step", range(1, 33))
 async def test_a_controller_that_dies_anywhere_leaves_what_the_next_one_finishes(
     cluster_world: ClusterWorld, step: int
 ) -> None:

@@ -69,6 +69,7 @@ async def until(fn: Callable[[], Awaitable[object]], seconds: float = 60) -> Non
             await asyncio.sleep(0.05)
 
 
+@pytest.mark.core
 async def test_events_make_and_mend(cluster_world: ClusterWorld) -> None:
     async def pods() -> bool:
         found = await cluster_world.kube.list("Pod", cluster_world.namespace)

@@ -104,6 +104,7 @@ def test_kubectl_diff_of_what_was_applied_is_empty(crds: Kubectl, namespace: str
         assert crds.run("diff", "-n", namespace, *flags, "-f", "-", stdin=json.dumps(objects)) == ""
 
 
+@pytest.mark.core
 def test_a_misspelt_field_is_refused_with_its_name(crds: Kubectl, namespace: str) -> None:
     with pytest.raises(KubectlError, match=r'strict decoding error: unknown field "spec.instnces"'):
         _apply(crds, namespace, manifest("DatabaseCluster", {"instnces": 3}))
@@ -143,6 +144,7 @@ def test_storage_can_shrink_to_what_the_volumes_have_and_no_further(http: Http, 
     assert _status(http, namespace, larger, "matriarch-controller") == (200, "")
 
 
+@pytest.mark.core
 def test_status_is_a_subresource_with_a_map_of_conditions(crds: Kubectl, http: Http, namespace: str) -> None:
     http.create({**manifest("DatabaseCluster"), "status": {"phase": "Healthy"}}, namespace)
     status = http.get("DatabaseCluster", namespace, "orders")["status"]
@@ -197,6 +199,7 @@ def _apply(kubectl: Kubectl, namespace: str, obj: Any, *flags: str) -> str:
 
 
 @pytest.mark.parametrize("path", SAMPLES, ids=lambda p: p.name)
+@pytest.mark.core
 def test_every_sample_is_accepted_and_applied_twice_changes_nothing(crds: Kubectl, namespace: str, path: Path) -> None:
     crds.run("apply", "-n", namespace, "--validate=strict", "-f", path)
     assert crds.run("diff", "-n", namespace, "-f", path) == ""

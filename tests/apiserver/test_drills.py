@@ -64,6 +64,7 @@ async def drilled(world: World, **spec: Any) -> tuple[Object, Object, Object]:
     return schedule, backup, job
 
 
+@pytest.mark.core
 async def test_the_newest_backup_is_drilled_by_a_job_that_can_change_nothing(world: World) -> None:
     _, backup, job = await drilled(world)
     schedule = await world.look("BackupSchedule", "hourly")

@@ -77,6 +77,7 @@ def _by_name(objects: list[Object]) -> dict[tuple[str, str, str], Object]:
     ("folder", "values"),
     [("base", []), ("namespaced", [f"--set=watchNamespace={NAMESPACE}", "--set=rbac.aggregateClusterRoles=false"])],
 )
+@pytest.mark.core
 def test_helm_and_kustomize_give_the_same_objects(folder: str, values: list[str]) -> None:
     by_helm, by_kustomize = _by_name(_template(*values)), _by_name(_kustomize(folder))
     # Helm makes the namespace by --create-namespace.
@@ -178,6 +179,7 @@ def test_a_second_apply_changes_nothing(kubectl: Kubectl, installed: Path) -> No
 
 
 @pytest.mark.parametrize("name", ["matriarch", "matriarch-web"])
+@pytest.mark.core
 def test_its_pods_pass_the_restricted_standard(kubectl: Kubectl, installed: Path, name: str) -> None:
     del installed
     template = _by_name(_template("--set=web.tls.secretName=mine"))["Deployment", NAMESPACE, name]["spec"]["template"]
@@ -273,6 +275,7 @@ def _right(kind: str, verb: str, subresource: str = "") -> tuple[str, str, str]:
     return KINDS[kind].group, KINDS[kind].plural + subresource, verb
 
 
+@pytest.mark.core
 def test_the_operator_may_do_what_its_sources_do(rights: set[tuple[str, str, str]]) -> None:
     calls = _calls()
     assert len(calls) > 30
@@ -338,6 +341,7 @@ def test_no_right_is_more_than_is_needed(rights: set[tuple[str, str, str]]) -> N
     assert rights - needed == set()
 
 
+@pytest.mark.core
 def test_the_real_authorizer_agrees(kubectl: Kubectl, installed: Path) -> None:
     del installed
     who = f"--as=system:serviceaccount:{NAMESPACE}:matriarch"

@@ -38,6 +38,7 @@ def config_map(namespace: str, name: str = "a", **data: str) -> Object:
     return {"kind": "ConfigMap", "metadata": {"name": name, "namespace": namespace, "labels": labels}, "data": data}
 
 
+@pytest.mark.core
 async def test_what_is_there_and_what_is_not(kube: Kube, namespace: str) -> None:
     assert await kube.get("ConfigMap", namespace, "a") is None
     made = await kube.create(config_map(namespace, x="1"))
@@ -50,6 +51,7 @@ async def test_what_is_there_and_what_is_not(kube: Kube, namespace: str) -> None
     assert not await kube.delete("ConfigMap", namespace, "a")
 
 
+@pytest.mark.core
 async def test_a_replace_names_the_version_that_it_read(kube: Kube, namespace: str) -> None:
     made = await kube.create(config_map(namespace, x="1"))
     await kube.replace({**made, "data": {"x": "2"}})

@@ -11,7 +11,7 @@ from matriarch.backup.jobspec import Moment, Reason
 from matriarch.decide.lease import Filling
 from matriarch.kube.client import Object
 from matriarch.resources import names
-from tests.apiserver.backup_world import IMAGE, S3, SHA, Dying, World, condition, failure, writes
+from tests.apiserver.backup_world import IMAGE, S3, SHA, Dying, World, condition, failure
 from tests.apiserver.backup_world import task as task_of
 from tests.apiserver.recovery_world import (
     NEW_SYSTEM,
@@ -27,6 +27,7 @@ from tests.apiserver.recovery_world import (
 )
 
 
+@pytest.mark.core
 async def test_to_a_moment_step_by_step(world: World) -> None:
     await source(world)
     await physical(world, "good", 2)
@@ -260,7 +261,7 @@ async def test_a_cluster_that_is_deleted_meanwhile_ends_the_job(world: World) ->
     assert left == [], "it fills a volume that nobody wants"
 
 
-@pytest.mark.parametrize("dies_before", writes(24, 4))
+@pytest.mark.parametrize("dies_before", range(24))
 async def test_a_controller_that_dies_before_any_of_its_writes(world: World, dies_before: int) -> None:
     await source(world)
     await physical(world, "good", 2)

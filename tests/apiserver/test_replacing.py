@@ -22,7 +22,7 @@ from matriarch.decide.lease import Filling, LeaseState
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.config import KEY
-from tests.apiserver.backup_world import S3, SYSTEM, Dying, World, condition, failure, writes
+from tests.apiserver.backup_world import S3, SYSTEM, Dying, World, condition, failure
 from tests.apiserver.backup_world import task as task_of
 from tests.apiserver.recovery_world import NEW_SYSTEM, checked, file_of, physical, recovered
 from tests.apiserver.replacing_world import INSTANCES, Orders, hear, orders_of
@@ -113,6 +113,7 @@ async def test_summaries_that_an_agent_is_behind_are_in_the_status_and_a_figure(
     assert METRICS.clusters[world.namespace, "orders"]["matriarch_wal_summaries_behind_bytes"] == 1 << 30
 
 
+@pytest.mark.core
 async def test_step_by_step(world: World) -> None:
     orders = await orders_of(world)
     before = await orders.lease()
@@ -413,7 +414,7 @@ async def test_a_cluster_that_is_deleted_while_it_is_held_up(world: World, polic
     assert await orders.pods() == list(INSTANCES)
 
 
-@pytest.mark.parametrize("dies_before", writes(30, 5))
+@pytest.mark.parametrize("dies_before", range(30))
 async def test_a_controller_that_dies_before_any_of_its_writes(world: World, dies_before: int) -> None:
     """Both reconcilers die with it; what is replaced is replaced once, and only by a Job that ended well."""
     orders = await orders_of(world)

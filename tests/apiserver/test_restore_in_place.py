@@ -110,6 +110,7 @@ async def closed(world: World, orders: Orders) -> Object:
     return await world.look("Restore", "back")
 
 
+@pytest.mark.core
 async def test_step_by_step(world: World) -> None:
     orders = await world_of(world)
     await asked(world)
@@ -156,6 +157,7 @@ async def test_step_by_step(world: World) -> None:
     assert (await world.look("Backup", "meanwhile"))["status"]["phase"] == "Running"
 
 
+@pytest.mark.core
 async def test_when_it_fails_all_is_as_it_was(world: World) -> None:
     orders = await world_of(world)
     await asked(world)

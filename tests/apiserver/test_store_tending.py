@@ -56,6 +56,7 @@ def found(**more: Any) -> Result:
     return Result(ok=True, task="tend", reason=Reason.COMPLETED, message="Done.", tend=TendResult(**told))
 
 
+@pytest.mark.core
 async def test_a_job_after_a_backup_that_alone_may_delete_and_comes_back_for_what_it_marked(world: World) -> None:
     backup = await archived(world, recoveryWindowDays=7)
     cluster, store = await look(world)

@@ -165,6 +165,7 @@ async def complete(world: World, name: str, file: str) -> Object:
     return await world.kube.apply_status(obj, manager="test")
 
 
+@pytest.mark.core
 async def test_a_backup_is_made_and_watched(world: World, web: Replicas, callers: Callers) -> None:
     await world.cluster()
     made = await web.ask("POST", BACKUPS, callers.editor, {"action": "create", "method": "physical"})
@@ -177,6 +178,7 @@ async def test_a_backup_is_made_and_watched(world: World, web: Replicas, callers
     assert made.body["watch"] == made.headers["Location"]
 
 
+@pytest.mark.core
 async def test_rights_are_the_caller_s(world: World, web: Replicas, callers: Callers) -> None:
     await world.cluster()
     for method, path, body in (

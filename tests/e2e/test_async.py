@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import uuid
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -15,7 +16,7 @@ from dev.kubectl import Kubectl, wait
 from dev.product import Cluster
 from tests.e2e.inside import condition_of, wait_condition
 
-pytestmark = [pytest.mark.timeout(900), pytest.mark.long]
+pytestmark = pytest.mark.timeout(900)
 
 ASYNC: dict[str, Any] = {"sync": {"mode": "async"}}
 
@@ -23,7 +24,7 @@ ASYNC: dict[str, Any] = {"sync": {"mode": "async"}}
 @pytest.fixture(scope="module")
 def events(kubectl: Kubectl, operator: object) -> Iterator[Cluster]:
     """A cluster of three in mode async, with a node for each."""
-    namespace = "asynchronous"
+    namespace = f"async-{uuid.uuid4().hex[:6]}"
     kubectl.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}})
     cluster = Cluster(kubectl, namespace, "events")
     cluster.apply(replication=ASYNC)
@@ -40,6 +41,7 @@ def _mode(cluster: Cluster, mode: str, timeout: float = 60) -> None:
     wait(f"{cluster.name} in mode {mode}", is_so, timeout=timeout, show=cluster.describe)
 
 
+@pytest.mark.core
 def test_no_commit_waits_and_the_condition_says_so(events: Cluster) -> None:
     events.wait_ready(timeout=240)
     _mode(events, "async")
@@ -60,6 +62,7 @@ def test_what_comes_back_or_hands_over_loses_nothing(
     assert condition_of(events, "PossibleLoss") == {}
 
 
+@pytest.mark.core
 def test_a_primary_that_stays_away_is_replaced_and_the_loss_is_said(
     events: Cluster, nodes: Nodes, artifacts: Path
 ) -> None:
@@ -86,6 +89,7 @@ def test_without_the_api_server_the_primary_stops_and_comes_back(
     assert seen.lost == ()
 
 
+@pytest.mark.core
 def test_the_mode_changes_under_load_in_both_directions(events: Cluster, artifacts: Path) -> None:
     events.wait_ready(timeout=240)
     with Load(events.database(), artifacts / "load-mode.log") as load:

@@ -170,6 +170,8 @@ def test_a_backup_by_hand_reads_a_replica_and_is_unreadable_in_the_store(shop: S
     assert "condition met" in shown
 
 
+@pytest.mark.core
+@pytest.mark.beside
 def test_restored_into_a_new_cluster_every_table_is_the_same(shop: Shop) -> None:
     shop.backup("for-new")
     before = fingerprints(shop.cluster.database())

@@ -9,6 +9,7 @@ from dev.kubectl import Kubectl, KubectlError, condition
 from dev.product import Cluster
 
 
+@pytest.mark.core
 def test_three_instances_become_ready_and_the_status_tells_each_role(orders: Cluster) -> None:
     status = orders.wait_ready()["status"]
     roles = sorted(instance["role"] for instance in status["instanceStatuses"])
@@ -21,6 +22,7 @@ def test_three_instances_become_ready_and_the_status_tells_each_role(orders: Clu
     assert status["effective"]["sync"] == {"mode": "quorum", "number": 1, "durability": "required"}
 
 
+@pytest.mark.core
 def test_pods_carry_their_roles_as_labels(orders: Cluster) -> None:
     orders.wait_ready()
     pods = orders.kubectl.list("pod", orders.namespace, f"matriarch.dev/cluster={orders.name}")
@@ -29,6 +31,7 @@ def test_pods_carry_their_roles_as_labels(orders: Cluster) -> None:
     assert set(roles.values()) == {"replica"}
 
 
+@pytest.mark.core
 def test_the_plain_uri_works_from_outside_and_writes(orders: Cluster) -> None:
     database = orders.database()
     database.execute("CREATE TABLE IF NOT EXISTS hello (who text); INSERT INTO hello VALUES ('world')")
@@ -46,6 +49,7 @@ def test_the_secret_has_every_form_that_clients_like(orders: Cluster) -> None:
     assert "?" not in secret["uri"], "drivers hand options they don't know to the server"
 
 
+@pytest.mark.core
 def test_writes_wait_for_a_replica_and_nothing_is_switched_off(orders: Cluster) -> None:
     database = orders.database()
     shown = {name: database.value(f"SHOW {name}") for name in ("fsync", "full_page_writes", "synchronous_commit")}
@@ -54,6 +58,7 @@ def test_writes_wait_for_a_replica_and_nothing_is_switched_off(orders: Cluster) 
     assert database.value("SHOW data_checksums") == "on"
 
 
+@pytest.mark.core
 def test_the_superuser_cannot_log_in(orders: Cluster) -> None:
     assert orders.kubectl.get("secret", f"{orders.name}-superuser", orders.namespace) is None
     secret = orders.credentials()
@@ -64,6 +69,7 @@ def test_the_superuser_cannot_log_in(orders: Cluster) -> None:
     assert other.value("SELECT rolsuper FROM pg_roles WHERE rolname = current_user") is False
 
 
+@pytest.mark.core
 def test_replicas_answer_reads_and_refuse_writes(orders: Cluster) -> None:
     uri = orders.credentials()["uri"].replace(f"{orders.name}-rw", f"{orders.name}-ro")
     replica = type(orders.database())(uri, orders.kubectl.resolve(uri))
@@ -72,6 +78,7 @@ def test_replicas_answer_reads_and_refuse_writes(orders: Cluster) -> None:
         replica.execute("CREATE TABLE nowhere ()")
 
 
+@pytest.mark.core
 def test_a_second_apply_changes_nothing(orders: Cluster) -> None:
     """As Git tools do it: what the API server would store is what it has."""
     before = orders.wait_ready()
@@ -92,6 +99,7 @@ def test_conditions_of_a_healthy_cluster_are_what_git_tools_read(orders: Cluster
     )
 
 
+@pytest.mark.core
 def test_every_connection_is_encrypted_by_the_clusters_own_authority(orders: Cluster, kubectl: Kubectl) -> None:
     """A client that checks everything is content with the CA that the cluster gives out."""
     instance = orders.primary

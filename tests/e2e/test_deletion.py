@@ -31,6 +31,7 @@ def gone(cluster: Cluster) -> None:
     )
 
 
+@pytest.mark.beside
 def test_data_is_kept_and_adopted_by_a_resource_of_the_same_name(kept: Cluster) -> None:
     password = kept.credentials()["password"]
     identifier = kept.status()["systemIdentifier"]
@@ -49,6 +50,7 @@ def test_data_is_kept_and_adopted_by_a_resource_of_the_same_name(kept: Cluster) 
     assert kept.database().value("SELECT count(*) FROM facts") == 1000
 
 
+@pytest.mark.beside
 def test_deletion_policy_delete_removes_the_volumes(kubectl: Kubectl, namespace: str) -> None:
     cluster = Cluster(kubectl, namespace, "brief")
     cluster.apply(instances=1, deletionPolicy="Delete")

@@ -20,16 +20,21 @@ def bench(orders: Cluster, nodes: Nodes, artifacts: Path) -> Bench:
     return Bench(orders, nodes, artifacts / "load")
 
 
-@pytest.mark.parametrize("fault", ["postmaster-kill", "pod-delete-now", "pod-delete", "pid1-kill", "node-cut"])
+@pytest.mark.parametrize(
+    "fault",
+    [pytest.param("postmaster-kill", marks=pytest.mark.core), "pod-delete-now", "pod-delete", "pid1-kill", "node-cut"],
+)
 def test_nothing_acknowledged_is_lost_and_the_cluster_heals(bench: Bench, fault: str) -> None:
     seen = bench.run(FAULTS[fault])
     assert seen.lost == ()
     assert not seen.gap.open_end, "writes never came back"
+    assert bench.healed
 
 
+@pytest.mark.core
 def test_the_write_service_follows(bench: Bench, orders: Cluster) -> None:
     before = orders.primary
-    bench.run(FAULTS["pod-delete-now"])
+    assert bench.run(FAULTS["pod-delete-now"]).lost == ()
     assert orders.primary != before
     address = orders.database().value("SELECT host(inet_server_addr())")
     assert address == orders.pod(orders.primary)["status"]["podIP"]
@@ -37,7 +42,6 @@ def test_the_write_service_follows(bench: Bench, orders: Cluster) -> None:
     assert [a for s in slices for e in s["endpoints"] or [] for a in e["addresses"]] == [address]
 
 
-@pytest.mark.long  # the next test has such an outage too, and the histories
 def test_an_api_server_that_is_away_stops_no_write(bench: Bench, orders: Cluster) -> None:
     before = orders.primary
     seen = bench.run(FAULTS["api-down"])

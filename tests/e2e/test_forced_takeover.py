@@ -53,7 +53,7 @@ def _lose(cluster: Cluster, *instances: str) -> None:
 
 @pytest.mark.parametrize(
     "comes_back",
-    [pytest.param(False, id="for-good"), pytest.param(True, id="comes-back", marks=pytest.mark.long)],
+    [pytest.param(False, id="for-good"), pytest.param(True, id="comes-back")],
 )
 def test_two_instances_of_which_one_led_alone_and_is_lost(
     kubectl: Kubectl, namespace: str, nodes: Nodes, comes_back: bool

@@ -98,7 +98,6 @@ def test_a_lease_from_before_a_failover_leads_nobody(orders: Cluster, nodes: Nod
     assert events(orders, "LeaseRolledBack")
 
 
-@pytest.mark.long
 def test_the_pod_that_an_older_lease_names_does_not_lead_by_it(orders: Cluster, operator: Operator) -> None:
     """Nobody repairs it here, and the former primary starts anew into it: its peers know better."""
     orders.wait_ready(timeout=300)
@@ -124,7 +123,6 @@ def test_the_pod_that_an_older_lease_names_does_not_lead_by_it(orders: Cluster, 
     assert orders.database().value("SELECT count(*) FROM lease_t") >= 2
 
 
-@pytest.mark.long
 def test_without_a_holder_every_member_must_answer(
     kubectl: Kubectl, namespace: str, nodes: Nodes, operator: Operator
 ) -> None:

@@ -15,7 +15,7 @@ from dev.product import Cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import Inside
 
-pytestmark = [pytest.mark.timeout(1500), pytest.mark.long]  # it downloads packages and builds an image
+pytestmark = [pytest.mark.timeout(1500), pytest.mark.beside]
 
 _APT = """RUN --mount=type=secret,id=apt --mount=type=secret,id=sources --mount=type=secret,id=ca \\
     if [ -s /run/secrets/apt ]; then export APT_CONFIG=/run/secrets/apt; fi; """

@@ -22,6 +22,7 @@ pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 BUCKET = "e2e-physical"
 
 
+@pytest.mark.core
 def test_the_files_of_a_replica_are_in_the_store(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:

@@ -120,6 +120,7 @@ def test_a_moment_out_of_reach_is_refused_and_nothing_is_made(ledger: Ledger) ->
     assert ledger.kubectl.get("pvc", "never-1", ledger.namespace) is None
 
 
+@pytest.mark.core
 def test_exactly_what_was_committed_before_a_random_moment(ledger: Ledger) -> None:
     first, last = min(ledger.commits.values()), max(ledger.commits.values())
     moment = first + (last - first) * random.random()  # another one each time
@@ -227,7 +228,6 @@ def test_in_place_everything_is_as_it_was_at_that_moment(ledger: Ledger) -> None
     cluster.wait_ready(timeout=END)
 
 
-@pytest.mark.long  # recovery to the latest is in tests/postgres, too
 def test_the_end_of_the_archive_under_the_name_of_the_lost_cluster(ledger: Ledger) -> None:
     ledger.kubectl.delete("databasecluster", "ledger", ledger.namespace)
     for kind, name in (("pvc", "ledger-1"), ("pvc", "ledger-2"), ("lease", "ledger")):

@@ -12,13 +12,12 @@ from dev.product import Cluster, one_shot, resource, s3_store
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import Inside, wait_archived, wait_condition
 
-pytestmark = pytest.mark.timeout(1500)
+pytestmark = [pytest.mark.timeout(1500), pytest.mark.beside]
 
 BUCKET = "e2e-far"
 END = 600.0  # seconds, on a busy machine
 
 
-@pytest.mark.long  # it waits for the archive again and again; tests/postgres/test_pg_source_archive.py has the parts
 def test_it_follows_the_archive_alone_and_takes_over(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:

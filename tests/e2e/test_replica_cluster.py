@@ -13,7 +13,7 @@ from dev.product import Cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import Inside, condition_of, wait_condition
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
+pytestmark = pytest.mark.timeout(1200)
 
 Object = dict[str, Any]
 

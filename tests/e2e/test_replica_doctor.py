@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import signal
+import uuid
 from collections.abc import Iterator
 
 import pytest
@@ -21,7 +22,7 @@ pytestmark = pytest.mark.timeout(600)
 def sick(kubectl: Kubectl, operator: object) -> Iterator[Cluster]:
     """A cluster of its own, with volumes on which little WAL may be kept, and a replica for each new copy: a second one
     of the same instance would have to wait."""
-    namespace = "doctor"
+    namespace = f"doctor-{uuid.uuid4().hex[:6]}"
     kubectl.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}})
     cluster = Cluster(kubectl, namespace, "sick")
     cluster.apply(size="600Mi", instances=4, replication={"sync": {"number": 1}})
@@ -57,7 +58,6 @@ def _follows(cluster: Cluster, replica: Inside, timeout: float = 120) -> None:
     cluster.wait_ready(timeout=120)
 
 
-@pytest.mark.long
 def test_a_replica_whose_wal_is_gone_is_copied_anew(sick: Cluster, nodes: Nodes) -> None:
     replica = _replicas(sick)[0]
     before = replica.status()["incarnation"]
@@ -97,7 +97,6 @@ def test_a_standby_that_crashes_in_recovery_is_copied_anew(sick: Cluster) -> Non
     assert any("ended" in m for m in events(sick, "ReplicaRepair"))
 
 
-@pytest.mark.long
 def test_a_data_directory_that_cannot_be_read_is_copied_anew(sick: Cluster) -> None:
     replica = _replicas(sick)[2]
     before = replica.status()["incarnation"]
@@ -107,7 +106,6 @@ def test_a_data_directory_that_cannot_be_read_is_copied_anew(sick: Cluster) -> N
     _follows(sick, replica)
 
 
-@pytest.mark.long  # a minute of waiting for the doctor
 def test_a_paused_replay_is_resumed(sick: Cluster) -> None:
     replica = _replicas(sick)[0]
     before = replica.status()["incarnation"]
@@ -121,7 +119,6 @@ def test_a_paused_replay_is_resumed(sick: Cluster) -> None:
     assert replica.status()["incarnation"] == before
 
 
-@pytest.mark.long
 def test_a_receiver_that_stands_still_costs_a_restart_and_no_copy(sick: Cluster) -> None:
     replica = _replicas(sick)[0]
     before = replica.status()["incarnation"]

@@ -20,7 +20,7 @@ PROMISED = 60.0  # seconds: docs/backup.md
 LOOKS_BEHIND = 15.0  # seconds that the status may lag behind the store: the archiver reports, the operator asks
 ROUNDS = 3
 
-pytestmark = [pytest.mark.timeout(1500), pytest.mark.long]
+pytestmark = [pytest.mark.timeout(1500), pytest.mark.beside]
 
 
 def test_a_commit_is_in_the_store_within_a_minute(ground: Ground, kubectl: Kubectl, operator: Operator) -> None:

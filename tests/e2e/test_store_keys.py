@@ -12,7 +12,7 @@ from dev.product import Cluster, one_shot, resource, s3_store
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import wait_archived, wait_condition
 
-pytestmark = [pytest.mark.timeout(1200), pytest.mark.long]  # tests/apiserver and tests/postgres have its parts
+pytestmark = [pytest.mark.timeout(1200), pytest.mark.beside]
 
 BUCKET = "e2e-store-keys"
 END = 300.0  # seconds in which every Backup and Restore here comes to an end, on a busy machine

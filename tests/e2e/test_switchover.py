@@ -19,6 +19,7 @@ def another(orders: Cluster) -> str:
     return next(str(i["name"]) for i in orders.status()["instanceStatuses"] if i["name"] != primary)
 
 
+@pytest.mark.core
 def test_by_the_spec(orders: Cluster, artifacts: Path) -> None:
     orders.wait_ready()
     wanted = another(orders)

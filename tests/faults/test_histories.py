@@ -50,7 +50,6 @@ def test_nothing_is_lost_and_no_read_is_wrong(histories: Ground, artifacts: Path
     assert result.notes["transitions"] > 30
 
 
-@pytest.mark.long
 @pytest.mark.timeout(840)
 def test_bounded_reads_are_at_most_two_seconds_old(histories: Ground, artifacts: Path) -> None:
     """Where the old primary says nothing, so that only the wait which these reads give up would be left."""

@@ -301,7 +301,6 @@ async def test_a_voter_that_begins_to_cascade_holds_up_no_commit(sites: list[Sit
     await three.counts(3)
 
 
-@pytest.mark.long  # a rare meeting of what has tests of its own
 async def test_a_delayed_replica_that_somebody_paused_stays_so_over_a_failover(
     sites: list[Site], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -27,6 +27,7 @@ async def _log_in(member: Member, **more: object) -> asyncpg.Connection[asyncpg.
     return await asyncpg.connect(host=member.address, port=member.box.port, **words)
 
 
+@pytest.mark.core
 async def test_who_comes_to_a_closed_door_waits_and_gets_in(one: Member) -> None:
     clients = [asyncio.create_task(_log_in(one)) for _ in range(4)]
     await eventually(lambda: len(one.children("authentication")) == 4, "all wait")

@@ -56,6 +56,7 @@ class Writers:
             await asyncio.sleep(0.01)
 
 
+@pytest.mark.core
 async def test_a_switchover_shows_no_error(pair: tuple[Member, Member], service: Service, pooler: Pooler) -> None:
     one, two = pair
     writers = Writers()

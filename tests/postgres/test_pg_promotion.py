@@ -23,6 +23,7 @@ from tests.postgres.pgbox import Box, Member, eventually, streaming
 pytestmark = pytest.mark.timeout(240)
 
 
+@pytest.mark.core
 async def test_promotion_takes_the_number_that_was_claimed(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
@@ -192,6 +193,7 @@ async def test_a_number_that_is_taken_is_refused(box: Box) -> None:
     assert status.in_recovery
 
 
+@pytest.mark.core
 async def test_an_old_primary_that_has_diverged_is_rewound(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)

@@ -51,6 +51,7 @@ async def test_the_barrier_passes_with_k_voters(box: Box, k: int) -> None:
     assert {s.application_name for s in await one.server.replication()} == set(voters)
 
 
+@pytest.mark.core
 async def test_the_barrier_fails_without_enough_voters(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
@@ -108,6 +109,7 @@ async def test_the_probe_sees_what_show_does_not(box: Box) -> None:
     assert await one.value(waiting) == 0
 
 
+@pytest.mark.core
 async def test_the_rule_holds_from_the_first_moment_of_a_start(box: Box) -> None:
     one = await box.primary(names=NOBODY)
     assert await _commit_waits(one)

@@ -30,6 +30,7 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tupl
         yield home, away
 
 
+@pytest.mark.core
 async def test_the_role_moves_by_a_token_and_back(sites: tuple[Site, Site]) -> None:
     home, away = sites
     await home.member.sql("INSERT INTO t VALUES (1)")

@@ -240,7 +240,6 @@ def remove_wal(member: Member, before: str) -> None:
             file.unlink()
 
 
-@pytest.mark.long  # it waits for the archive again and again
 async def test_what_is_wrong_with_the_archive_is_said(far: Far) -> None:
     away = far.away
     await far.writes(1)
@@ -282,7 +281,6 @@ async def test_the_first_copy_is_broken_off(far: Far, appears: str) -> None:
     await far.replays()
 
 
-@pytest.mark.long  # two minutes of waiting for the archive
 async def test_a_gap_is_named_and_a_new_copy_leads_over_it(far: Far) -> None:
     away = far.away
     await far.writes(1)
@@ -313,7 +311,6 @@ async def test_a_gap_is_named_and_a_new_copy_leads_over_it(far: Far) -> None:
     await far.replays()
 
 
-@pytest.mark.long  # test_pg_sites.py has the same with a stream
 async def test_another_instance_takes_the_place(far: Far, box: Box) -> None:
     """One cascades from the designated primary, which is lost, and goes on by the archive itself."""
     two = far.away

@@ -38,6 +38,7 @@ async def test_a_clone_streams_and_says_so(box: Box) -> None:
     await eventually(lambda: _count(two, 1000), "the rows on the standby")
 
 
+@pytest.mark.core
 async def test_the_cut_ends_the_stream_at_once_and_for_good(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)

@@ -61,6 +61,7 @@ async def _cancel_in_the_wait(member: Member, session: asyncpg.Connection[asyncp
     await _gone(member, pid)
 
 
+@pytest.mark.core
 async def test_a_cancel_in_the_wait_loses_the_connection(one: Member) -> None:
     await _cancel_in_the_wait(one, await one.connect(), "INSERT INTO t VALUES (1)")
     session = await one.connect()

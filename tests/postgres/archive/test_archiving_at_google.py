@@ -22,9 +22,6 @@ __all__ = [
 ]
 
 
-pytestmark = pytest.mark.long  # the same as for the other stores; tests/e2e/test_gcs.py recovers from this one
-
-
 @pytest.fixture
 def store(tmp_path: Path, gcsserver: GcsServer) -> StoreSpec:
     return StoreSpec(gcs=gcs_spec(gcsserver, "backups", tmp_path.name[:20]))

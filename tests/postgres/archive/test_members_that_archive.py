@@ -153,7 +153,6 @@ async def test_switching_it_off_lets_the_wal_go_before_the_restart(box: Box) -> 
     assert await one.value("SHOW archive_mode") == "off"
 
 
-@pytest.mark.long  # the limit is a minute
 async def test_the_time_limit_switches_what_was_written_and_nothing_else(box: Box) -> None:
     """RPO: what is written on a quiet database is finished within the limit; a database that is idle makes no WAL."""
     one = await box.primary(archive="on")

@@ -37,7 +37,8 @@ def insert(server: Postgres, numbers: range) -> None:
         time.sleep(0.02)
 
 
-@pytest.mark.parametrize("kind", ["local", pytest.param("gcs", marks=pytest.mark.long)])
+@pytest.mark.parametrize("kind", ["local", "gcs"])
+@pytest.mark.core
 def test_to_a_second_to_a_name_and_to_the_end(
     kind: str, place: Path, tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -93,7 +93,7 @@ def everything_is_there(place: Place) -> None:
     assert len([*place.straight.list("wal")]) == len(FILES)
 
 
-@pytest.mark.parametrize("share", [25, pytest.param(None, marks=pytest.mark.long)], ids=["some", "every"])
+@pytest.mark.parametrize("share", [25, None], ids=["some", "every"])
 @pytest.mark.parametrize("call", CALLS)
 def test_a_fault_that_passes(call: str, share: int | None, fresh: Callable[[str], Place]) -> None:
     place = fresh(call)
@@ -107,7 +107,6 @@ def test_a_fault_that_passes(call: str, share: int | None, fresh: Callable[[str]
         everything_is_there(place)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("call", CALLS)
 def test_a_fault_that_stays(call: str, fresh: Callable[[str], Place]) -> None:
     """What was acknowledged is there, nothing is said to be missing, and the next try finds its own."""

@@ -124,6 +124,7 @@ def test_one_changed_byte_anywhere_in_the_manifest(store: Store, target: Postgre
         pytest.param(lambda p, _: p.unlink(), "ObjectMissing", id="gone"),
     ],
 )
+@pytest.mark.core
 def test_an_object_that_is_not_the_one(
     store: Store, target: Postgres, damage: Callable[[Path, Path], object], reason: str
 ) -> None:
@@ -180,6 +181,7 @@ def test_the_store_was_rolled_back(store: Store, target: Postgres) -> None:
     refused(store, target, "ManifestCorrupt", manifest_sha256="0" * 64)
 
 
+@pytest.mark.core
 def test_the_wrong_key_and_none_at_all(store: Store, target: Postgres) -> None:
     wrong = Kek.of(bytes(32))
     message = str(refused(store, target, "WrongKey", keys=(wrong,)))

@@ -89,6 +89,7 @@ def lines(server: Postgres, database: str) -> list[str]:
     return sorted(server.dump(database).splitlines())
 
 
+@pytest.mark.core
 def test_a_restored_server_is_the_backed_up_one(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:
     store = local(tmp_path / "store")
     opened = spread(store, source)

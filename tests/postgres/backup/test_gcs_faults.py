@@ -63,9 +63,7 @@ def left(store: Gcs) -> dict[str, bytes]:
     return found
 
 
-@pytest.mark.parametrize(
-    "name", [pytest.param(n, marks=pytest.mark.long if "parts" in n else ()) for n in CALLS if n != "unfinished"]
-)
+@pytest.mark.parametrize("name", [n for n in CALLS if n != "unfinished"])
 def test_a_fault_that_passes_is_not_seen(name: str, google: Google, fresh: Callable[[], tuple[Gcs, Gcs]]) -> None:
     call: Callable[[Any], Any] = CALLS[name]
     straight, store = fresh()

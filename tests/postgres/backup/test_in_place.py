@@ -55,6 +55,7 @@ def test_an_empty_database_of_that_name_gives_way(store: Local, shop: Postgres) 
     assert shop.databases() == ["postgres", "shop"]
 
 
+@pytest.mark.core
 def test_replaced_in_one_step_while_clients_are_connected(store: Local, shop: Postgres) -> None:
     async def client(end: asyncio.Event) -> set[int]:
         """Sees the old state or the new one, never one in between."""

@@ -61,7 +61,7 @@ def of(opened: Opened) -> int:
     return opened.body.size
 
 
-@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.long), pytest.param(3, marks=pytest.mark.long)])
+@pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_random_history_comes_back_from_its_chain(server: Postgres, folder: Path, tmp_path: Path, seed: int) -> None:
     store = local(tmp_path / "store")
     work = Workload(server, seed)
@@ -90,6 +90,7 @@ def test_a_random_history_comes_back_from_its_chain(server: Postgres, folder: Pa
         server.sql(f"DROP TABLE {table} CASCADE")
 
 
+@pytest.mark.core
 def test_under_load_into_s3(server: Postgres, s3server: S3Server, folder: Path, tmp_path: Path) -> None:
     store = s3(s3server, "backups", tmp_path / "c", prefix=f"incremental-{tmp_path.name}")
     server.sql("CREATE TABLE quiet AS SELECT g AS id, repeat(md5(g::text), 8) FROM generate_series(1, 60000) g")

@@ -15,7 +15,6 @@ from tests.postgres.backup import killing
 
 
 @pytest.mark.timeout(420)
-@pytest.mark.long  # each kind of backup, and the archiver, is killed in its own tests
 def test_sigkill_at_random_moments(tools: Path, s3server: S3Server) -> None:
     seed = int(os.environ.get("SEED", "0")) or random.randrange(1, 1 << 30)
     print("seed", seed)

@@ -65,7 +65,7 @@ def run(group: MemoryGroup, folder: Path, **spec: Any) -> tuple[Result, int]:
     return Result.from_json((folder / "termination-log").read_text()), peak
 
 
-@pytest.fixture(params=["s3", pytest.param("gcs", marks=pytest.mark.long)])
+@pytest.fixture(params=["s3", "gcs"])
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> StoreSpec:
     if request.param == "gcs":
         return StoreSpec(gcs=gcs_spec(request.getfixturevalue("gcsserver"), "backups", tmp_path.name))
@@ -73,7 +73,7 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> StoreSpec:
     return StoreSpec(s3=s3_spec(s3server, "backups", tmp_path / "c", prefix=tmp_path.name))
 
 
-@pytest.mark.parametrize("form", ["plain", pytest.param("directory", marks=pytest.mark.long)])
+@pytest.mark.parametrize("form", ["plain", "directory"])
 def test_a_job_with_256_mib(
     big: str, source: Postgres, target: Postgres, store: StoreSpec, tmp_path: Path, group: MemoryGroup, form: Any
 ) -> None:
@@ -151,7 +151,6 @@ print(Path("/proc/self/status").read_text().split("VmHWM:")[1].split()[0])
 """
 
 
-@pytest.mark.long  # twenty thousand files
 def test_what_a_physical_backup_and_its_restore_need_for_each_file(source: Postgres, tmp_path: Path) -> None:
     """docs/backup.md has the figures: `pytest -s` shows them."""
 

@@ -30,6 +30,7 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
     return s3(s3server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
 
 
+@pytest.mark.core
 def test_a_restored_server_is_the_backed_up_one(store: Store, source: Postgres, target: Postgres) -> None:
     opened = make_backup(store, source)
     assert {d.name for d in opened.details.databases} == {"app", ODD}
@@ -118,6 +119,7 @@ def test_what_retention_leaves_is_the_newest(store: Store, source: Postgres) -> 
     assert len(keys_in(store, "tombstones")) == 1
 
 
+@pytest.mark.core
 def test_the_file_is_plain_sql_once_it_is_decrypted(tmp_path: Path, source: Postgres, target: Postgres) -> None:
     """No lock-in: with the key, gunzip and psql do."""
     store = local(tmp_path / "store")

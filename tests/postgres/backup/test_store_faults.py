@@ -278,13 +278,11 @@ def test_a_fault_that_passes(operation: str, new_round: Callable[[str], Round]) 
     passing(operation, new_round, OPERATIONS[operation][2])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("operation", OPERATIONS)
 def test_a_fault_that_stays(operation: str, new_round: Callable[[str], Round]) -> None:
     staying(operation, new_round, -(-OPERATIONS[operation][2] // 2))
 
 
-@pytest.mark.long
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("operation", OPERATIONS)
 def test_every_fault_at_every_request(operation: str, new_round: Callable[[str], Round]) -> None:

@@ -30,6 +30,7 @@ def q(name: str, sql: str, database: str = "app", expect: str | None = None) -> 
     return DrillQuery(name=name, sql=sql, database=database, expect=expect)
 
 
+@pytest.mark.core
 def test_sql_is_loaded_compared_and_asked(store: StoreSpec, source: Postgres, tmp_path: Path) -> None:
     backup = make_backup(open_store(store), source)
     rows = source.sql("SELECT count(*) FROM shop.everything", database="app")[0][0]
