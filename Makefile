@@ -8,7 +8,7 @@ export PYTHONPATH := operator:.
 # Many container images set it. Then each of the thousands of processes of a test run compiles all that it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help venv setup lock images cluster cluster-down install generate check unit model test test-long test-faults fuzz kills demo failover creation clean
+.PHONY: help venv setup lock images cluster cluster-down install generate check unit model test test-area test-long test-faults fuzz kills demo failover creation clean
 
 help: ## show this
 	@echo "make TARGET"
@@ -49,8 +49,8 @@ generate: venv ## write what is generated: CRDs, references
 	@$(PYTHON_ENV) -m matriarch.api.generate
 	@$(PYTHON_ENV) -m matriarch.web.openapi
 
-check: venv ## linters, types, import rules, generated files, unit tests, chart; no cluster, no root
-	@$(PYTHON_ENV) -m dev.stages check
+check: venv ## linters, types, import rules, generated files, test areas, unit tests, chart; no cluster, no root
+	@$(PYTHON_ENV) -m dev.testing check
 
 unit: venv ## unit tests alone
 	@$(PYTHON_ENV) -m pytest -q tests/unit
@@ -59,13 +59,17 @@ model: ## check the protocol's formal model and its mutants (Spin): ARGS="--quic
 	@dev/setup.sh packages venv
 	@$(PYTHON_ENV) -m model.check $(ARGS)
 
-test: ## everything from nothing, then all tests but the long ones; uses a cluster of its own named `test`
+test: ## static checks, set-up and the core tests, within 30 minutes; uses its own cluster named `test`
 	@dev/setup.sh packages venv
-	@$(PYTHON_ENV) -m dev.stages test
+	@$(PYTHON_ENV) -m dev.testing test
 
-test-long: ## test, then the long fault runs
+test-area: ## the other tests, by area: AREA="failover gcs", ARGS="-k lease" for pytest; without AREA it lists the areas
 	@dev/setup.sh packages venv
-	@$(PYTHON_ENV) -m dev.stages long
+	@$(PYTHON_ENV) -m dev.testing area $(AREA) -- $(ARGS)
+
+test-long: ## test, then every area; takes hours
+	@dev/setup.sh packages venv
+	@$(PYTHON_ENV) -m dev.testing long
 
 demo: setup ## the whole product in one run: install, load, failover, backup, restore
 	@$(PYTHON_ENV) -m dev.demo

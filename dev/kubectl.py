@@ -136,10 +136,11 @@ def wait(
     poll: float = POLL,
     show: Callable[[], str] | None = None,
     tick: Callable[[float], None] | None = None,
+    error: type[DevError] = DevError,
 ) -> T:
     """Calls `seen` until it returns something true, and returns that.
 
-    A KubectlError is a "not yet". Raises DevError after `timeout` seconds with the last error, and with what `show`
+    A KubectlError is a "not yet". Raises `error` after `timeout` seconds with the last error, and with what `show`
     says of the state. `tick` is called with the seconds waited, for progress.
     """
     started = time.monotonic()
@@ -155,7 +156,7 @@ def wait(
             return found
         waited = time.monotonic() - started
         if waited > timeout:
-            raise DevError(f"{what}: not after {timeout:.0f} s{last}{_shown(show)}")
+            raise error(f"{what}: not after {timeout:.0f} s{last}{_shown(show)}")
         if tick:
             tick(waited)
         time.sleep(poll)

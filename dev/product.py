@@ -21,6 +21,10 @@ T = TypeVar("T")
 Progress = Callable[[float], None] | None
 
 
+class NotReadyError(DevError):
+    """A DatabaseCluster did not become ready in time."""
+
+
 def resource(kind: str, name: str, spec: Object, **metadata: Any) -> Object:
     """A manifest of one of Matriarch's kinds."""
     return {"apiVersion": API_VERSION, "kind": kind, "metadata": {"name": name, **metadata}, "spec": spec}
@@ -82,7 +86,7 @@ class Cluster:
             return found if found["status"].get("readyInstances") == wanted else None
 
         what = f"DatabaseCluster {self.name} with all instances ready"
-        return wait(what, seen, timeout=timeout, tick=tick, show=self.describe)
+        return wait(what, seen, timeout=timeout, tick=tick, show=self.describe, error=NotReadyError)
 
     @property
     def agent(self) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import signal
 from typing import TYPE_CHECKING
 
@@ -16,10 +17,12 @@ if TYPE_CHECKING:
 
 # Machines are shared and noisy: an example that was slow once says nothing about the code.
 settings.register_profile("matriarch", deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.load_profile("matriarch")
+# dev/testing selects this profile, so that a new random example cannot fail an unrelated change.
+settings.register_profile("fixed", settings.get_profile("matriarch"), derandomize=True, database=None, max_examples=30)
+settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "matriarch"))
 
 FAILURE = 12_000  # characters; its end says most
-FAREWELL = 50.0  # seconds; less than dev/stages.py gives
+FAREWELL = 50.0  # seconds; less than STOP_GRACE_SECONDS in dev/testing/runner.py
 
 
 class AtOnce:

@@ -1,0 +1,79 @@
+"""The pytest plugin of the runner: it selects the tests of one stage and records each result as it arrives.
+
+The JUnit report is not enough for the runner, because pytest writes it only at the end and omits exception types.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Generator
+from dataclasses import asdict
+from pathlib import Path
+
+import pytest
+
+from dev.testing.areas import CORE, area_of, load_areas
+from dev.testing.results import Report
+from dev.testing.retry import is_retryable
+from dev.testing.stages import suite_of
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--area", help="run only the tests of this area")
+    parser.addoption("--suite", help="run only the tests of this suite")
+    parser.addoption("--results", type=Path, help="append each result to this file as a line of JSON")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if config.option.results and not hasattr(config, "workerinput"):  # xdist forwards the workers' reports
+        config.pluginmanager.register(Recorder(config.option.results))
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if not config.option.area:
+        return
+    areas = load_areas(config.rootpath).values()
+    selected: list[pytest.Item] = []
+    deselected: list[pytest.Item] = []
+    for item in items:
+        marks = {mark.name for mark in item.iter_markers()}
+        area = area_of(item.nodeid, areas, marked_core="core" in marks)
+        suite = suite_of(item.nodeid.partition("::")[0], beside="beside" in marks)
+        if area == CORE and not suite.in_core:
+            raise pytest.UsageError(f"{item.nodeid} would never run: `make test` skips the suite {suite.name}")
+        wanted = area == config.option.area and config.option.suite in (None, suite.name)
+        (selected if wanted else deselected).append(item)
+    config.hook.pytest_deselected(items=deselected)
+    items[:] = selected
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(call: pytest.CallInfo[None]) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    vars(report)["retryable"] = call.excinfo is not None and is_retryable(call.when, call.excinfo.value)
+    return report
+
+
+class Recorder:
+    """Appends results to a file, which stays valid when the run is killed."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if report.when == "call" or not report.passed:
+            self._append(Report(report.nodeid, report.outcome, getattr(report, "retryable", False)))
+
+    def pytest_collectreport(self, report: pytest.CollectReport) -> None:
+        if not report.passed:
+            self._append(Report(report.nodeid, report.outcome))
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        # After -x or --maxfail some tests never ran. A successful retry must not make such a run look complete.
+        if session.shouldfail and session.exitstatus == pytest.ExitCode.TESTS_FAILED:
+            session.exitstatus = pytest.ExitCode.INTERRUPTED
+
+    def _append(self, report: Report) -> None:
+        with self._path.open("a") as file:
+            file.write(json.dumps(asdict(report)) + "\n")

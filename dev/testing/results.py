@@ -1,0 +1,61 @@
+"""Count test results, and format the summary that closes a run."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import astuple, dataclass, field
+
+from dev.testing.retry import MAX_RETRIED_TESTS
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """The outcome of one phase of a test. A test whose body and teardown both fail has two reports."""
+
+    test: str
+    outcome: str  # passed, failed or skipped
+    retryable: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Summary:
+    """The result of a stage or of a whole run. A stage that is not a pytest run counts as one test."""
+
+    passed: int = 0
+    skipped: int = 0
+    failed: list[str] = field(default_factory=list)
+    retried: list[str] = field(default_factory=list)
+    left_out: list[str] = field(default_factory=list)  # areas or stages, each with the reason
+
+    def __add__(self, other: Summary) -> Summary:
+        return Summary(*(mine + theirs for mine, theirs in zip(astuple(self), astuple(other), strict=True)))
+
+    def format(self) -> str:
+        """Return the closing lines. The last one is `N passed, N failed, N skipped`."""
+        lines = [f"left out: {entry}" for entry in self.left_out]
+        lines += [f"retried: {test} ({'failed' if test in self.failed else 'passed'})" for test in self.retried]
+        lines += [f"FAILED: {test}" for test in self.failed]
+        lines.append(f"{len(self.retried)} retried")
+        lines.append(f"{self.passed} passed, {len(self.failed)} failed, {self.skipped} skipped")
+        return "\n".join(lines)
+
+
+def parse_reports(text: str) -> list[Report]:
+    """Parse the plugin's results file. An unfinished last line is ignored."""
+    return [Report(**json.loads(line)) for line in text.split("\n")[:-1]]
+
+
+def summarize(reports: Sequence[Report]) -> Summary:
+    """Count each test once. It has failed if any of its phases failed."""
+    failed = {r.test for r in reports if r.outcome == "failed"}
+    skipped = {r.test for r in reports if r.outcome == "skipped"} - failed
+    passed = {r.test for r in reports} - failed - skipped
+    return Summary(len(passed), len(skipped), sorted(failed))
+
+
+def tests_to_retry(reports: Sequence[Report]) -> list[str]:
+    """Return the failed tests that get a second attempt: those with only retryable failures, if few tests failed."""
+    failed = summarize(reports).failed
+    final = {r.test for r in reports if r.outcome == "failed" and not r.retryable}
+    return [test for test in failed if test not in final] if len(failed) <= MAX_RETRIED_TESTS else []
