@@ -52,8 +52,8 @@ UNIT = Suite("unit", ("tests/unit/**", "tests/tools/**"), workers=2, in_core=Tru
 COMPONENTS = Suite("components", (), workers=3, in_core=True)
 SUITES = (
     UNIT,
-    # Fencing deadlines are measured in real time, so no database may compete for the CPU.
-    Suite("processes", ("tests/faults/test_supervisor.py", "tests/faults/test_heartbeat.py"), workers=2, in_core=True),
+    # Fencing deadlines are measured in real time, so no other test may compete for the CPU.
+    Suite("processes", ("tests/faults/test_supervisor.py", "tests/faults/test_heartbeat.py"), in_core=True),
     # Separate, because these tests leave sockets open on purpose, and that would fail a later test of another folder.
     Suite("apiserver", ("tests/apiserver/**",), workers=3, in_core=True),
     COMPONENTS,

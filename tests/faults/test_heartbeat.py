@@ -79,7 +79,8 @@ class Trio:
     def lead(self) -> int:
         """Pod 0 runs a postmaster under a deadline that only its voters move; its pid."""
         self.beat(0, fence=True)
-        wait_for(lambda: self.view(0)["deadline"])
+        # One grant is enough for a deadline, but the tests look at both voters.
+        wait_for(lambda: self.view(0)["deadline"] and all(self.view(n)["granted_until"] for n in (1, 2)))
         self.pods[0].call("arm")
         self.pods[0].call("start_postgres", ["sleep", "1000"], {"PATH": os.environ["PATH"]})
         return self.pods[0].child("sleep 1000")

@@ -171,16 +171,15 @@ def test_a_later_deadline_saves_it_and_a_stopped_process_is_ended_too(pod: Pod) 
 
 def test_frozen_past_its_deadline_it_acts_first_thing_but_believes_a_newer_word(pod: Pod) -> None:
     postmaster, _ = start_postmaster(pod)
-    pod.deadline_in(0.3)
+    first = pod.deadline_in(0.5)
     pod.call("arm")
     os.kill(pod.pid1, signal.SIGSTOP)
-    pod.deadline_in(50)  # waits in the socket
-    time.sleep(0.5)
+    second = pod.deadline_in(2)  # waits in the socket; the supervisor would ignore an earlier deadline after it
+    wait_for(lambda: boottime() > first)
     os.kill(pod.pid1, signal.SIGCONT)
     assert pod.call("state")["fences"] == 0
-    pod.deadline_in(0.1)
     os.kill(pod.pid1, signal.SIGSTOP)
-    time.sleep(0.3)
+    wait_for(lambda: boottime() > second + 200e6)
     assert alive(postmaster)
     os.kill(pod.pid1, signal.SIGCONT)
     wait_for(lambda: not alive(postmaster), 0.2)
