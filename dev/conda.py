@@ -43,6 +43,10 @@ HELM = Ready(
     ("kubernetes-helm=3.19.0=h519d9b9_0",),
     {"helm": "b39f2235d3b0d09db7252269044796d8d0400655b23808538688261e46671eb7"},
 )
+COREDNS = Ready(
+    ("coredns=1.8.4=ha8f183a_0",),  # the first release that reads EndpointSlices of discovery.k8s.io/v1
+    {"coredns": "c14c6f4a6aeabacd6fd5e4c29fd0047b008a87aa81bab68f952d202e0ba04ea7"},
+)
 
 
 def at_hand() -> bool:

@@ -7,21 +7,41 @@ import subprocess
 from pathlib import Path
 
 from dev.host import DevError
+from dev.hostconfig import debian_archives
 
 LIMIT = 120.0
 """Seconds for each step."""
 
+KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 
-def fetch(package: str, path: str, folder: Path) -> None:
-    """Puts the file at `path` of the package into `folder`. Raises DevError where it is not to be had."""
+# Package lists in a private folder. The machine's update hooks and extra indexes concern only its own lists.
+_PRIVATE_APT = """\
+Dir::Etc::SourceList "{work}/sources.list";
+Dir::Etc::SourceParts "/dev/null";
+Dir::State::Lists "{work}/lists";
+Dir::State::status "/dev/null";
+Dir::Cache "{work}";
+Acquire::Languages "none";
+#clear Acquire::IndexTargets::deb::DEP-11;
+#clear APT::Update;
+"""
+
+
+def fetch(package: str, path: str, folder: Path, *, suite: str = "") -> None:
+    """Put the file at `path` of the package into `folder`. Raises DevError if it is unavailable.
+
+    The package comes from the machine's own release, or from the Debian release `suite`. Either way apt checks the
+    archive's signature.
+    """
     if not all(map(shutil.which, ("apt-get", "dpkg-deb"))):
         raise DevError("this is no Debian")
     work = folder / "debian"
     work.mkdir()
     try:
-        if _run("apt-get", "download", "-q", package, cwd=work).returncode:
-            _run("apt-get", "update", "-q", cwd=work)  # the list of packages may be old, or was never fetched
-            done = _run("apt-get", "download", "-q", package, cwd=work)
+        apt = ["apt-get", *(["-c", str(_configure(work, suite))] if suite else [])]
+        if _run(*apt, "download", "-q", package, cwd=work).returncode:
+            _run(*apt, "update", "-q", cwd=work)  # the list of packages may be old, or was never fetched
+            done = _run(*apt, "download", "-q", package, cwd=work)
             if done.returncode:
                 raise DevError(f"apt-get download {package}: {done.stderr.strip()[-300:]}")
         for found in work.glob("*.deb"):
@@ -35,6 +55,18 @@ def fetch(package: str, path: str, folder: Path) -> None:
         raise DevError(f"Debian's package {package} is not as expected: {e}") from e
     finally:
         shutil.rmtree(work, ignore_errors=True)
+
+
+def _configure(work: Path, suite: str) -> Path:
+    """Write apt settings that read `suite` from the machine's Debian mirror, and return their file."""
+    mirror = debian_archives().main
+    if mirror is None:
+        raise DevError("apt's sources name no Debian archive")
+    (work / "lists" / "partial").mkdir(parents=True)
+    (work / "sources.list").write_text(f"deb [signed-by={KEYRING}] {mirror} {suite} main\n")
+    settings = work / "apt.conf"
+    settings.write_text(_PRIVATE_APT.format(work=work.absolute()))
+    return settings
 
 
 def _run(*words: str, cwd: Path) -> subprocess.CompletedProcess[str]:

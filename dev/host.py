@@ -16,6 +16,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from multiprocessing.pool import ThreadPool
 from pathlib import Path
 
 PROJECT = Path(__file__).resolve().parent.parent
@@ -37,6 +38,7 @@ PACKAGES = {
     "iptables": "iptables",
     "losetup": "mount",
     "mkfs.xfs": "xfsprogs",
+    "mmdebstrap": "mmdebstrap",
     "mount": "mount",
     "nft": "nftables",
     "nsenter": "util-linux",
@@ -145,6 +147,13 @@ def lock(path: Path, timeout: float = 1800.0) -> Iterator[None]:
         yield
 
 
+def run_parallel(*steps: Callable[[], object]) -> None:
+    """Run the steps in threads and wait for all of them. If any failed, raise the first error."""
+    # Unlike ThreadPoolExecutor, this pool does not keep the process alive after Ctrl-C.
+    with ThreadPool(max(len(steps), 1)) as pool:
+        pool.map(lambda step: step(), steps, chunksize=1)
+
+
 def on_end(handler: Callable[[int], object]) -> None:
     """Calls it with the signal's number once this process shall end: by a plain `kill`, or as its terminal is gone.
 
@@ -186,4 +195,5 @@ def say(text: str) -> None:
     if _listener:
         _listener(text)
         return
-    print(f"[{time.monotonic() - _started:6.1f} s] {text}", file=sys.stderr, flush=True)
+    # A single write, so that lines of parallel steps do not mix.
+    print(f"[{time.monotonic() - _started:6.1f} s] {text}\n", end="", file=sys.stderr, flush=True)

@@ -13,8 +13,9 @@
 | kstatus | how Flux and Helm judge a resource, for tests | dev/go/kstatus/go.sum |
 | promtool | Prometheus's rule engine, for tests of the alerts | its version |
 
-Where micromamba is at hand, Kubernetes and Helm come ready made from conda-forge (`dev/conda.py`), and where apt is,
-promtool from Debian (`dev/debian.py`); kubebox is then a script that calls the component by its name.
+Packaged builds are preferred, and every program is compiled if its package is unavailable. With micromamba, Kubernetes,
+CoreDNS and Helm come from conda-forge (`dev/conda.py`); kubebox is then a script that calls the component by its name.
+With apt, etcd and promtool come from Debian (`dev/debian.py`).
 
 A program's file name in the cache holds a hash of what it is made of: a change builds a new file beside the old one,
 and a file under its final name is always whole. `bin/NAME` is a link to the newest, and `bin/kubectl` calls kubebox's.
@@ -29,11 +30,14 @@ import shlex
 import shutil
 import subprocess
 import sys
+import threading
+from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from dev import conda, debian, gotoolchain
-from dev.host import CACHE, PROJECT, DevError, lock, say
+from dev.host import CACHE, PROJECT, DevError, lock, run, run_parallel, say
 
 BIN = CACHE / "bin"
 KUBERNETES = "1.34.4"
@@ -57,6 +61,8 @@ class Program:
     tests: bool = False  # for nothing but tests
     ready: conda.Ready | None = None
     package: str = ""  # Debian's that holds it
+    suite: str = ""  # the Debian release to take the package from; default: the machine's
+    unoptimized: tuple[str, ...] = ()  # patterns of Go packages whose speed does not matter; they compile faster so
 
     def key(self) -> str:
         """12 hex digits over everything that decides what is built."""
@@ -82,15 +88,35 @@ def digest(*parts: str) -> str:
 
 GO = PROJECT / "dev" / "go"
 _PROMETHEUS = "github.com/prometheus/prometheus"
+# Neither Debian nor conda-forge packages versitygw. MinIO and SeaweedFS cannot replace it, because tests read and
+# damage objects as plain files. About half of its code is clients of other services, which never run here.
+_VERSITYGW_UNUSED = (
+    "github.com/Azure...",
+    "github.com/DataDog/...",
+    "github.com/andybalholm/brotli/...",
+    "github.com/aws/aws-sdk-go-v2/service/...",
+    "github.com/go-ldap/...",
+    "github.com/hashicorp/...",
+    "github.com/nats-io/...",
+    "github.com/rabbitmq/...",
+    "github.com/segmentio/...",
+    "github.com/versity/versitygw/tests/...",
+)
 PROGRAMS = {
     p.name: p
     for p in (
         Program("kubebox", "6-10 min", folder=GO / "kubebox", ldflags=f"-s -w {_STAMPS}", ready=conda.KUBERNETES),
         Program("pause", "seconds", folder=GO / "pause"),
-        Program("coredns", "1 min", folder=GO / "coredns"),
-        Program("versitygw", "2 min", module="github.com/versity/versitygw/cmd/versitygw", version="v1.8.0"),
+        Program("coredns", "1 min", folder=GO / "coredns", ready=conda.COREDNS),
+        Program(
+            "versitygw",
+            "2 min",
+            module="github.com/versity/versitygw/cmd/versitygw",
+            version="v1.8.0",
+            unoptimized=_VERSITYGW_UNUSED,
+        ),
         Program("fake-gcs-server", "2 min", module="github.com/fsouza/fake-gcs-server", version="v1.56.1", tests=True),
-        Program("kstatus", "1 min", folder=GO / "kstatus"),
+        Program("kstatus", "1 min", folder=GO / "kstatus", tests=True),
         Program("helm", "3 min", module="helm.sh/helm/v3/cmd/helm", version="v3.22.0", ready=conda.HELM),
         # The tag leaves out the clients of all the clouds in which Prometheus can look for targets.
         Program(
@@ -105,18 +131,30 @@ PROGRAMS = {
     )
 }
 
-ETCD = Program("etcd", "1 min", folder=GO / "etcd")
-"""For a Kubernetes that came ready made: conda-forge's etcd is too old for it."""
+DEFAULT = tuple(program.name for program in PROGRAMS.values() if not program.tests)
+"""The programs that a cluster and the demo need."""
+
+ETCD = Program("etcd", "1 min", folder=GO / "etcd", package="etcd-server", suite="trixie")
+"""For conda-forge's Kubernetes, which needs etcd 3.5 or later. conda-forge and Debian 12 have only 3.4."""
+
+_COMPILER = threading.Lock()
 
 
 def ensure(name: str) -> Path:
     """The path of a program; built when it is not there."""
     program = PROGRAMS[name]
     if not program.path.exists():
-        with lock(CACHE / "programs.lock"):
+        with lock(CACHE / f"program-{name}.lock"):
             if not program.path.exists():
                 _build(program)
     return program.path
+
+
+def ensure_all(names: Iterable[str]) -> None:
+    """Download or compile the missing programs in parallel."""
+    run_parallel(*(partial(ensure, name) for name in dict.fromkeys(names)))
+    if (BIN / "kubebox").exists():
+        _write_kubectl()
 
 
 def _build(program: Program) -> None:
@@ -125,9 +163,7 @@ def _build(program: Program) -> None:
     shutil.rmtree(half, ignore_errors=True)
     half.mkdir()
     try:
-        if not _fetched(program, half):
-            say(f"building {program.name} ({program.takes}, once)")
-            _compile(program, half)
+        _fetch_or_compile(program, half)
         (half / program.name).rename(program.path)
     finally:
         shutil.rmtree(half, ignore_errors=True)
@@ -135,27 +171,39 @@ def _build(program: Program) -> None:
     link.unlink(missing_ok=True)
     link.symlink_to(program.path.name)
     link.rename(BIN / program.name)
+    say(f"{program.name} is ready")
+
+
+def _fetch_or_compile(program: Program, half: Path) -> None:
+    if _fetched(program, half):
+        return
+    # One at a time: a Go build uses every core, and the next one reuses its compiled packages.
+    with _COMPILER, lock(CACHE / "programs.lock"):
+        say(f"building {program.name} ({program.takes}, once)")
+        _compile(program, half)
 
 
 def _fetched(program: Program, half: Path) -> bool:
     """Whether it came ready made."""
     if program.package:
+        say(f"fetching {program.name} from Debian")
         try:
-            debian.fetch(program.package, f"usr/bin/{program.name}", half)
+            debian.fetch(program.package, f"usr/bin/{program.name}", half, suite=program.suite)
+            run(half / program.name, "--version", timeout=60)  # it may need a newer C library than the machine has
             return True
         except DevError as e:
+            (half / program.name).unlink(missing_ok=True)
             say(f"{program.name} does not come ready made: {e}")
     if program.ready is None or not conda.at_hand():
         return False
-    say(f"fetching {program.name} from conda-forge (1 min, once)")
+    say(f"fetching {program.name} from conda-forge")
     try:
         conda.fetch(program.ready, half)
     except DevError as e:
         say(f"{program.name} does not come ready made: {e}")
         return False
     if program.name == "kubebox":
-        say("building etcd (1 min, once)")
-        _compile(ETCD, half)
+        _fetch_or_compile(ETCD, half)
         _join(program, half)
     return True
 
@@ -192,7 +240,8 @@ def _compile(program: Program, half: Path) -> None:
     else:
         words, cwd = ["go", "install", f"{program.module}@{program.version}"], half
     # What `-s` would leave out of the program need not be made first: a sixth of the time.
-    words[2:2] = ["-ldflags", program.ldflags, "-gcflags", "all=-dwarf=false", "-tags", program.tags]
+    flags = ["-ldflags", program.ldflags, "-gcflags", "all=-dwarf=false", "-tags", program.tags]
+    words[2:2] = [*flags, *(f"-gcflags={pattern}=-dwarf=false -N -l" for pattern in program.unoptimized)]
     with log.open("w") as f:
         done = subprocess.run(
             words, cwd=cwd, env=env, stdout=f, stderr=f, stdin=subprocess.DEVNULL, timeout=3600, check=False
@@ -218,13 +267,13 @@ def main() -> None:
     unknown = [n for n in args.name if n not in PROGRAMS]
     if unknown:
         parser.error(f"unknown program {', '.join(unknown)}; there are {', '.join(PROGRAMS)}")
+    names = args.name or (PROGRAMS if args.tests else DEFAULT)
     try:
-        for name in args.name or [p.name for p in PROGRAMS.values() if args.tests or not p.tests]:
-            print(ensure(name))
-        if (BIN / "kubebox").exists():
-            _write_kubectl()
+        ensure_all(names)
     except DevError as e:
         sys.exit(f"programs: {e}")
+    for name in names:
+        print(PROGRAMS[name].path)
 
 
 if __name__ == "__main__":

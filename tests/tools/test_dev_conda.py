@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dev import conda, programs
+from dev import conda, debian, programs
 from dev.host import DevError
 
 TOOL = b"#!/bin/sh\necho tool\n"
@@ -68,19 +68,35 @@ def test_a_program_is_compiled_where_it_does_not_come_ready_made(folder: Path, m
     assert programs.ensure("tool").read_text() == "compiled"
 
 
-def test_kubernetes_components_are_called_by_their_names(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("debians_etcd", "used"),
+    [("echo packaged", "packaged"), ("exit 127", "compiled"), (None, "compiled")],
+    ids=["packaged etcd", "packaged etcd does not run", "no packaged etcd"],
+)
+def test_kubernetes_components_are_called_by_their_names(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, debians_etcd: str | None, used: str
+) -> None:
+    def packaged(package: str, path: str, half: Path, *, suite: str) -> None:
+        if debians_etcd is None:
+            raise DevError("no package")
+        (half / "etcd").write_text(f"#!/bin/sh\n{debians_etcd}\n")
+        (half / "etcd").chmod(0o755)
+
     def fetched(ready: conda.Ready, half: Path) -> None:
         for name in ready.files:
             (half / name).write_text(f'#!/bin/sh\necho {name} "$@"\n')
             (half / name).chmod(0o755)
 
     def compiled(program: programs.Program, half: Path) -> None:
-        (half / program.name).write_text("etcd")
+        (half / program.name).write_text("#!/bin/sh\necho compiled\n")
+        (half / program.name).chmod(0o755)
 
     monkeypatch.setattr(programs, "BIN", folder / "my cache")
     monkeypatch.setattr(programs, "CACHE", folder.parent)
     monkeypatch.setattr(conda, "fetch", fetched)
+    monkeypatch.setattr(debian, "fetch", packaged)
     monkeypatch.setattr(programs, "_compile", compiled)
     kubebox = programs.ensure("kubebox")
     said = subprocess.check_output([kubebox, "kubelet", "--root-dir", "a b"], text=True)
     assert said == "kubelet --root-dir a b\n"
+    assert subprocess.check_output([kubebox, "etcd"], text=True).strip() == used

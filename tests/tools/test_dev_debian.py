@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import hashlib
+import shutil
 from pathlib import Path
 
 import pytest
 
 from dev import debian
-from dev.host import DevError
+from dev.host import DevError, run
+from dev.hostconfig import Archives
 
 LISTED = "listed"
 """A file beside the programs: apt-get has its list of packages."""
@@ -60,3 +63,29 @@ def test_where_there_is_no_apt_it_is_said(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(DevError, match="no Debian"):
         debian.fetch("tools", "usr/bin/tool", tmp_path)
+
+
+@pytest.mark.skipif(not shutil.which("apt-get"), reason="needs apt")
+def test_an_unsigned_archive_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    archive, made, tree = tmp_path / "archive", tmp_path / "made", tmp_path / "tree"
+    architecture = run("dpkg", "--print-architecture").strip()
+    index = archive / f"dists/other/main/binary-{architecture}/Packages"
+    for folder in (index.parent, made, tree / "DEBIAN", tree / "usr/bin"):
+        folder.mkdir(parents=True)
+    control = "Package: tools\nVersion: 1\nArchitecture: all\n"
+    (tree / "DEBIAN/control").write_text(control)
+    (tree / "usr/bin/tool").write_text("tool")
+    run("dpkg-deb", "--build", tree, archive / "tools.deb")
+    package = (archive / "tools.deb").read_bytes()
+    index.write_text(
+        f"{control}Filename: tools.deb\nSize: {len(package)}\nSHA256: {hashlib.sha256(package).hexdigest()}\n"
+    )
+    monkeypatch.setattr(debian, "debian_archives", lambda: Archives(f"copy:{archive}"))
+    with pytest.raises(DevError):
+        debian.fetch("tools", "usr/bin/tool", made, suite="other")
+    assert not list(made.iterdir())
+
+    # The missing signature is the only obstacle.
+    monkeypatch.setattr(debian, "KEYRING", f"{debian.KEYRING} trusted=yes")
+    debian.fetch("tools", "usr/bin/tool", made, suite="other")
+    assert (made / "tool").read_text() == "tool"
