@@ -1,4 +1,4 @@
-"""The images' base `localhost/debian:trixie-slim`, made by debootstrap where no registry can be reached.
+"""The images' base `localhost/debian:trixie-slim`, bootstrapped from Debian's archive where no registry is reachable.
 
 It stands for `docker.io/library/debian:trixie-slim`: a minimal Debian without documentation, manual pages and
 translations, and with the same rule for packages that are installed on top.
@@ -11,7 +11,7 @@ import shutil
 from pathlib import Path
 
 from dev.host import CACHE, DevError, lock, need_linux_root, need_tools, run, say, succeeds, unmount_below
-from dev.hostconfig import debian_archives
+from dev.hostconfig import apt_settings, debian_archives
 
 NAME = "localhost/debian:trixie-slim"
 SUITE = "trixie"
@@ -57,9 +57,9 @@ def key() -> str:
 
 
 def ensure() -> str:
-    """The base image's name in buildah's store; makes it when it is not there (1-2 min once)."""
+    """The base image's name in buildah's store; makes it when it is not there (under a minute, once)."""
     need_linux_root("making the images' base")
-    need_tools("buildah", "debootstrap")
+    need_tools("buildah")
     wanted = f"{NAME}-{key()}"
     with lock(CACHE / "base.lock"):
         if not succeeds("buildah", "inspect", "--type", "image", wanted):
@@ -71,15 +71,16 @@ def _bootstrap() -> Path:
     root = CACHE / "base" / key()
     if root.exists():
         return root
-    say(f"base image: debootstrap of {SUITE}")
-    half = root.with_name(f"{root.name}.half")
-    unmount_below(half)  # one that was killed in there left /proc and /sys
-    shutil.rmtree(half, ignore_errors=True)
-    half.mkdir(parents=True)
     mirror = debian_archives().main
     if mirror is None:
         raise DevError("apt's sources name no Debian archive to make the images' base from; add one, or install docker")
-    run("debootstrap", "--variant=minbase", SUITE, half, mirror, timeout=1800)
+    half = root.with_name(f"{root.name}.half")
+    try:
+        _mmdebstrap(half, mirror)
+    except DevError as e:
+        say(f"base image: falling back to debootstrap: {e}")
+        _empty(half)
+        run("debootstrap", "--variant=minbase", SUITE, half, mirror, timeout=1800)
     for pattern in REMOVED:
         for path in half.glob(pattern):
             if path.is_dir() and not path.is_symlink():
@@ -93,6 +94,24 @@ def _bootstrap() -> Path:
         path.chmod(0o755 if name.endswith("policy-rc.d") else 0o644)
     half.rename(root)
     return root
+
+
+def _mmdebstrap(root: Path, mirror: str) -> None:
+    """Install the same packages as debootstrap does, several times faster."""
+    say(f"base image: mmdebstrap of {SUITE}")
+    _empty(root)
+    options = [f"--aptopt={line}" for line in apt_settings()]
+    options += [f"--dpkgopt={line}" for line in ("force-unsafe-io", *SLIM.splitlines())]
+    run("mmdebstrap", "--mode=root", "--variant=minbase", *options, SUITE, root, mirror, timeout=1800)
+    # mmdebstrap leaves these options in the result, and apt's may include a proxy's password.
+    for folder in ("etc/apt/apt.conf.d", "etc/dpkg/dpkg.cfg.d"):
+        (root / folder / "99mmdebstrap").unlink(missing_ok=True)
+
+
+def _empty(root: Path) -> None:
+    unmount_below(root)  # a bootstrap that was killed leaves /proc and /sys mounted
+    shutil.rmtree(root, ignore_errors=True)
+    root.mkdir(parents=True)
 
 
 def _commit(root: Path, name: str) -> None:

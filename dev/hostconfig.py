@@ -94,7 +94,7 @@ def _pip_settings() -> dict[str, str]:
     return found
 
 
-def _apt_settings() -> list[str]:
+def apt_settings() -> list[str]:
     """What this machine's apt was told about dates and proxies (mirrors lag behind); signatures are always checked."""
     dump = run("apt-config", "dump", "--format", '%f "%v";%n') if shutil.which("apt-config") else ""
     wanted = re.compile(r"Acquire::(Check-Valid-Until|Check-Date|https?::Proxy)\b")
@@ -117,7 +117,7 @@ def write_secrets(folder: Path) -> dict[str, Path]:
         pip["cert"] = "/run/secrets/ca"
     secrets["pip"] = folder / "pip.conf"
     secrets["pip"].write_text("[global]\n" + "".join(f"{k} = {v}\n" for k, v in pip.items()))
-    apt = ['Acquire::Retries "3";', *_apt_settings()]
+    apt = ['Acquire::Retries "3";', *apt_settings()]
     if authority:
         apt.append('Acquire::https::CAInfo "/run/secrets/ca";')
     for name in _PROXIES[:2]:

@@ -93,11 +93,12 @@ def digest(parts: Iterable[tuple[str, bytes]]) -> str:
 def _runtime_parts(recipe: Recipe, base_id: str) -> list[tuple[str, bytes]]:
     files = {"requirements": recipe.requirements}
     files |= {path.name: path for path in recipe.folder.iterdir() if path.is_file()}
+    files |= {path.name: path for path in recipe.package.rglob("*.c")}  # compiled into the runtime stage
     return [("base", base_id.encode()), *((name, path.read_bytes()) for name, path in files.items())]
 
 
 def runtime_tag(recipe: Recipe, base_id: str) -> str:
-    """Changes with everything but the project's own code."""
+    """Changes with everything but the project's Python code."""
     return digest(_runtime_parts(recipe, base_id))
 
 
@@ -161,8 +162,14 @@ def _exists(name: str) -> bool:
     )
 
 
-def _build(containerfile: Path, context: Path, target: str, name: str, log_name: str) -> None:
-    words = ["docker", "build"] if engine() == "docker" else ["buildah", "build", "--isolation", "chroot", "--layers"]
+def _build(containerfile: Path, context: Path, target: str, name: str, log_name: str, *, on_runtime: str = "") -> None:
+    """Build one stage of a Containerfile. `on_runtime` names an existing image of its `runtime` stage."""
+    if engine() == "docker":
+        words = ["docker", "build"]
+    else:
+        # Unlike BuildKit, buildah runs one stage at a time by default, and needs seconds to find each cached layer.
+        words = ["buildah", "build", "--isolation", "chroot", "--layers", "--jobs", "8"]
+        words += ["--build-arg", f"RUNTIME={on_runtime}"] if on_runtime else []
     words += ["--network", "host", "--target", target, "--build-arg", f"BASE={_make_base()}", "--tag", name]
     log = _folder(CACHE / "logs") / f"image-{log_name}-{target}.log"
     with tempfile.TemporaryDirectory(prefix="matriarch-secrets-") as folder, log.open("w") as f:
@@ -220,11 +227,11 @@ def build(recipe: Recipe) -> Image:
         with contextlib.suppress(FileNotFoundError):
             os.utime(image.archive)  # the newest are kept
             return image
-        _runtime(copy)
+        runtime_name = _runtime(copy)
         with lock(CACHE / f"build-{copy.name}.lock"):
             if not _exists(image.name):
                 say(f"building {image.name}")
-                _build(copy.containerfile, copy.root, "image", image.name, copy.name)
+                _build(copy.containerfile, copy.root, "image", image.name, copy.name, on_runtime=runtime_name)
             export(image)
             _prune(copy, keep=image)
     return image

@@ -5,14 +5,14 @@
 #   dev/setup.sh venv        Python dependencies from the lock into .venv
 #   dev/setup.sh packages    Debian packages (as root, where apt is); elsewhere it says what is missing
 #   dev/setup.sh peers       Debian packages that bench/backup.py measures beside ours (as root, Debian 12)
-#   dev/setup.sh programs    Kubernetes, DNS, S3 and Helm from Go modules, into the cache
+#   dev/setup.sh programs    Kubernetes, DNS, S3 and Helm, downloaded or compiled into the cache
 set -eu
 cd "$(dirname "$0")/.."
 
 # package:what it is wanted for. A program that came another way (Docker's own containerd, say) is left as it is.
 PACKAGES="buildah:buildah ca-certificates:/etc/ssl/certs/ca-certificates.crt conntrack:conntrack containerd:ctr
-containernetworking-plugins:/usr/lib/cni/bridge debootstrap:debootstrap gcc:cc iproute2:tc iptables:iptables libc6-dev:/usr/include/stdio.h mount:losetup
-nftables:nft procps:sysctl runc:runc spin:spin util-linux:nsenter xfsprogs:mkfs.xfs"
+containernetworking-plugins:/usr/lib/cni/bridge debootstrap:debootstrap gcc:cc iproute2:tc iptables:iptables libc6-dev:/usr/include/stdio.h
+mmdebstrap:mmdebstrap mount:losetup nftables:nft procps:sysctl runc:runc spin:spin util-linux:nsenter xfsprogs:mkfs.xfs"
 
 # Go's own installer puts it there, which is on the path of login shells alone.
 [ ! -x /usr/local/go/bin/go ] || PATH="/usr/local/go/bin:$PATH"

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from dev import base
-from dev.host import succeeds
+from dev.host import DevError, succeeds
 from dev.hostconfig import Archives
 
 if TYPE_CHECKING:
@@ -29,3 +29,26 @@ def test_what_a_killed_debootstrap_left_mounted_is_no_obstacle(tmp_path: Path, m
         assert not (root / "proc").exists()
     finally:
         subprocess.run(["umount", "--quiet", left], check=False)
+
+
+@pytest.mark.parametrize("mmdebstrap_works", [True, False])
+def test_the_base_keeps_no_settings_of_the_machine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, mmdebstrap_works: bool
+) -> None:
+    def bootstrap(program: str, *words: object, timeout: float) -> str:
+        root = tmp_path / "base" / f"{base.key()}.half"
+        (root / program).touch()
+        if program == "mmdebstrap":
+            settings = root / "etc/apt/apt.conf.d/99mmdebstrap"
+            settings.parent.mkdir(parents=True)
+            settings.write_text(repr(words))
+            if not mmdebstrap_works:
+                raise DevError("mmdebstrap failed")
+        return ""
+
+    monkeypatch.setattr(base, "CACHE", tmp_path)
+    monkeypatch.setattr(base, "debian_archives", lambda: Archives("http://archive.example.org/debian"))
+    monkeypatch.setattr(base, "run", bootstrap)
+    root = base._bootstrap()
+    files = {str(path.relative_to(root)) for path in root.rglob("*") if path.is_file()}
+    assert files == {*base.CONTAINER, "mmdebstrap" if mmdebstrap_works else "debootstrap"}

@@ -65,6 +65,19 @@ def test_every_input_changes_the_tag(copy: images.Recipe) -> None:
     assert tags()[1] != image
 
 
+def test_the_packages_c_source_changes_the_runtime_tag(copy: images.Recipe) -> None:
+    before = images.runtime_tag(copy, "base")
+    (source,) = copy.package.rglob("native.c")
+    source.write_text("/* changed */")
+    assert images.runtime_tag(copy, "base") != before
+
+
+def test_both_containerfiles_begin_with_the_same_stages() -> None:
+    texts = [recipe.containerfile.read_text() for recipe in images.RECIPES.values()]
+    postgres, operator = (text[text.index("ARG BASE") : text.index("AS dependencies")] for text in texts)
+    assert postgres == operator
+
+
 def test_what_is_compiled_does_not_change_the_tag(copy: images.Recipe) -> None:
     before = images.image_tag(copy, "base")
     (copy.package / "__pycache__").mkdir()
