@@ -21,7 +21,7 @@ help: ## show this
 venv:
 	@dev/setup.sh venv
 
-setup: ## install all that is needed: packages (Debian, root), Python's into .venv, programs from Go modules
+setup: ## install all that is needed: packages (Debian, root), Python's into .venv, Kubernetes and other programs
 	@dev/setup.sh $(if $(filter existing kind,$(CLUSTER)),,packages) venv programs
 
 lock: ## resolve the dependencies of pyproject.toml into requirements/*.txt again
@@ -71,7 +71,8 @@ test-long: ## test, then every area; takes hours
 	@dev/setup.sh packages venv
 	@$(PYTHON_ENV) -m dev.testing long
 
-demo: setup ## the whole product in one run: install, load, failover, backup, restore
+demo: ## the whole product in one run: install, load, failover, backup, restore
+	@dev/setup.sh $(if $(filter existing kind,$(CLUSTER)),,packages) venv
 	@$(PYTHON_ENV) -m dev.demo
 
 failover: ## how long writes stop, and whether one is lost: ARGS="--fault pid1-kill --runs 10", ARGS=--help

@@ -168,9 +168,14 @@ def _engine() -> bool:
     return shutil.which("kind") is not None and succeeds("timeout", "10", "docker", "version")
 
 
+def selected() -> Kind:
+    """The kind of cluster that `up` uses on this machine."""
+    return chosen(os.environ, engine=not os.environ.get("CLUSTER") and _engine())
+
+
 def up(name: str = "dev", *, nodes: int = 3) -> Ground:
     """A working cluster of this name: the one that is up, or a new one."""
-    kind = chosen(os.environ, engine=not os.environ.get("CLUSTER") and _engine())
+    kind = selected()
     if kind == "existing":
         return Ground(kind, name, _existing())
     if kind == "kind":

@@ -13,12 +13,14 @@ from dev.demo.story import BACKUP, CLUSTER, COPY, NAME, NAMESPACE, Demo
 from dev.host import DevError
 from dev.kubectl import exports
 
-STEPS = 12
+STEPS = 13
 SWITCH = f'{{"spec":{{"primary":"{CLUSTER}-3"}}}}'
 
 
 def tell(display: Display, demo: Demo) -> None:
     """All steps; the first one that fails ends it."""
+    with display.step("Programs and images: built on the first run") as step:
+        demo.build(step)
     with display.step("Kubernetes: three nodes on this machine") as step:
         demo.kubernetes(step)
     with display.step("Images of the operator and of PostgreSQL") as step:

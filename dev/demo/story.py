@@ -15,11 +15,11 @@ from typing import Any
 from bench.faults import FAULTS, Victim, struck
 from bench.figures import Figures
 from bench.load import Load
-from dev import cluster, install
+from dev import cluster, install, setup
 from dev.codepal import data, schema
 from dev.demo.compare import Compared, compare
 from dev.demo.display import Step
-from dev.host import DevError
+from dev.host import CACHE, DevError
 from dev.kubectl import Kubectl, Object, wait
 from dev.ownership import own_namespace
 from dev.product import Cluster, one_shot, resource, s3_store
@@ -54,6 +54,11 @@ class Demo:
     def copy(self) -> Cluster:
         return Cluster(self.kubectl, NAMESPACE, COPY)
 
+    def build(self, step: Step) -> None:
+        """Download or build the programs and images that are not in the cache."""
+        setup.prepare()
+        step.result = f"cached in {CACHE}"
+
     def kubernetes(self, step: Step) -> None:
         """A Kubernetes of three nodes: the one that is up, or a new one."""
         self.ground = cluster.up(NAME)
@@ -63,7 +68,7 @@ class Demo:
         step.result = f"{len(nodes)} nodes, Kubernetes {version}"
 
     def images(self, step: Step) -> None:
-        """The two images, built when they changed, on every node."""
+        """The two images on every node."""
         self.image_names = self.ground.load_images()
         step.result = ", ".join(self.image_names.values())
 

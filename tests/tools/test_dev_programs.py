@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import threading
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from dev import kubectl, programs
+import pytest
 
-if TYPE_CHECKING:
-    import pytest
+from dev import cluster, images, kubectl, programs, setup
+from dev.host import DevError
 
 
 def test_the_shell_that_was_told_the_exports_has_kubectl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -27,3 +27,31 @@ def test_the_shell_that_was_told_the_exports_has_kubectl(tmp_path: Path, monkeyp
     programs.main()
     lines = [*kubectl.exports(Path("/k")), "kubectl get 'a b'"]
     assert subprocess.check_output(["/bin/sh", "-c", "\n".join(lines)], text=True) == "/k kubectl get a b\n"
+
+
+def test_setup_runs_steps_in_parallel_and_finishes_them_when_one_fails(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    all_started = threading.Barrier(3, timeout=10)
+    built = []
+
+    def build_program(program: programs.Program) -> None:
+        all_started.wait()
+        if program.name == "helm":
+            raise DevError("helm failed")
+        built.append(program.name)
+
+    def build_image(recipe: images.Recipe) -> images.Image:
+        if recipe.name == "postgres":
+            all_started.wait()
+        built.append(recipe.name)
+        return images.Image(recipe.name, tmp_path)
+
+    monkeypatch.setattr(programs, "BIN", tmp_path)
+    monkeypatch.setattr(programs, "CACHE", tmp_path)
+    monkeypatch.setattr(programs, "_build", build_program)
+    monkeypatch.setattr(images, "build", build_image)
+    monkeypatch.setattr(cluster, "selected", lambda: "existing")
+    with pytest.raises(DevError, match="helm failed"):
+        setup.prepare(["helm", "pause"])
+    assert sorted(built) == ["operator", "pause", "postgres"]

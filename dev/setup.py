@@ -1,0 +1,61 @@
+"""Build everything that a local cluster, the demo and the tests run: programs, images and the root file system.
+
+    python -m dev.setup [PROGRAM...]     default: the programs that a cluster and the demo need
+
+Independent steps run in parallel, and results that are in the cache are reused. Run `dev/setup.sh packages venv` first.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+from collections.abc import Callable, Iterable
+from functools import partial
+
+from dev import cluster, images, programs, rootfs
+from dev.host import DevError, run_parallel, say
+from dev.kubebox import seed
+from dev.kubebox.cluster import need_machine
+
+
+def prepare(names: Iterable[str] = programs.DEFAULT, *, with_rootfs: bool = False) -> None:
+    """Build the named programs and both images. Raises DevError, once the other steps have ended, if one fails."""
+    kubebox = cluster.selected() == "kubebox"
+    if kubebox:
+        need_machine()  # before minutes of building
+    run_parallel(
+        partial(programs.ensure_all, names),
+        partial(_prepare_images, with_seed=kubebox, with_rootfs=with_rootfs),
+    )
+
+
+def _prepare_images(*, with_seed: bool, with_rootfs: bool) -> None:
+    # In sequence, so that the second image finds the shared stages in the layer cache.
+    archives = [images.build(recipe).archive for recipe in images.RECIPES.values()]
+    steps: list[Callable[[], object]] = []
+    if with_seed:
+        # Nodes that start after this share one unpacked copy of the images instead of each importing them.
+        steps.append(partial(seed.ensure, images.dependencies(), archives))
+    if with_rootfs:
+        steps.append(rootfs.ensure)
+    run_parallel(*steps)
+    say("images are ready")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("program", nargs="*", help=f"any of: {', '.join(programs.PROGRAMS)}")
+    args = parser.parse_args()
+    unknown = [name for name in args.program if name not in programs.PROGRAMS]
+    if unknown:
+        parser.error(f"unknown program {', '.join(unknown)}; choose from {', '.join(programs.PROGRAMS)}")
+    try:
+        # The root file system is usable only by root on Linux.
+        prepare(args.program or programs.DEFAULT, with_rootfs=sys.platform == "linux" and os.geteuid() == 0)
+    except DevError as e:
+        sys.exit(f"setup: {e}")
+
+
+if __name__ == "__main__":
+    main()
