@@ -60,15 +60,18 @@ class Program:
     tags: str = ""
     tests: bool = False  # for nothing but tests
     ready: conda.Ready | None = None
+    companion: Program | None = None  # a component that `ready` lacks
     package: str = ""  # Debian's that holds it
     suite: str = ""  # the Debian release to take the package from; default: the machine's
-    unoptimized: tuple[str, ...] = ()  # patterns of Go packages whose speed does not matter; they compile faster so
+    unoptimized: tuple[str, ...] = ()  # patterns of Go packages to compile without optimization, which is faster
 
     def key(self) -> str:
         """12 hex digits over everything that decides what is built."""
         sources = [f"{p.name}\0{p.read_text()}" for p in sorted(self.folder.iterdir())] if self.folder else []
         tags = [self.tags] if self.tags else []  # so that those without are what they were before there were any
         ready = [repr(self.ready)] if self.ready else []
+        if self.companion:
+            ready += [self.companion.key(), self.companion.package, self.companion.suite]
         return digest(repr((self.name, self.module, self.version, self.ldflags)), *tags, *ready, *sources)
 
     @property
@@ -88,8 +91,12 @@ def digest(*parts: str) -> str:
 
 GO = PROJECT / "dev" / "go"
 _PROMETHEUS = "github.com/prometheus/prometheus"
+
+ETCD = Program("etcd", "1 min", folder=GO / "etcd", package="etcd-server", suite="trixie")
+"""For conda-forge's Kubernetes, which needs etcd 3.5 or later. conda-forge and Debian 12 have only 3.4."""
+
 # Neither Debian nor conda-forge packages versitygw. MinIO and SeaweedFS cannot replace it, because tests read and
-# damage objects as plain files. About half of its code is clients of other services, which never run here.
+# change objects as plain files. Much of its code is clients of other services, which never run here.
 _VERSITYGW_UNUSED = (
     "github.com/Azure...",
     "github.com/DataDog/...",
@@ -105,7 +112,14 @@ _VERSITYGW_UNUSED = (
 PROGRAMS = {
     p.name: p
     for p in (
-        Program("kubebox", "6-10 min", folder=GO / "kubebox", ldflags=f"-s -w {_STAMPS}", ready=conda.KUBERNETES),
+        Program(
+            "kubebox",
+            "6-10 min",
+            folder=GO / "kubebox",
+            ldflags=f"-s -w {_STAMPS}",
+            ready=conda.KUBERNETES,
+            companion=ETCD,
+        ),
         Program("pause", "seconds", folder=GO / "pause"),
         Program("coredns", "1 min", folder=GO / "coredns", ready=conda.COREDNS),
         Program(
@@ -133,9 +147,6 @@ PROGRAMS = {
 
 DEFAULT = tuple(program.name for program in PROGRAMS.values() if not program.tests)
 """The programs that a cluster and the demo need."""
-
-ETCD = Program("etcd", "1 min", folder=GO / "etcd", package="etcd-server", suite="trixie")
-"""For conda-forge's Kubernetes, which needs etcd 3.5 or later. conda-forge and Debian 12 have only 3.4."""
 
 _COMPILER = threading.Lock()
 
@@ -202,8 +213,8 @@ def _fetched(program: Program, half: Path) -> bool:
     except DevError as e:
         say(f"{program.name} does not come ready made: {e}")
         return False
-    if program.name == "kubebox":
-        _fetch_or_compile(ETCD, half)
+    if program.companion:
+        _fetch_or_compile(program.companion, half)
         _join(program, half)
     return True
 
