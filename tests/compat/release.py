@@ -1,0 +1,90 @@
+"""Get the sources of release 0.3.0, and run the programs of any checkout as a user would."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import tomllib
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from dev.host import PROJECT, DevError, run, succeeds
+
+COMMIT = "2214a2df1e37a1c639751cc6188419228c8329d7"
+DATA = Path(__file__).with_name("0.3.0")
+_INHERITED = ("PATH", "LANG", "TMPDIR")
+
+
+def check_out(folder: Path) -> Path:
+    """Write the files of the release into an empty folder. Raises DevError if the clone lacks its commit."""
+    if not succeeds("git", "-C", PROJECT, "cat-file", "-e", f"{COMMIT}^{{commit}}"):
+        raise DevError(
+            f"commit {COMMIT[:8]} (release 0.3.0) is not in {PROJECT}; "
+            "use a git clone with the full history, or run `git fetch --unshallow`"
+        )
+    with tempfile.NamedTemporaryFile(suffix=".tar") as archive:
+        run("git", "-C", PROJECT, "archive", "--output", archive.name, COMMIT)
+        run("tar", "-xf", archive.name, "-C", folder)
+    return folder
+
+
+@dataclass(frozen=True, slots=True)
+class Checkout:
+    """A source tree whose programs run as subprocesses, so that the tests depend on no module name."""
+
+    root: Path = PROJECT
+
+    @property
+    def package(self) -> Path:
+        return self.root / "operator" / "matriarch"
+
+    def scripts(self) -> dict[str, str]:
+        """Return the console scripts of pyproject.toml as `name: module:function`."""
+        return tomllib.loads((self.root / "pyproject.toml").read_text())["project"]["scripts"]
+
+    def environment(self, extra: Mapping[str, str] | None = None) -> dict[str, str]:
+        """Return an environment without the caller's kubeconfig, keys and cloud credentials."""
+        return {
+            **{name: os.environ[name] for name in _INHERITED if name in os.environ},
+            "PYTHONPATH": str(self.package.parent),
+            "HOME": "/nonexistent",
+            "AWS_EC2_METADATA_DISABLED": "true",
+            **(extra or {}),
+        }
+
+    def command(self, *arguments: object, script: str = "matriarch") -> list[str]:
+        """Return the command line that does what the installed console script does."""
+        module, function = self.scripts()[script].split(":")
+        code = f"import sys; from {module} import {function}; sys.argv[0] = {script!r}; sys.exit({function}())"
+        return [sys.executable, "-P", "-c", code, *map(str, arguments)]
+
+    def module(self, name: str) -> list[str]:
+        """Return the command line of a `python -m` entry point."""
+        return [sys.executable, "-P", "-m", name]
+
+    def run(self, command: list[str], env: Mapping[str, str] | None = None) -> subprocess.CompletedProcess[str]:
+        """Run a command to its end, whatever its exit code."""
+        return subprocess.run(
+            command,
+            env=self.environment(env),
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=120,
+            check=False,
+        )
+
+    def output(self, *arguments: object, env: Mapping[str, str] | None = None) -> str:
+        """Run `matriarch`, which must succeed, and return its standard output."""
+        done = self.run(self.command(*arguments), env)
+        assert done.returncode == 0, f"matriarch {arguments} ended with {done.returncode}:\n{done.stdout}{done.stderr}"
+        return done.stdout
+
+    def json(self, *arguments: object) -> Any:
+        """Run `matriarch ... -o json`, which must succeed, and return the parsed output."""
+        return json.loads(self.output(*arguments, "-o", "json"))
