@@ -1,0 +1,167 @@
+"""Run the controller of a checkout against a real API server, and read what it creates and exports."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import yaml
+
+from dev import apiserver
+from dev.kubectl import Kubectl, KubectlError, Object, wait
+from dev.ports import free_port
+from tests.compat.release import DATA, Checkout
+from tests.compat.surface import key_paths
+
+NAMESPACE = "compat"
+KINDS = ("objects", "secret_keys", "pod_commands", "job_exit_codes", "metrics")
+"""Keys of `Controller.observe` and of surface.json. An item may be added to these sets, never removed."""
+
+# `python -m`, with the controller's fixed port 8080 replaced by a free one.
+_LAUNCHER = """
+import runpy, socket, sys
+bind, (module, port) = socket.socket.bind, sys.argv[1:]
+socket.socket.bind = lambda self, to: bind(self, (to[0], int(port), *to[2:]) if to[1] == 8080 else to)
+del sys.argv[1:]
+runpy.run_module(module, run_name="__main__", alter_sys=True)
+"""
+
+# Without agents the controller would report these clusters as down, and then start no Job for them.
+_KEEP_SERVING = """
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: keep-serving}
+spec:
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [matriarch.dev]
+        apiVersions: ["*"]
+        operations: [UPDATE]
+        resources: [databaseclusters/status]
+        resourceNames: [serving, idle]
+  validations:
+    - expression: object.status.readyInstances == 2
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: keep-serving}
+spec: {policyName: keep-serving, validationActions: [Deny]}
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Controller:
+    """A running controller that was given resources.yaml."""
+
+    kubectl: Kubectl
+    port: int
+    log: Path
+
+    def observe(self) -> dict[str, set[str]]:
+        """Return what is there now, by the keys in `KINDS` and `job_task_fields`."""
+        found: dict[str, set[str]] = {kind: set() for kind in (*KINDS, "job_task_fields")}
+        kinds = "secret,service,pod,persistentvolumeclaim,lease,deployment,job"
+        for item in json.loads(self.kubectl.run("get", kinds, "-n", NAMESPACE, "-o", "json"))["items"]:
+            for kind, text in _describe(item):
+                found[kind].add(text)
+        found["metrics"] = self._metrics()
+        return found
+
+    def _metrics(self) -> set[str]:
+        """Return `name type` for each metric and `name{label}` for each of its labels."""
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        try:
+            with opener.open(f"http://127.0.0.1:{self.port}/metrics", timeout=10) as response:
+                text = response.read().decode()
+        except urllib.error.URLError:
+            return set()  # still starting
+        types = dict(re.findall(r"^# TYPE (\w+) (\w+)", text, re.MULTILINE))
+        found = set()
+        for name, labels in re.findall(r"^(\w+)(\{.*\})? ", text, re.MULTILINE):
+            found.add(f"{name} {types.get(name)}")
+            found |= {f"{name}{{{label}}}" for label in re.findall(r'(\w+)="', labels)}
+        return found
+
+
+def _describe(item: Object) -> Iterator[tuple[str, str]]:
+    metadata, kind = item["metadata"], item["kind"]
+    labels = metadata.get("labels", {})
+    name = f"Job {labels['matriarch.dev/job']}" if kind == "Job" else f"{kind} {metadata['name']}"
+    if kind == "Job" or metadata["name"].startswith("fresh"):
+        yield "objects", name
+        yield from (("objects", f"{name} label {key}") for key in labels)
+        yield from (("objects", f"{name} annotation {key}") for key in metadata.get("annotations", ()))
+        yield from (("secret_keys", f"{name} has {key}") for key in item.get("data", ()))
+    if kind not in ("Job", "Deployment"):
+        return
+    template = item["spec"]["template"]
+    yield from (("objects", f"{name} Pod label {key}") for key in template["metadata"]["labels"] if "matriarch" in key)
+    pod = template["spec"]
+    container = pod["containers"][0]
+    yield "pod_commands", f"{name}: {' '.join(container['command'])}"
+    if kind == "Job":
+        sources = (source for volume in pod["volumes"] for source in volume.get("projected", {}).get("sources", ()))
+        for secret in (source["secret"] for source in sources if "secret" in source):
+            yield from (("secret_keys", f"Secret {secret['name']} is read at {i['key']}") for i in secret["items"])
+        for rule in item["spec"].get("podFailurePolicy", {}).get("rules", ()):
+            codes = rule.get("onExitCodes", {}).get("values", ())
+            yield from (("job_exit_codes", f"{name}: {code} {rule['action']}") for code in codes)
+        task = next(variable["value"] for variable in container["env"] if variable["name"] == "MATRIARCH_JOB")
+        yield from (("job_task_fields", path) for path in key_paths(json.loads(task), "MATRIARCH_JOB"))
+
+
+@contextlib.contextmanager
+def running(checkout: Checkout, folder: Path) -> Iterator[Controller]:
+    """Start an API server with the checkout's CRDs and resources.yaml, then the controller."""
+    with apiserver.running(folder) as server:
+        kubectl = Kubectl(server.kubeconfig)
+        _create_resources(kubectl, checkout)
+        controller = Controller(kubectl, free_port("127.0.0.1"), folder / "controller.log")
+        module = json.loads((DATA / "entry-points.json").read_text())["controller"]["module"]
+        settings = {
+            "KUBECONFIG": str(server.kubeconfig),
+            "MATRIARCH_NAMESPACE": "default",
+            "MATRIARCH_POSTGRES_IMAGES": '{"17": "localhost/matriarch/postgres:unused"}',
+        }
+        command = [sys.executable, "-P", "-c", _LAUNCHER, module, str(controller.port)]
+        with controller.log.open("w") as log:
+            process = subprocess.Popen(command, env=checkout.environment(settings), stdout=log, stderr=log)
+        try:
+            yield controller
+        finally:
+            process.kill()
+            process.wait(30)
+
+
+def _create_resources(kubectl: Kubectl, checkout: Checkout) -> None:
+    crds = [word for file in (checkout.root / "crds").glob("*.yaml") for word in ("-f", file)]
+    kubectl.run("create", *crds)
+    kubectl.run("create", "-f", "-", stdin=_KEEP_SERVING)
+    kubectl.run("wait", "--for=condition=Established", "crd", "--all")
+    kubectl.run("create", "namespace", NAMESPACE)
+    kubectl.run("create", "-n", NAMESPACE, "-f", DATA / "resources.yaml")
+
+    def patch_status(kind: str, name: str, status: Object, *flags: str) -> None:
+        patch = ("--subresource=status", "--type=merge", "-p", json.dumps({"status": status}))
+        kubectl.run("patch", kind, name, "-n", NAMESPACE, *patch, *flags)
+
+    for item in yaml.safe_load_all((DATA / "resources.yaml").read_text()):
+        if "status" in item:
+            patch_status(item["kind"], item["metadata"]["name"], item["status"])
+
+    def policy_is_active() -> bool:
+        try:
+            patch_status("DatabaseCluster", "serving", {"readyInstances": 0}, "--dry-run=server")
+        except KubectlError as error:
+            return "keep-serving" in str(error)
+        return False
+
+    wait("the admission policy", policy_is_active, timeout=60)

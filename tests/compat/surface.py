@@ -1,0 +1,182 @@
+"""Read the public surface of a checkout from its files and from `matriarch --help`.
+
+Each reader returns a set of strings, one per item, so that compatibility is a comparison of sets. Nothing here
+depends on where a module lives or on the wording of a message.
+"""
+
+from __future__ import annotations
+
+import functools
+import json
+import re
+import sys
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import yaml
+
+from tests.compat.release import Checkout
+
+Schema = dict[str, Any]
+_LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+
+
+def walk(schema: Schema, path: str) -> Iterator[tuple[str, Schema]]:
+    """Yield a JSON schema and every schema below it, each with its path."""
+    yield path, schema
+    for name, child in schema.get("properties", {}).items():
+        yield from walk(child, f"{path}.{name}")
+    for keyword, suffix in (("items", "[]"), ("additionalProperties", ".*")):
+        if isinstance(schema.get(keyword), dict):
+            yield from walk(schema[keyword], path + suffix)
+
+
+def fields(schema: Schema, root: str) -> Iterator[str]:
+    """Yield `path: type` for each field and `path = value` for each value of an enum."""
+    for path, node in walk(schema, root):
+        kinds = node.get("type") or node.get("$ref") or "any"
+        yield from (f"{path}: {kind}" for kind in (kinds if isinstance(kinds, list) else [kinds]))
+        yield from (f"{path} = {value}" for value in node.get("enum", ()))
+
+
+@functools.cache
+def _definitions(checkout: Checkout) -> list[Schema]:
+    return [yaml.load(file.read_text(), _LOADER)["spec"] for file in (checkout.root / "crds").glob("*.yaml")]
+
+
+def _crd_schemas(checkout: Checkout) -> Iterator[tuple[Schema, str]]:
+    for crd in _definitions(checkout):
+        for version in crd["versions"]:
+            if version["served"]:
+                yield version["schema"]["openAPIV3Schema"], f"{version['name']}/{crd['names']['kind']}"
+
+
+def crd_names(checkout: Checkout) -> set[str]:
+    found = set()
+    for crd in _definitions(checkout):
+        names = crd["names"]
+        items = [f"group {crd['group']}", f"scope {crd['scope']}", *(f"{n} {names[n]}" for n in ("plural", "singular"))]
+        items += [f"short name {name}" for name in names.get("shortNames", ())]
+        items += [f"category {name}" for name in names.get("categories", ())]
+        items += [f"subresource {name}" for version in crd["versions"] for name in version.get("subresources", ())]
+        found |= {f"{names['kind']} {item}" for item in items}
+    return found
+
+
+def crd_fields(checkout: Checkout) -> set[str]:
+    return {item for schema, root in _crd_schemas(checkout) for item in fields(schema, root)}
+
+
+def crd_required_fields(checkout: Checkout) -> set[str]:
+    """Return the fields that a manifest must have. The API server fills in those with a default."""
+    return {
+        f"{path}.{name}"
+        for schema, root in _crd_schemas(checkout)
+        for path, node in walk(schema, root)
+        for name in node.get("required", ())
+        if "default" not in node["properties"][name]
+    }
+
+
+def key_paths(value: object, path: str) -> Iterator[str]:
+    """Yield the path of every key in a JSON value."""
+    if isinstance(value, dict):
+        for key, child in value.items():
+            yield f"{path}.{key}"
+            yield from key_paths(child, f"{path}.{key}")
+    elif isinstance(value, list):
+        for child in value:
+            yield from key_paths(child, f"{path}[]")
+
+
+def helm_values(checkout: Checkout) -> set[str]:
+    chart = checkout.root / "helm" / "matriarch"
+    defaults = yaml.safe_load((chart / "values.yaml").read_text())
+    schema = json.loads((chart / "values.schema.json").read_text())
+    return {*key_paths(defaults, "values"), *fields(schema, "values")}
+
+
+def rest_api(checkout: Checkout) -> set[str]:
+    """Return routes, their parameters and status codes, and the fields of the bodies."""
+    document = json.loads((checkout.root / "docs" / "reference" / "openapi.json").read_text())
+    found = {item for name, schema in document["components"]["schemas"].items() for item in fields(schema, name)}
+    for path, operations in document["paths"].items():
+        for method in operations.keys() & {"get", "post", "put", "patch", "delete"}:
+            route, operation = f"{method.upper()} {path}", operations[method]
+            parameters = (*operations.get("parameters", ()), *operation.get("parameters", ()))
+            found |= {route, *(f"{route} -> {status}" for status in operation["responses"])}
+            found |= {f"{route} {parameter['in']} {parameter['name']}" for parameter in parameters}
+    return found
+
+
+# Collects the help of every command in one process: starting twenty takes too long.
+_HELP_TEXTS = r"""
+import contextlib, io, json, pkgutil, re, sys
+main, texts, pending = pkgutil.resolve_name(sys.argv[1]), {}, ["matriarch"]
+for command in pending:
+    sys.argv = [*command.split(), "--help"]
+    with contextlib.redirect_stdout(io.StringIO()) as output, contextlib.suppress(SystemExit):
+        main()
+    texts[command], _, below = output.getvalue().partition("\nCommands:\n")
+    pending += [f"{command} {name}" for name in re.findall(r"^  (\w[\w-]*)", below, re.MULTILINE)]
+print(json.dumps(texts))
+"""
+
+
+def commands(checkout: Checkout) -> set[str]:
+    """Return every command, and every flag after its command."""
+    done = checkout.run([sys.executable, "-P", "-c", _HELP_TEXTS, checkout.scripts()["matriarch"]])
+    assert done.returncode == 0, done.stderr
+    found = set()
+    for command, text in json.loads(done.stdout).items():
+        # The first column of an option's line, as in `-j, --jobs <int>` or `--wait / --no-wait`.
+        columns = re.findall(r"^  (-\S+(?: (?:/ )?-\S+)*)", text.partition("\nOptions:\n")[2], re.MULTILINE)
+        found |= {command, *(f"{command} {flag}" for column in columns for flag in re.findall(r"-[\w-]+", column))}
+    return found
+
+
+def console_scripts(checkout: Checkout) -> set[str]:
+    """Return the console scripts that start."""
+    return {
+        name for name in checkout.scripts() if checkout.run(checkout.command("version", script=name)).returncode == 0
+    }
+
+
+def image_entry_points(checkout: Checkout) -> set[str]:
+    """Return what the images and the chart start with `python -m`."""
+    files = (*checkout.root.glob("images/*/Containerfile"), *checkout.root.glob("helm/matriarch/templates/*.yaml"))
+    text = "\n".join(file.read_text() for file in files)
+    return set(re.findall(r"python\W+-m\W+(matriarch[\w.]+)", text))
+
+
+@functools.cache
+def _literals(checkout: Checkout) -> frozenset[str]:
+    """Return the string literals without spaces. The formatter writes them all in double quotes."""
+    source = "\n".join(file.read_text() for file in checkout.package.rglob("*.py"))
+    return frozenset(re.findall(r'"([\w./-]+)"', re.sub(r"(?m)(^| )# .*", "", source)))
+
+
+def conditions_and_reasons(checkout: Checkout) -> set[str]:
+    """Return all string literals that are one CamelCase word. A mention in a comment or a message does not count."""
+    return {text for text in _literals(checkout) if re.fullmatch(r"[A-Z][a-z]\w+", text)}
+
+
+def annotations_and_labels(checkout: Checkout) -> set[str]:
+    return {text for text in _literals(checkout) if re.fullmatch(r"matriarch\.dev/(?!v\d)[\w-]+", text)}
+
+
+READERS: dict[str, Callable[[Checkout], set[str]]] = {
+    reader.__name__: reader
+    for reader in (
+        crd_names,
+        crd_fields,
+        helm_values,
+        rest_api,
+        commands,
+        console_scripts,
+        image_entry_points,
+        conditions_and_reasons,
+        annotations_and_labels,
+    )
+}
+"""By their key in surface.json. An item may be added to these sets, never removed."""

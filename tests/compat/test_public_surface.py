@@ -1,0 +1,131 @@
+"""Nothing that a program could use in release 0.3.0 has disappeared."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+import yaml
+
+from dev.host import PROJECT, DevError
+from dev.kubectl import wait
+from tests.compat import controller, surface
+from tests.compat.release import DATA, Checkout
+
+RELEASED = {kind: set(items) for kind, items in json.loads((DATA / "surface.json").read_text()).items()}
+ENTRY_POINTS = json.loads((DATA / "entry-points.json").read_text())
+product = Checkout()
+
+
+@functools.cache
+def missing(kind: str, checkout: Checkout) -> list[str]:
+    return sorted(RELEASED[kind] - surface.READERS[kind](checkout))
+
+
+def newly_required(checkout: Checkout) -> list[str]:
+    """Return the fields that an object of the release must have now. A new object may require its own fields."""
+    released_paths = {item.partition(": ")[0] for item in RELEASED["crd_fields"]}
+    added = surface.crd_required_fields(checkout) - RELEASED["crd_required_fields"]
+    return sorted(path for path in added if path.rpartition(".")[0] in released_paths)
+
+
+@pytest.mark.parametrize("kind", surface.READERS)
+def test_nothing_is_removed(kind: str) -> None:
+    assert missing(kind, product) == []
+
+
+def test_no_field_is_newly_required() -> None:
+    assert newly_required(product) == []
+
+
+@pytest.mark.parametrize("name", ENTRY_POINTS)
+def test_entry_point_starts_and_rejects_its_missing_configuration(name: str, tmp_path: Path) -> None:
+    expected = ENTRY_POINTS[name]
+    env = {"MATRIARCH_TERMINATION_LOG": str(tmp_path / "termination-log"), **expected.get("env", {})}
+    done = product.run(product.module(expected["module"]), env)
+    assert expected["output"] in done.stdout + done.stderr
+    assert done.returncode == expected["exit_code"]
+
+
+@pytest.fixture(scope="module")
+def observed(tmp_path_factory: pytest.TempPathFactory) -> dict[str, set[str]]:
+    """All that the running controller created and exported, until it matched the release or time ran out."""
+    seen: dict[str, set[str]] = {}
+    with controller.running(product, tmp_path_factory.mktemp("controller")) as running:
+
+        def complete() -> bool:
+            for kind, items in running.observe().items():
+                seen.setdefault(kind, set()).update(items)
+            return all(RELEASED[kind] <= seen[kind] for kind in controller.KINDS)
+
+        with contextlib.suppress(DevError):  # the tests report what is missing
+            wait("the controller", complete, timeout=90, poll=1)
+        print(running.log.read_text()[-4000:])
+    return seen
+
+
+@pytest.mark.parametrize("kind", controller.KINDS)
+def test_controller_still_produces(kind: str, observed: dict[str, set[str]]) -> None:
+    assert sorted(RELEASED[kind] - observed[kind]) == []
+
+
+def test_jobs_get_no_field_that_the_released_image_rejects(observed: dict[str, set[str]]) -> None:
+    """A Job may run the image of the release, whose decoder refuses unknown fields. Omit a new one at its default."""
+    assert observed["job_task_fields"]
+    assert sorted(observed["job_task_fields"] - RELEASED["job_task_fields"]) == []
+
+
+# The kind of item, the files to change, old and new text, and an item that the change removes.
+BREAKING_CHANGES = [
+    ("crd_names", "crds/*.yaml", "- bks\n", "- other\n", "BackupSchedule short name bks"),
+    (
+        "crd_fields",
+        "crds/*.yaml",
+        " maxIncrements:",
+        " other:",
+        "v1alpha1/Backup.spec.incremental.maxIncrements: integer",
+    ),
+    ("crd_fields", "crds/*.yaml", "- directory\n", "- other\n", "v1alpha1/Backup.spec.format = directory"),
+    ("crd_fields", "crds/*.yaml", "type: boolean", "type: string", "v1alpha1/BackupSchedule.spec.suspend: boolean"),
+    ("helm_values", "helm/*/values.*", "updatesAtOnce", "other", "values.updatesAtOnce"),
+    ("rest_api", "docs/reference/openapi.json", '"post":', '"put":', "POST /api/database/backup"),
+    ("commands", "operator/**/*.py", "--drop-old", "--other", "matriarch restore --drop-old"),
+    ("commands", "operator/**/*.py", '.command("list")', '.command("other")', "matriarch list"),
+    ("console_scripts", "pyproject.toml", "kubectl-matriarch", "other", "kubectl-matriarch"),
+    ("image_entry_points", "images/*/Containerfile", '.supervisor"', '.other"', ENTRY_POINTS["supervisor"]["module"]),
+    ("conditions_and_reasons", "operator/**/*.py", '"QuorumLost"', '"Other"', "QuorumLost"),
+    ("annotations_and_labels", "operator/**/*.py", '.dev/restart"', '.dev/other"', "matriarch.dev/restart"),
+]
+
+
+@pytest.fixture(scope="module")
+def broken(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
+    """A copy of the project with all breaking changes."""
+    root = tmp_path_factory.mktemp("broken")
+    for folder in ("crds", "helm", "images", "operator"):
+        shutil.copytree(PROJECT / folder, root / folder, ignore=shutil.ignore_patterns("__pycache__"))
+    for name in ("pyproject.toml", "docs/reference/openapi.json"):
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(PROJECT / name, root / name)
+    for _, pattern, old, new, _ in BREAKING_CHANGES:
+        for file in root.glob(pattern):
+            if old in (text := file.read_text()):
+                file.write_text(text.replace(old, new))
+    return Checkout(root)
+
+
+@pytest.mark.parametrize(("kind", "item"), [(change[0], change[-1]) for change in BREAKING_CHANGES])
+def test_a_removal_is_detected(broken: Checkout, kind: str, item: str) -> None:
+    assert item in missing(kind, broken)
+
+
+def test_a_newly_required_field_is_detected(tmp_path: Path) -> None:
+    crd = yaml.safe_load((PROJECT / "crds" / "matriarch.dev_backups.yaml").read_text())
+    crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["required"].append("store")
+    (tmp_path / "crds").mkdir()
+    (tmp_path / "crds" / "backups.yaml").write_text(json.dumps(crd))
+    assert newly_required(Checkout(tmp_path)) == ["v1alpha1/Backup.spec.store"]
