@@ -1,0 +1,84 @@
+"""A Kubernetes cluster for the upgrade test alone, with the images of release 0.3.0 and of the present sources."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from dev import cluster, images, install
+from dev.dump import dump
+from dev.host import PROJECT, DevError
+from dev.kubectl import Kubectl
+from dev.ownership import own_namespace
+from tests.compat.release import check_out
+
+CLUSTER_NAME = "upgrade"
+ARTIFACTS = PROJECT / "build" / "upgrade"
+
+
+@dataclass(frozen=True, slots=True)
+class Version:
+    """One version of the product: its chart, and the names of its images on the nodes."""
+
+    kubeconfig: Path
+    chart: Path
+    operator_image: str
+    postgres_image: str
+
+    def install(self, *, postgres_image: str | None = None) -> None:
+        """Run `helm upgrade --install` with this chart and operator, by default with this PostgreSQL image too."""
+        values = install.values({"operator": self.operator_image, "postgres": postgres_image or self.postgres_image})
+        own_namespace(Kubectl(self.kubeconfig), install.NAMESPACE)
+        install.Helm(self.kubeconfig).run(
+            *("upgrade", "--install", install.RELEASE, self.chart, "--namespace", install.NAMESPACE),
+            *("--set-json", ",".join(f"{key}={json.dumps(value)}" for key, value in values.items())),
+            *("--wait", "--timeout", "240s"),
+        )
+
+
+@pytest.fixture(scope="session")
+def release_sources(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    try:
+        return check_out(tmp_path_factory.mktemp("release"))
+    except DevError as error:
+        pytest.fail(str(error), pytrace=False)
+
+
+@pytest.fixture(scope="session")
+def ground(release_sources: Path) -> Iterator[cluster.Ground]:
+    """A new Kubernetes cluster. It depends on the release's sources so that a shallow clone fails before it starts."""
+    cluster.down(CLUSTER_NAME)  # a run that was killed may have left an upgraded operator
+    try:
+        yield cluster.up(CLUSTER_NAME)
+    finally:
+        cluster.down(CLUSTER_NAME)
+
+
+@pytest.fixture(scope="session")
+def present(ground: cluster.Ground) -> Version:
+    names = ground.load_images()
+    return Version(ground.kubeconfig, install.CHART, names["operator"], names["postgres"])
+
+
+@pytest.fixture(scope="session")
+def released(ground: cluster.Ground, release_sources: Path) -> Version:
+    operator, postgres = (
+        ground.load(images.build(images.Recipe(n, release_sources))) for n in ("operator", "postgres")
+    )
+    return Version(ground.kubeconfig, release_sources / "helm" / "matriarch", operator, postgres)
+
+
+@pytest.fixture
+def namespace(ground: cluster.Ground, request: pytest.FixtureRequest) -> Iterator[str]:
+    """A namespace for restricted Pods. After a failure its objects and logs are written below `ARTIFACTS`."""
+    kubectl, failures = Kubectl(ground.kubeconfig), request.session.testsfailed
+    name = own_namespace(
+        kubectl, "matriarch-upgrade", empty=True, **{"pod-security.kubernetes.io/enforce": "restricted"}
+    )
+    yield name
+    if request.session.testsfailed > failures:
+        dump(kubectl, [name, install.NAMESPACE], ARTIFACTS)
