@@ -28,9 +28,12 @@ lock: ## resolve the dependencies of pyproject.toml into requirements/*.txt agai
 	@python3 -m venv build/lock && build/lock/bin/pip install --quiet uv==$(UV)
 	@echo "uv==$(UV)" | build/lock/bin/uv pip compile --quiet --universal --generate-hashes --no-emit-index-url \
 		--no-header --output-file requirements/uv.txt -
-	@for name in operator postgres cli dev; do \
-		build/lock/bin/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-emit-index-url \
-			--no-header --extra $$name --output-file requirements/$$name.txt pyproject.toml || exit 1; done
+	@compile="build/lock/bin/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes \
+		--no-emit-index-url --no-header --output-file" && \
+		$$compile requirements/operator.txt --group operator-image && \
+		$$compile requirements/postgres.txt --group postgres-image && \
+		$$compile requirements/cli.txt pyproject.toml && \
+		$$compile requirements/dev.txt --extra dev pyproject.toml
 
 images: ## build the images postgres and operator
 	@dev/setup.sh $(if $(filter existing kind,$(CLUSTER)),,packages) venv
