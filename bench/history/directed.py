@@ -1,6 +1,6 @@
 """Schedules that provoke one certain loss, to show that the harness is not blind.
 
-Each is run twice: with a bug built into the agents (`agent/mutant.py`), or in asynchronous mode, where acknowledged
+Each is run twice: with a bug built into the agents (`mutants.py`), or in asynchronous mode, where acknowledged
 writes must be found missing; and without, where the same blows must cost nothing.
 """
 

@@ -7,17 +7,17 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
+from bench.history import mutants
 from bench.history.archiving import Archive, archives, settings
 from bench.history.piece import WHOLE, whole
 from bench.history.scene import heal_everything, revive
 from dev import cluster, install
 from dev.cluster import Nodes
 from dev.host import DevError
+from dev.kubebox import nodeimages
 from dev.kubectl import Kubectl, wait
 from dev.ownership import own_namespace
 from dev.product import Cluster
-
-VARIABLE = "MATRIARCH_TEST_MUTANT"
 
 
 @dataclass(slots=True)
@@ -50,9 +50,7 @@ class Ground:
         kubectl = Kubectl(ground.kubeconfig)
         images = ground.load_images()
         install.Helm(ground.kubeconfig).install(install.values(images))
-        made = cls(kubectl, ground.nodes, Cluster(kubectl, database, database), image=images["postgres"])
-        made._set(f"{VARIABLE}-")  # Helm leaves alone what its chart does not know
-        return made
+        return cls(kubectl, ground.nodes, Cluster(kubectl, database, database), image=images["postgres"])
 
     @property
     def loses(self) -> bool:
@@ -64,7 +62,7 @@ class Ground:
         heal_everything(self.kubectl, self.nodes)
         own_namespace(self.kubectl, self.cluster.namespace)
         found = self.cluster.get()
-        other = found is not None and found["spec"].get("replication") != self.spec.get("replication")
+        other = found is not None and any(found["spec"].get(k) != self.spec.get(k) for k in ("replication", "image"))
         if other or (found is not None and archives(self.cluster) != (self.archive is not None)):
             self._remove()  # an interrupted run left another kind, such as one that may lose writes
             found = None
@@ -107,16 +105,12 @@ class Ground:
 
     @contextlib.contextmanager
     def mutated(self, mutant: str) -> Iterator[None]:
-        """The operator with a bug for every agent that it makes from now on; without it again in the end."""
-        self._set(f"{VARIABLE}={mutant}")
+        """Within the block, new DatabaseClusters run the image with this bug."""
+        image = mutants.build_image(mutant)
+        nodeimages.load(self.nodes.cluster, [image.archive])
+        original = self.spec, self.image
+        self.spec, self.image = {**self.spec, "image": image.name}, image.name
         try:
             yield
         finally:
-            self._set(f"{VARIABLE}-")
-
-    def _set(self, variable: str) -> None:
-        deployment = self.kubectl.list("deployment", install.NAMESPACE, install.OPERATOR)[0]["metadata"]["name"]
-        where = (f"deployment/{deployment}", "-n", install.NAMESPACE)
-        self.kubectl.run("set", "env", *where, variable)
-        self.kubectl.run("rollout", "status", *where, "--timeout=120s", timeout=130)
-        wait("an operator that acts", lambda: install.active_operator(self.kubectl) or None, timeout=60)
+            self.spec, self.image = original

@@ -24,7 +24,7 @@ from matriarch.decide.certificates import (
     plan_certificates,
 )
 from matriarch.decide.facts import Ref
-from tests.unit.test_mutant import blueprint
+from tests.blueprints import blueprint
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 HOSTS = frozenset({"orders-1"})

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.agent import lead, mutant, voters
+from matriarch.agent import lead, voters
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.lead import Leadership
 from matriarch.decide.guard import Guard
@@ -18,6 +18,7 @@ from matriarch.decide.member import Member
 from matriarch.decide.space import Space, State
 from matriarch.errors import Unavailable
 from matriarch.postgres.standbynames import render_names
+from tests.unit.test_mutant import mutated
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 CLAIM = 7
@@ -225,7 +226,7 @@ async def test_a_volume_without_room_gets_no_new_segment(state: State, did: list
 
 async def test_the_bug_of_empty_names_outlasts_the_door(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is built in for the histories under faults, which have to find its lost writes."""
-    monkeypatch.setenv(mutant.VARIABLE, "empty-names")
+    monkeypatch.setattr(voters.Voters, "wanted_names", mutated(voters, "empty-names").Voters.wanted_names)
     world, both = World(runs=CLAIM, seen=CLAIM), render_names(1, [str(B), str(C)])
     await Leadership(world.instance(), record=500, fork=400, names=both).door()
     assert world.rules == [""]

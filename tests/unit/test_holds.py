@@ -14,7 +14,7 @@ from matriarch.decide import leasechanges
 from matriarch.decide.facts import Ref
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
-from tests.unit.test_mutant import blueprint
+from tests.blueprints import blueprint
 
 LED = LeaseState(5, Member("orders-1", "a" * 12), "orders-1", mode="alone", system_identifier="7")
 SUSPENDED = leasechanges.suspended(LED, "r1")

@@ -1,74 +1,61 @@
-"""The bugs that fault tests switch on: nothing that a user can write leads to them."""
+"""The deliberate bugs of the fault tests still apply to the sources, and are no part of the product."""
 
 from __future__ import annotations
 
-import dataclasses
 from pathlib import Path
+from types import ModuleType, SimpleNamespace
+from typing import Any
 
 import pytest
 
-from matriarch.agent import ballots, mutant
-from matriarch.api.database_cluster import DatabaseCluster
-from matriarch.api.defaults import fill
-from matriarch.controller.settings import from_environment
+from bench.history import directed
+from bench.history.mutants import MUTANTS, patched_sources
+from dev.host import PROJECT, DevError
+from matriarch.agent import ballots
 from matriarch.decide.member import Member
 from matriarch.postgres.timeline import WalPosition
-from matriarch.resources.blueprint import Blueprint
-from matriarch.resources.pod import pod, pod_hash
 
-ROOT = Path(__file__).parents[2]
+PACKAGE = PROJECT / "operator/matriarch"
 
 
-def blueprint(test_mutant: str = "") -> Blueprint:
-    cluster = DatabaseCluster.model_validate(
-        {
-            "apiVersion": "matriarch.dev/v1alpha1",
-            "kind": "DatabaseCluster",
-            # The words a user might try: none of them is a way in.
-            "metadata": {
-                "name": "orders",
-                "namespace": "prod",
-                "uid": "u",
-                "generation": 1,
-                "annotations": {"matriarch.dev/test-mutant": "no-cut", mutant.VARIABLE: "no-cut"},
-                "labels": {mutant.VARIABLE: "no-cut"},
-            },
-            "spec": {"version": "17", "instances": 3, "storage": {"size": "1Gi"}},
-        }
-    )
-    return Blueprint(cluster, fill("orders", cluster.spec), "image", test_mutant=test_mutant)
+def mutated(module: ModuleType, mutant: str) -> Any:
+    """Return a copy of the module with the mutant's patches."""
+    assert module.__file__ is not None
+    source = patched_sources(mutant, PACKAGE)[Path(module.__file__).resolve()]
+    copy = ModuleType(module.__name__)
+    exec(compile(source, module.__file__, "exec"), vars(copy))
+    return copy
 
 
-def variables(b: Blueprint) -> dict[str, str]:
-    env = pod(b, "orders-1", "claim")["spec"]["containers"][0]["env"]
-    return {e["name"]: e.get("value", "") for e in env}
+@pytest.mark.parametrize("mutant", MUTANTS)
+def test_every_patch_applies_once_and_compiles(mutant: str) -> None:
+    patched = patched_sources(mutant, PACKAGE)
+    assert patched
+    for path, text in patched.items():
+        assert text != path.read_text(encoding="utf-8")
+        compile(text, path, "exec")
 
 
-def test_a_pod_has_the_variable_only_by_the_operators_own() -> None:
-    assert mutant.VARIABLE not in variables(blueprint())
-    assert variables(blueprint("no-cut"))[mutant.VARIABLE] == "no-cut"
-    assert pod_hash(blueprint(), "orders-1") != pod_hash(blueprint("no-cut"), "orders-1")
+@pytest.mark.parametrize("copies", [0, 2])
+def test_a_missing_or_ambiguous_snippet_is_an_error(tmp_path: Path, copies: int) -> None:
+    (tmp_path / "module.py").write_text(MUTANTS["lsn-only"][0].original * copies)
+    with pytest.raises(DevError, match=f"{copies} times"):
+        patched_sources("lsn-only", tmp_path)
 
 
-def test_the_operator_has_it_only_by_its_environment() -> None:
-    images = {"MATRIARCH_POSTGRES_IMAGES": '{"17": "image"}'}
-    assert from_environment(images).test_mutant == ""
-    assert from_environment({**images, mutant.VARIABLE: "no-cut"}).test_mutant == "no-cut"
+def test_every_mutant_has_a_fault_schedule() -> None:
+    assert set(MUTANTS) == set(directed.BY_MUTANT) - {"async"}
 
 
-def test_nothing_that_is_shipped_sets_it() -> None:
-    shipped = [p for folder in ("helm", "manifests", "images", "crds") for p in (ROOT / folder).rglob("*")]
-    assert not [p for p in shipped if p.is_file() and "MUTANT" in p.read_text(errors="replace").upper()]
+def test_nothing_that_is_shipped_knows_of_mutants() -> None:
+    folders = ("operator", "helm", "manifests", "images", "crds")
+    shipped = [p for folder in folders for p in (PROJECT / folder).rglob("*") if "__pycache__" not in p.parts]
+    assert not [p for p in shipped if p.is_file() and "mutant" in p.read_text(errors="replace").lower()]
 
 
-@dataclasses.dataclass
-class Bare:
-    config: None = None
-
-
-@pytest.mark.parametrize(("on", "winner"), [("", "b"), ("no-cut", "b"), ("lsn-only", "a")])
-def test_choice_by_lsn_only_takes_the_longer_dead_branch(monkeypatch: pytest.MonkeyPatch, on: str, winner: str) -> None:
-    monkeypatch.setenv(mutant.VARIABLE, on)
+def test_choice_by_lsn_only_takes_the_longer_dead_branch() -> None:
     a, b = Member("a", "1"), Member("b", "1")
-    chosen = ballots.winner_of(Bare(), {a: WalPosition(1, 900), b: WalPosition(2, 500)})  # type: ignore[arg-type]
-    assert chosen == Member(winner, "1")
+    instance: Any = SimpleNamespace(config=None)
+    positions = {a: WalPosition(1, 900), b: WalPosition(2, 500)}
+    assert ballots.winner_of(instance, positions) == b
+    assert mutated(ballots, "lsn-only").winner_of(instance, positions) == a

@@ -15,7 +15,7 @@ from matriarch.controller.view import View
 from matriarch.decide.actions import Action, KeepPasswords, MakePassword
 from matriarch.decide.certificates import Step
 from matriarch.decide.facts import Memory, Ref
-from tests.unit.test_mutant import blueprint
+from tests.blueprints import blueprint
 
 APP, SUPERUSER, AUTHORITY = (Ref("Secret", f"orders-{name}") for name in ("app", "superuser", "ca"))
 NOW = datetime(2026, 1, 1, tzinfo=UTC)

@@ -6,7 +6,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from matriarch.agent import mutant
 from matriarch.agent.clock import boottime
 from matriarch.agent.instance import Instance
 from matriarch.decide.election import SECOND, Evidence, Reply, best, no_quorum, shortfall
@@ -53,8 +52,6 @@ def ballot_of(doc: dict[str, Any], member: Member) -> Ballot:
 def winner_of(
     instance: Instance, positions: Mapping[Member, WalPosition], replayed: Mapping[Member, int] | None = None
 ) -> Member:
-    if mutant.is_on("lsn-only"):
-        positions = {m: WalPosition(0, p.lsn) for m, p in positions.items()}
     return best(positions, dict(instance.config.priorities) if instance.config else {}, replayed)
 
 

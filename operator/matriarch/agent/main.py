@@ -11,7 +11,7 @@ import sys
 from asyncio import sslproto
 from collections.abc import Coroutine
 
-from matriarch.agent import candidate, departure, mutant, sites, stepdown, unheard
+from matriarch.agent import candidate, departure, sites, stepdown, unheard
 from matriarch.agent.api import Api
 from matriarch.agent.archiving import Archiving
 from matriarch.agent.canary import Canary
@@ -92,8 +92,6 @@ class Agent:
     async def run(self) -> None:
         """Until the supervisor wants the pod to end."""
         instance = self.instance
-        if name := next(filter(mutant.is_on, mutant.MUTANTS), ""):
-            log.error("built to lose data: the mutant %s is on", name)
         instance.kept_data = await _kept(instance)  # before anybody can ask: who keeps nothing may be deleted
         await self.api.start()
         loop = asyncio.create_task(self.loop.run())

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Awaitable
 from contextlib import ExitStack
 
-from matriarch.agent import configread, mutant, ranwith, stepdown, summarizer
+from matriarch.agent import configread, ranwith, stepdown, summarizer
 from matriarch.agent.candidate import Won
 from matriarch.agent.clock import MILLISECOND, boottime
 from matriarch.agent.instance import Instance
@@ -155,10 +155,7 @@ class Holder:
             try:
                 before: list[Awaitable[object]] = [
                     instance.sync_beats(),
-                    instance.server.set_standby_names(
-                        "" if mutant.is_on("empty-names") else names,
-                        slots=[slot_name(m.instance) for m in waited_for(lease)],
-                    ),
+                    instance.server.set_standby_names(names, slots=[slot_name(m.instance) for m in waited_for(lease)]),
                     instance.server.ensure_slots(others),  # or the voters could not attach
                     self._close_door(names, promoting),
                 ]

@@ -10,7 +10,6 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Callable
 
-from matriarch.agent import mutant
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
 from matriarch.agent.leases import Lost
@@ -208,8 +207,6 @@ class Voters:
         that may lack the beginning of this timeline. None where too few are known to have it: then the rule stays."""
         if lease.mode != "quorum":
             return self._alone_names()
-        if self.fork and mutant.is_on("empty-names"):
-            return ""
         named = [str(v) for v in lease.voters if v in self.whole]
         return render_names(lease.k, named) if len(named) >= lease.k else None
 

@@ -130,9 +130,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     if not accepted:
         refused += [f.message for f in findings(defaults, own_image=cluster.spec.image is not None)]
     own = env.settings.postgres_images.get(defaults.version, image)
-    blueprint = Blueprint(
-        cluster, defaults, image, env.settings.slice_family, own, test_mutant=env.settings.test_mutant
-    )
+    blueprint = Blueprint(cluster, defaults, image, env.settings.slice_family, own)
     refused += against_source(blueprint)
     facts = Facts(wish=wish_of(blueprint), instances=(), memory=facts_of.memory(resource.get("status") or {}))
     view = View(resource, now, blueprint, facts, {}, existing)

@@ -32,8 +32,6 @@ class Settings:
     updates_at_once: int = _UPDATES_AT_ONCE
     """Clusters whose Pods an upgrade of the operator replaces at the same time."""
     probe_port: int = 8080
-    test_mutant: str = ""
-    """Only for the project's own fault tests: the bug that every agent shall show (`agent/mutant.py`)."""
 
     @property
     def lock_namespace(self) -> str:
@@ -70,5 +68,4 @@ def from_environment(environ: Mapping[str, str] = os.environ) -> Settings:
         namespace=environ.get("MATRIARCH_NAMESPACE") or "matriarch-system",
         pod_name=environ.get("MATRIARCH_POD_NAME") or socket.gethostname(),
         updates_at_once=int(at_once),
-        test_mutant=environ.get("MATRIARCH_TEST_MUTANT", ""),
     )

@@ -1,0 +1,19 @@
+"""A minimal cluster blueprint for tests of the controller."""
+
+from __future__ import annotations
+
+from matriarch.api.database_cluster import DatabaseCluster
+from matriarch.api.defaults import fill
+from matriarch.resources.blueprint import Blueprint
+
+
+def blueprint() -> Blueprint:
+    cluster = DatabaseCluster.model_validate(
+        {
+            "apiVersion": "matriarch.dev/v1alpha1",
+            "kind": "DatabaseCluster",
+            "metadata": {"name": "orders", "namespace": "prod", "uid": "u", "generation": 1},
+            "spec": {"version": "17", "instances": 3, "storage": {"size": "1Gi"}},
+        }
+    )
+    return Blueprint(cluster, fill("orders", cluster.spec), "image")
