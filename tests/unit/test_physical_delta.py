@@ -6,13 +6,13 @@ import struct
 from collections.abc import Iterable
 from dataclasses import replace
 
+import google_crc32c
 import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from matriarch.backup.physical.contents import Contents, Directory, File, Pack, Piece, pack_runs, unpack
-from matriarch.backup.physical.crc32c import _plain, crc32c
 from matriarch.backup.physical.delta import Delta, Known, cut, of_relation
 from matriarch.backup.physical.merge import Merge, Place, spans
 from matriarch.backup.physical.objects import Sealing
@@ -24,11 +24,21 @@ from matriarch.errors import Corrupt
 SEGMENT = 131072  # pages
 
 
+def crc32c(data: bytes) -> int:
+    """CRC-32C by its definition, independent of the library that the product uses."""
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x82F63B78 if crc & 1 else 0)
+    return crc ^ 0xFFFFFFFF
+
+
 def test_crc32c() -> None:
     assert crc32c(b"123456789") == 0xE3069283  # RFC 3720's check value
-    data = bytes(n * n % 251 for n in range(300_001))
-    for size in (0, 1, 8191, 8192, 8193, 65_537, 300_001):
-        assert crc32c(data[:size]) == _plain(data[:size])
+    data = bytes(n * n % 251 for n in range(8193))
+    for size in (0, 1, 8191, 8192, 8193):
+        assert google_crc32c.value(data[:size]) == crc32c(data[:size])
 
 
 Entry = tuple[int, int, int, int, int, set[int]]  # tablespace, database, relation, fork, limit, pages

@@ -152,11 +152,8 @@ def test_wal_names() -> None:
 
 
 def test_pg_control_whole_or_torn() -> None:
-    crc = U32
     content = bytes(n * 7 % 251 for n in range(292))
-    for byte in content:
-        crc = crc >> 8 ^ control.CRC_TABLE[(crc ^ byte) & 0xFF]
-    whole = (content + struct.pack("<I", crc ^ U32)).ljust(control.SIZE, b"\0")
+    whole = (content + struct.pack("<I", 0xB5380F03)).ljust(control.SIZE, b"\0")  # the CRC-32C of content
     assert control.is_whole(whole)
     assert not control.is_whole(whole[:100] + b"\xff" + whole[101:])
     assert not control.is_whole(whole[:-1])

@@ -8,21 +8,10 @@ from __future__ import annotations
 
 import struct
 
+import google_crc32c
+
 SIZE = 8192
 _FIRST, _LAST = 200, 508  # bytes of ControlFileData, which fits into one sector of 512
-
-
-def _table() -> tuple[int, ...]:
-    rows = []
-    for byte in range(256):
-        value = byte
-        for _ in range(8):
-            value = value >> 1 ^ (0x82F63B78 if value & 1 else 0)
-        rows.append(value)
-    return tuple(rows)
-
-
-CRC_TABLE = _table()
 
 
 def is_whole(data: bytes) -> bool:
@@ -36,20 +25,15 @@ def with_identifier(data: bytes, identifier: int) -> bytes:
     if at is None:
         raise ValueError("pg_control is damaged")
     body = struct.pack("<Q", identifier) + data[8:at]
-    crc = 0xFFFFFFFF
-    for byte in body:
-        crc = crc >> 8 ^ CRC_TABLE[(crc ^ byte) & 0xFF]
-    return body + struct.pack("<I", crc ^ 0xFFFFFFFF) + data[at + 4 :]
+    return body + struct.pack("<I", google_crc32c.value(body)) + data[at + 4 :]
 
 
 def _sum_at(data: bytes) -> int | None:
     if len(data) != SIZE:
         return None
-    crc = 0xFFFFFFFF
-    for position, byte in enumerate(data[:_LAST]):
-        if position >= _FIRST and position % 4 == 0 and crc ^ 0xFFFFFFFF == _word(data, position):
+    for position in range(_FIRST, _LAST, 4):
+        if google_crc32c.value(data[:position]) == _word(data, position):
             return position
-        crc = crc >> 8 ^ CRC_TABLE[(crc ^ byte) & 0xFF]
     return None
 
 

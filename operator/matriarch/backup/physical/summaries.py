@@ -18,10 +18,10 @@ import struct
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import google_crc32c
 import numpy as np
 import numpy.typing as npt
 
-from matriarch.backup.physical.crc32c import crc32c
 from matriarch.decide.chain import Stretch
 from matriarch.errors import Unavailable
 
@@ -137,7 +137,7 @@ class Changes:
         """One summary's content. Raises ValueError when it is not whole."""
         if len(data) < 4 + _ENTRY.size + 4 or int.from_bytes(data[:4], "little") != _MAGIC:
             raise ValueError("it does not begin as a WAL summary does")
-        if crc32c(data[:-4]) != int.from_bytes(data[-4:], "little"):
+        if google_crc32c.value(data[:-4]) != int.from_bytes(data[-4:], "little"):
             raise ValueError("its checksum is wrong")
         at, end = 4, len(data) - 4
         while True:
