@@ -8,6 +8,7 @@ import pytest
 
 from matriarch.controller.backup_figures import figures
 from matriarch.controller.metrics import Metrics
+from tests.metric_samples import samples
 
 STATUS = {
     "conditions": [{"type": "ArchivingWal", "status": "False"}],
@@ -23,20 +24,16 @@ def test_what_is_known_is_said_and_nothing_else() -> None:
     summary = {"lastSuccessAt": "2026-11-25T00:00:10Z", "lastFailureAt": "2026-11-25T00:00:20Z"}
     found = figures(STATUS, summary, [FAILED, {}, {"status": {"phase": "Complete"}}], ("False", "LastBackupFailed"))
     text = Metrics(clusters={("prod", "orders"): found, ("prod", "new"): figures({}, {}, [])}).text({}, {})
-    of_orders = {line for line in text.splitlines() if 'cluster="orders"' in line}
-    assert of_orders == {
-        f'{name}{{namespace="prod",cluster="orders"}} {value}'
-        for name, value in {
-            "matriarch_backup_failed": 1,
-            "matriarch_backup_running": 0,
-            "matriarch_backup_last_success_timestamp_seconds": 1795564810,
-            "matriarch_backup_last_failure_timestamp_seconds": 1795564820,
-            "matriarch_backup_unhealthy": 1,
-            "matriarch_wal_archive_failing": 1,
-            "matriarch_wal_archive_pending_files": 3,
-            "matriarch_wal_archive_oldest_pending_seconds": 70,
-            "matriarch_wal_archive_last_stored_timestamp_seconds": 1795564800,
-        }.items()
+    assert samples(text, namespace="prod", cluster="orders") == {
+        "matriarch_backup_failed": 1,
+        "matriarch_backup_running": 0,
+        "matriarch_backup_last_success_timestamp_seconds": 1795564810,
+        "matriarch_backup_last_failure_timestamp_seconds": 1795564820,
+        "matriarch_backup_unhealthy": 1,
+        "matriarch_wal_archive_failing": 1,
+        "matriarch_wal_archive_pending_files": 3,
+        "matriarch_wal_archive_oldest_pending_seconds": 70,
+        "matriarch_wal_archive_last_stored_timestamp_seconds": 1795564800,
     }
     assert text.count("# TYPE matriarch_backup_failed gauge") == 1
 

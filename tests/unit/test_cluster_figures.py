@@ -14,6 +14,7 @@ from matriarch.controller.feed import Feed
 from matriarch.controller.metrics import METRICS, Metrics
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.reconcile import RECONCILERS, resync
+from tests.metric_samples import samples
 
 ORDERS = ("prod", "orders")
 
@@ -46,14 +47,27 @@ async def show(body: dict[str, Any], kind: str = "MODIFIED") -> None:
 
 def test_conditions_and_figures_of_a_cluster() -> None:
     text = Metrics(seen={ORDERS: figures(cluster())}).text({}, {})
-    serves = 'type="Available",status="True",reason="PrimaryServes"'
-    assert [line for line in text.splitlines() if line.startswith("matriarch_cluster")] == [
-        f'matriarch_cluster_condition{{namespace="prod",cluster="orders",{serves}}} 1',
-        'matriarch_cluster_epoch{namespace="prod",cluster="orders"} 4',
-        'matriarch_cluster_instances_ready{namespace="prod",cluster="orders"} 2',
-        'matriarch_cluster_instances_wanted{namespace="prod",cluster="orders"} 3',
-        'matriarch_cluster_new{namespace="prod",cluster="orders"} 0',
-    ]
+    orders = {"namespace": "prod", "cluster": "orders"}
+    serves = samples(text, **orders, type="Available", status="True", reason="PrimaryServes")
+    assert serves == {"matriarch_cluster_condition": 1}
+    assert samples(text, **orders) == {
+        "matriarch_cluster_epoch": 4,
+        "matriarch_cluster_instances_ready": 2,
+        "matriarch_cluster_instances_wanted": 3,
+        "matriarch_cluster_new": 0,
+    }
+
+
+def test_counters_keep_their_names_and_have_no_created_series() -> None:
+    metrics = Metrics()
+    metrics.events["Pod"] += 3
+    metrics.reconciles["Backup", "ok"] += 2
+    text = metrics.text({"matriarch_controller_active": 1}, {})
+    assert samples(text, kind="Pod") == {"matriarch_controller_events_total": 3}
+    assert samples(text, kind="Backup", result="ok") == {"matriarch_controller_reconciles_total": 2}
+    assert samples(text) == {"matriarch_controller_active": 1}
+    assert "# TYPE matriarch_controller_events_total counter" in text.splitlines()
+    assert "# TYPE matriarch_controller_active gauge" in text.splitlines()
 
 
 @pytest.mark.parametrize(
@@ -122,6 +136,4 @@ async def test_a_deletion_that_the_watch_missed_is_made_up_for(
 
 def test_no_name_can_end_a_line_of_the_figures() -> None:
     text = Metrics().text({}, {Key("Restore", "prod", 'x"\n\\'): 1})
-    assert (
-        'matriarch_reconcile_failing_seconds{kind="Restore",namespace="prod",name="x\\"\\n\\\\"} 1' in text.splitlines()
-    )
+    assert samples(text, kind="Restore", namespace="prod", name='x"\n\\') == {"matriarch_reconcile_failing_seconds": 1}

@@ -25,6 +25,7 @@ from matriarch.drill.settings import last_word, settings
 from matriarch.errors import Refused
 from matriarch.postgres.catalogue_17 import PARAMETERS
 from matriarch.resources.drilljob import FOLDER, DrillVolume, DrillWish, drill_job
+from tests.metric_samples import samples
 from tests.unit.test_job import WISH
 
 DRILL = DrillWish(timeout=600, volume=DrillVolume(size="5Gi", needed=1 << 30))
@@ -160,13 +161,12 @@ def test_figures_of_a_schedule() -> None:
     assert figures({}, asked=False, overdue=False) == {}, "no drill was asked for"
     found = figures({"lastDrill": FAILED, "drills": [FAILED, GOOD]}, asked=True, overdue=True)
     metrics = Metrics(schedules={("prod", "orders", "nightly"): found})
-    lines = set(metrics.text({}, {}).splitlines())
-    place = '{namespace="prod",cluster="orders",schedule="nightly"}'
+    exported = samples(metrics.text({}, {}), namespace="prod", cluster="orders", schedule="nightly")
     wanted = {
         "failed": 1, "overdue": 1, "last_success_timestamp_seconds": 1795564810, "download_seconds": 3.5,
         "replay_seconds": 9, "check_seconds": 2, "rto_seconds": 12.5, "rpo_seconds": 41,
     }  # fmt: skip
-    assert {f"matriarch_drill_{name}{place} {value}" for name, value in wanted.items()} <= lines
+    assert {f"matriarch_drill_{name}": value for name, value in wanted.items()}.items() <= exported.items()
     metrics.forget_schedule("prod", "nightly")
     assert "nightly" not in metrics.text({}, {})
 

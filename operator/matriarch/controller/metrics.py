@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from typing import TypeVar
+
+from prometheus_client import Metric, generate_latest
 
 from matriarch.controller.cluster_figures import ClusterFigures, Place
 from matriarch.controller.queue import Key
@@ -56,7 +59,8 @@ HELP: Mapping[str, str] = {
 }
 """What each figure is. Whoever adds one adds its line here; without one it is shown all the same."""
 
-_ESCAPED = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
+_Sample = tuple[dict[str, str], float]  # labels and value
+_LabelValues = TypeVar("_LabelValues", bound=tuple[str, ...])
 
 
 @dataclass(slots=True)
@@ -91,72 +95,64 @@ class Metrics:
 
     def text(self, gauges: dict[str, float], failing: Mapping[Key, float]) -> str:
         """All figures; `gauges`: values of this moment by full name; `failing`: seconds by kind, namespace and name."""
-        lines = _lines(
+        return generate_latest(_Scrape(list(self._families(gauges, failing)))).decode()
+
+    def _families(self, gauges: dict[str, float], failing: Mapping[Key, float]) -> Iterator[Metric]:
+        yield _family(
             "matriarch_controller_reconciles_total",
-            ((_labels(kind=kind, result=result), n) for (kind, result), n in sorted(self.reconciles.items())),
+            (({"kind": kind, "result": result}, n) for (kind, result), n in sorted(self.reconciles.items())),
             "counter",
         )
-        lines += _lines(
+        yield _family(
             "matriarch_controller_events_total",
-            ((_labels(kind=kind), n) for kind, n in sorted(self.events.items())),
+            (({"kind": kind}, n) for kind, n in sorted(self.events.items())),
             "counter",
         )
-        for name, value in sorted(gauges.items()):
-            lines += _lines(name, [("", value)])
-        lines += _lines(
+        yield from _gauges((), {(): gauges})
+        yield _family(
             "matriarch_reconcile_failing_seconds",
             (
-                (_labels(kind=kind, namespace=namespace, name=name), seconds)
+                ({"kind": kind, "namespace": namespace, "name": name}, seconds)
                 for (kind, namespace, name), seconds in sorted(failing.items())
             ),
         )
         seen = sorted(self.seen.copy().items())  # at once, for another thread writes it
-        lines += _lines(
+        yield _family(
             "matriarch_cluster_condition",
             (
-                (_labels(namespace=place[0], cluster=place[1], type=kind, status=status, reason=reason), 1)
+                ({"namespace": place[0], "cluster": place[1], "type": kind, "status": status, "reason": reason}, 1)
                 for place, cluster in seen
                 for kind, status, reason in cluster.conditions
             ),
         )
-        lines += _of_clusters([(place, cluster.gauges) for place, cluster in seen])
-        lines += _of_clusters(sorted(self.clusters.items()))
-        for name in sorted({n for figures in self.schedules.values() for n in figures}):
-            lines += _lines(
-                name,
-                (
-                    (_labels(namespace=space, cluster=cluster, schedule=schedule), figures[name])
-                    for (space, cluster, schedule), figures in sorted(self.schedules.items())
-                    if name in figures
-                ),
-            )
-        return "\n".join(lines) + "\n"
+        yield from _gauges(("namespace", "cluster"), {place: cluster.gauges for place, cluster in seen})
+        yield from _gauges(("namespace", "cluster"), self.clusters)
+        yield from _gauges(("namespace", "cluster", "schedule"), self.schedules)
 
 
-def _of_clusters(clusters: Sequence[tuple[Place, Mapping[str, float]]]) -> list[str]:
-    """Gauges by full name, of each cluster that has them."""
-    lines = []
-    for name in sorted({n for _, figures in clusters for n in figures}):
-        lines += _lines(
-            name,
-            (
-                (_labels(namespace=namespace, cluster=cluster), figures[name])
-                for (namespace, cluster), figures in clusters
-                if name in figures
-            ),
-        )
-    return lines
+@dataclass(frozen=True, slots=True)
+class _Scrape:
+    """The metrics of one request, as a collector for prometheus_client."""
+
+    families: list[Metric]
+
+    def collect(self) -> list[Metric]:
+        return self.families
 
 
-def _labels(**values: str) -> str:
-    """Escaped: one bad line makes Prometheus throw all of them away, and much of this others have written."""
-    return "{" + ",".join(f'{name}="{value.translate(_ESCAPED)}"' for name, value in values.items()) + "}"
+def _gauges(labels: tuple[str, ...], values: Mapping[_LabelValues, Mapping[str, float]]) -> Iterator[Metric]:
+    """Regroup gauges from "by label values, then by name" into one family per name."""
+    rows = [(dict(zip(labels, key, strict=True)), values[key]) for key in sorted(values)]
+    for name in sorted({name for _, gauges in rows for name in gauges}):
+        yield _family(name, ((labelled, gauges[name]) for labelled, gauges in rows if name in gauges))
 
 
-def _lines(name: str, samples: Iterable[tuple[str, float]], kind: str = "gauge") -> list[str]:
-    """One metric: its help, its type, and its samples by the text of their labels."""
-    about = [f"# HELP {name} {HELP[name]}"] if name in HELP else []
-    return [*about, f"# TYPE {name} {kind}", *(f"{name}{labels} {value:.15g}" for labels, value in samples)]
+def _family(name: str, samples: Iterable[_Sample], kind: str = "gauge") -> Metric:
+    # prometheus_client names a counter's family without the suffix of its samples.
+    family = Metric(name.removesuffix("_total") if kind == "counter" else name, HELP.get(name, ""), kind)
+    for labels, value in samples:
+        family.add_sample(name, labels, value)
+    return family
 
 
 METRICS = Metrics()
