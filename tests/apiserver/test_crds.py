@@ -14,7 +14,7 @@ from dev.kubectl import Kubectl, KubectlError
 from matriarch.api.backup import Backup
 from matriarch.api.backup_schedule import BackupSchedule
 from matriarch.api.database_cluster import DatabaseCluster
-from matriarch.api.model import Resource
+from matriarch.api.model import QUANTITY, Resource
 from matriarch.api.restore import Restore
 from tests.api_cases import BAD, GOOD
 from tests.api_manifests import API_VERSION, Bad, manifest
@@ -65,7 +65,8 @@ def test_a_bad_spec_is_refused_in_these_words(http: Http, namespace: str, case: 
     else:
         answer = http.create(manifest(case.kind, case.change, case.name), namespace)
     assert answer.code == 422, answer.body
-    assert [(field, message.split(": ", 2)[2]) for field, message in answer.causes] == [(case.field, case.message)]
+    causes = [cause for cause in answer.causes if QUANTITY not in cause[1]]  # the schema refuses a bad quantity too
+    assert [(field, message.split(": ", 2)[2]) for field, message in causes] == [(case.field, case.message)]
 
 
 def test_kubectl_shows_those_words(crds: Kubectl, namespace: str) -> None:

@@ -28,14 +28,13 @@ from matriarch.api.model import (
 )
 from matriarch.api.objectives import Objectives
 from matriarch.api.pooler import Pooler
-from matriarch.api.quantities import MEMBER_RESOURCES, STORAGE
+from matriarch.api.quantities import MEMBER_RESOURCES, STORAGE, Amount
 from matriarch.api.replica import Replica
 from matriarch.api.replication import Replication
 from matriarch.api.rules import BOOTSTRAP, CLUSTER_OBJECT, CLUSTER_SPEC
 from matriarch.api.status import AGE, MESSAGE, READY
 from matriarch.api.stores import BackupSettings
 
-Amount = Annotated[str, *int_or_string(32)]
 ParameterValue = Annotated[str, *int_or_string(4096)]
 
 Annotations = Annotated[dict[str, Annotated[str, Field(max_length=1024)]], Field(max_length=16)]

@@ -166,11 +166,13 @@ Quantity = Annotated[str, Field(min_length=1, max_length=32, pattern=QUANTITY)]
 """A Kubernetes quantity, kept as it was written."""
 
 
-def int_or_string(max_length: int, pattern: str | None = None) -> Any:
+def int_or_string(max_length: int, pattern: str | None = None, *, minimum: int | None = None) -> Any:
     """Annotations of a field that takes `2` as well as `"2"`; Python sees a string."""
     schema: dict[str, Any] = {"x-kubernetes-int-or-string": True, "maxLength": max_length}
     if pattern:
         schema["pattern"] = pattern
+    if minimum is not None:  # the pattern applies only to strings
+        schema["minimum"] = minimum
     return (BeforeValidator(_text), WithJsonSchema(schema))
 
 

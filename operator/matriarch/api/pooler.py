@@ -6,11 +6,10 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
-from matriarch.api.model import Model, Rule, int_or_string
-from matriarch.api.quantities import RESOURCES
+from matriarch.api.model import Model, Rule
+from matriarch.api.quantities import RESOURCES, Amount
 
 Milliseconds = Annotated[int, Field(ge=100, le=86_400_000)]
-Amount = Annotated[str, *int_or_string(32)]
 
 POOLER: tuple[Rule, ...] = (
     Rule(

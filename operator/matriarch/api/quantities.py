@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import re
 from decimal import Decimal
-from typing import Any
+from typing import Annotated, Any
 
-from matriarch.api.model import QUANTITY, Rule
+from matriarch.api.model import QUANTITY, Rule, int_or_string
 
 MINIMUM_STORAGE = "256Mi"
+
+Amount = Annotated[str, *int_or_string(32, QUANTITY, minimum=0)]
+"""A value of `requests` or `limits`."""
 
 _UNITS: dict[str, Decimal | int] = {"": 1, "m": Decimal("0.001"), "u": Decimal("1e-6"), "n": Decimal("1e-9")}
 _UNITS |= {unit: 1000**power for power, unit in enumerate(("k", "M", "G", "T", "P", "E"), 1)}
@@ -62,18 +65,25 @@ def _not_quantities(resources: Any) -> bool:
     return not all(re.fullmatch(QUANTITY, amount) for amount in amounts)
 
 
-_QUANTITY_CEL = "r'" + QUANTITY + "'"
+# Before Kubernetes 1.34, the cost estimate of a CEL rule ignores the maxLength of an int-or-string, so a rule over all
+# entries exceeds the budget. The CEL rules therefore check the usual resources by name. The schema of `Amount` checks
+# the syntax of every entry, and the controller compares every request with its limit.
+_USUAL = "['cpu', 'memory', 'ephemeral-storage']"
+
+
+def _are_quantities_cel(field: str) -> str:
+    return f"(!has(self.{field}) || {_USUAL}.all(n, !(n in self.{field}) || isQuantity(string(self.{field}[n]))))"
+
 
 RESOURCES: tuple[Rule, ...] = (
-    Rule(
-        cel=f"(!has(self.requests) || self.requests.all(n, string(self.requests[n]).matches({_QUANTITY_CEL}))) &&"
-        f" (!has(self.limits) || self.limits.all(n, string(self.limits[n]).matches({_QUANTITY_CEL})))",
+    Rule(  # the schema refuses these too, but its message is a regular expression
+        cel=f"{_are_quantities_cel('requests')} && {_are_quantities_cel('limits')}",
         message="requests and limits hold Kubernetes quantities, such as 500m, 2 and 4Gi",
         broken=_not_quantities,
     ),
     Rule(
-        cel="!has(self.requests) || !has(self.limits) || self.requests.all(n, !(n in self.limits) ||"
-        " !isQuantity(string(self.requests[n])) || !isQuantity(string(self.limits[n])) ||"
+        cel=f"!has(self.requests) || !has(self.limits) || {_USUAL}.all(n, !(n in self.requests) ||"
+        " !(n in self.limits) || !isQuantity(string(self.requests[n])) || !isQuantity(string(self.limits[n])) ||"
         " quantity(string(self.requests[n])).compareTo(quantity(string(self.limits[n]))) <= 0)",
         message="a request is above its limit: lower the request or raise the limit",
         broken=_request_above_limit,

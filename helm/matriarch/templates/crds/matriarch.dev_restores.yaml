@@ -828,12 +828,13 @@ spec:
                           type: object
                           x-kubernetes-validations:
                             - message: requests and limits hold Kubernetes quantities, such as 500m, 2 and 4Gi
-                              rule: (!has(self.requests) || self.requests.all(n, string(self.requests[n]).matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')))
-                                && (!has(self.limits) || self.limits.all(n, string(self.limits[n]).matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')))
+                              rule: (!has(self.requests) || ['cpu', 'memory', 'ephemeral-storage'].all(n, !(n in self.requests)
+                                || isQuantity(string(self.requests[n])))) && (!has(self.limits) || ['cpu', 'memory', 'ephemeral-storage'].all(n,
+                                !(n in self.limits) || isQuantity(string(self.limits[n]))))
                             - message: 'a request is above its limit: lower the request or raise the limit'
-                              rule: '!has(self.requests) || !has(self.limits) || self.requests.all(n, !(n in self.limits)
-                                || !isQuantity(string(self.requests[n])) || !isQuantity(string(self.limits[n])) || quantity(string(self.requests[n])).compareTo(quantity(string(self.limits[n])))
-                                <= 0)'
+                              rule: '!has(self.requests) || !has(self.limits) || [''cpu'', ''memory'', ''ephemeral-storage''].all(n,
+                                !(n in self.requests) || !(n in self.limits) || !isQuantity(string(self.requests[n])) || !isQuantity(string(self.limits[n]))
+                                || quantity(string(self.requests[n])).compareTo(quantity(string(self.limits[n]))) <= 0)'
                             - message: 'limits.memory is below 128Mi, with which no instance starts; m stands for thousandths
                                 of a byte: write 512Mi'
                               rule: '!has(self.limits) || !(''memory'' in self.limits) || !isQuantity(string(self.limits[''memory'']))
@@ -845,6 +846,8 @@ spec:
                               type: object
                               additionalProperties:
                                 maxLength: 32
+                                minimum: 0
+                                pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                                 x-kubernetes-int-or-string: true
                             limits:
                               description: 'A CPU limit is accepted with a warning: a throttled instance misses its heartbeats.'
@@ -852,6 +855,8 @@ spec:
                               type: object
                               additionalProperties:
                                 maxLength: 32
+                                minimum: 0
+                                pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                                 x-kubernetes-int-or-string: true
                         scheduling:
                           description: Where instances run.

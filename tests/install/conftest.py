@@ -1,0 +1,59 @@
+"""Real API servers of the oldest supported and of the newest pinned Kubernetes version."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import shlex
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+from dev import apiserver, conda, programs
+from dev.host import CACHE, lock
+from dev.kubectl import Kubectl
+
+OLDEST = "1.30.3"
+OLDEST_SERVER = conda.Ready(
+    (f"kubernetes-server={OLDEST}=haa56f51_0",),
+    {"kube-apiserver": "d2b5a528c2684bc324dc13004c295e1d6995b49bf71ec1bbce0b524327984dfc"},
+)
+
+
+def oldest_kube_apiserver() -> Path:
+    """Return the cached program, downloading it on first use."""
+    if not conda.at_hand():
+        pytest.skip(f"kube-apiserver {OLDEST} comes from conda-forge, which needs micromamba on Linux x86-64")
+    path = CACHE / "bin" / f"kube-apiserver-{OLDEST}"
+    with lock(CACHE / f"{path.name}.lock"):
+        if not path.exists():
+            with tempfile.TemporaryDirectory(dir=path.parent) as folder:
+                conda.fetch(OLDEST_SERVER, Path(folder))
+                Path(folder, "kube-apiserver").rename(path)
+    return path
+
+
+@pytest.fixture(scope="module", params=[OLDEST, "newest"])
+def each_version(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[apiserver.ApiServer]:
+    """An empty API server of each version."""
+    folder = tmp_path_factory.mktemp("apiserver")
+    binary = programs.ensure("kubebox")
+    if request.param == OLDEST:
+        # kubebox takes the component as its first argument. Only the API server is replaced, and etcd stays.
+        old, new = shlex.quote(str(oldest_kube_apiserver())), shlex.quote(str(binary))
+        binary = folder / "kubebox"
+        binary.write_text(
+            f'#!/bin/sh\nif [ "$1" = kube-apiserver ]; then shift; exec {old} "$@"; fi\nexec {new} "$@"\n'
+        )
+        binary.chmod(0o755)
+    with contextlib.ExitStack() as stack:
+        with mock.patch.object(programs, "ensure", return_value=binary):
+            server = stack.enter_context(apiserver.running(folder))
+        version = json.loads(Kubectl(server.kubeconfig).run("get", "--raw", "/version"))
+        assert (version["minor"] == "30") == (request.param == OLDEST), version
+        yield server
