@@ -29,7 +29,7 @@ from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.reconcile import RECONCILERS, resync, work
 from matriarch.controller.settings import Settings
 from matriarch.controller.watching import watch
-from matriarch.errors import MatriarchError
+from matriarch.errors import MatriarchError, Refused
 from matriarch.kube.client import Kube
 from matriarch.kube.events import Recorder
 from matriarch.kube.kinds import KINDS
@@ -130,6 +130,8 @@ def _echo(leadership: Leadership, watched: Watched) -> Callable[[], float]:
 async def _main(settings: Settings) -> None:
     # Webhooks have up to 30 s, and only then the server says that one is away.
     kube = Kube.connect(manager=MANAGER, timeout=15.0, writes=32.0)
+    if kube.impersonates:  # Kopf logs in separately for its watches, and would ignore it
+        raise Refused("The controller does not support impersonation: use a kubeconfig without `as`.")
     queue, agents, stop = WorkQueue(), Agents(), asyncio.Event()
     env = Env(kube, agents, Recorder(kube, MANAGER), queue, settings)
     health = Health(queue)

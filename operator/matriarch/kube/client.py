@@ -65,6 +65,7 @@ class Kube:
 
         Raises:
             Refused: there is no service account and no usable kubeconfig.
+            Unavailable: the kubeconfig's credential plugin failed.
         """
         return cls(connection(kubeconfig, context), timeout=timeout, writes=writes, manager=manager)
 
@@ -80,6 +81,11 @@ class Kube:
     def is_away(self) -> bool:
         """Whether nothing was answered since a call or a watch got no answer."""
         return self.away_at > self._answered_at
+
+    @property
+    def impersonates(self) -> bool:
+        """Whether the kubeconfig makes requests as another user than the one who logs in."""
+        return bool(self._where.credentials.impersonation)
 
     @property
     def namespace(self) -> str:
@@ -333,15 +339,13 @@ class Kube:
         data = None if body is None else json.dumps(body, separators=(",", ":")).encode()
         answer: aiohttp.ClientResponse
         for attempt in range(2):
-            headers = await where.credentials.header(fresh=attempt > 0)
-            if data is not None:
-                headers["Content-Type"] = content_type
+            identity = await where.credentials.headers(fresh=attempt > 0)
             answer = await self._session.request(
                 method,
                 where.server + path,
                 params=query,
                 data=data,
-                headers=headers,
+                headers=identity if data is None else [*identity, ("Content-Type", content_type)],
                 timeout=limits,
                 server_hostname=where.server_name,
                 allow_redirects=False,

@@ -1,70 +1,46 @@
 """Where the API server is and who we are: a service account in a pod, a kubeconfig elsewhere.
 
-Understood of a kubeconfig: certificates and keys (inline or files), tokens (inline or file), exec plugins,
-`insecure-skip-tls-verify`, `tls-server-name`, `proxy-url`. Environment proxies are not used: a database's agent must
-reach its API server directly.
+Kubeconfigs are loaded by `kube/kubeconfig.py`. Environment proxies are not used: a database's agent must reach its API
+server directly.
 """
 
 from __future__ import annotations
 
 import asyncio
-import base64
-import json
 import os
 import ssl
-import tempfile
 import time
-from collections.abc import Mapping
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
 
-from matriarch.errors import Refused, Unavailable
-from matriarch.kube import kubeconfig as kubeconfigs
-from matriarch.kube.kubeconfig import Entry, Kubeconfig
+from matriarch.errors import Refused
 
 _ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _TOKEN_AGE = 60.0  # seconds: the kubelet rotates the token long before it expires, any small number does
-_PLUGIN_TIMEOUT = 30.0
 
 
 @dataclass(slots=True)
 class Credentials:
-    """A bearer token from a file or a plugin, or none. Its value never appears in a repr."""
+    """The request headers that identify the caller. Secrets never appear in a repr."""
 
+    authorization: str | None = field(default=None, repr=False)
     token_file: Path | None = None
-    command: tuple[str, ...] = ()
-    command_env: Mapping[str, str] = field(default_factory=dict, repr=False)
-    command_version: str = ""
-    _token: str | None = field(default=None, repr=False)
+    renew: Callable[[], str | None] | None = None
+    """Returns a new Authorization header. Blocks."""
+    impersonation: tuple[tuple[str, str], ...] = ()
     _read_at: float = float("-inf")
 
-    async def header(self, *, fresh: bool = False) -> dict[str, str]:
-        """The Authorization header; `fresh` after a 401 reads file or plugin again."""
+    async def headers(self, *, fresh: bool = False) -> list[tuple[str, str]]:
+        """`fresh`, after a 401, reads the token file or runs the credential plugin again."""
         if self.token_file is not None:
             if fresh or time.monotonic() - self._read_at > _TOKEN_AGE:
-                self._token = self.token_file.read_text().strip()
+                token = self.token_file.read_text().strip()
+                self.authorization = f"Bearer {token}" if token else None
                 self._read_at = time.monotonic()
-        elif self.command and (fresh or self._token is None):
-            self._token = await self._run()
-        return {"Authorization": f"Bearer {self._token}"} if self._token else {}
-
-    async def _run(self) -> str:
-        info = {"apiVersion": self.command_version, "kind": "ExecCredential", "spec": {"interactive": False}}
-        env = {**os.environ, **self.command_env, "KUBERNETES_EXEC_INFO": json.dumps(info)}
-        pipe = asyncio.subprocess.PIPE
-        process = await asyncio.create_subprocess_exec(*self.command, env=env, stdout=pipe, stderr=pipe)
-        try:
-            out, err = await asyncio.wait_for(process.communicate(), _PLUGIN_TIMEOUT)
-        except TimeoutError:
-            process.kill()
-            raise Unavailable(f"The login helper {self.command[0]} took more than {_PLUGIN_TIMEOUT:.0f} s.") from None
-        if process.returncode != 0:
-            raise Unavailable(f"The login helper {self.command[0]} failed: {err.decode(errors='replace').strip()}")
-        token = json.loads(out).get("status", {}).get("token")
-        if not token:
-            raise Refused(f"The login helper {self.command[0]} returned no token; log in with a token or certificate.")
-        return str(token)
+        elif fresh and self.renew is not None:
+            self.authorization = await asyncio.to_thread(self.renew)
+        return [*([("Authorization", self.authorization)] if self.authorization else []), *self.impersonation]
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +64,7 @@ class Connection:
         """
         if self.by_certificate:
             raise Refused("A client certificate would overrule the token: use a kubeconfig without one.")
-        return replace(self, credentials=Credentials(_token=token))
+        return replace(self, credentials=Credentials(authorization=f"Bearer {token}" if token else None))
 
 
 def connection(kubeconfig: str | Path | None = None, context: str | None = None) -> Connection:
@@ -96,12 +72,13 @@ def connection(kubeconfig: str | Path | None = None, context: str | None = None)
 
     Raises:
         Refused: there is none, or it lacks what is needed.
+        Unavailable: its credential plugin failed.
     """
     listed = [kubeconfig] if kubeconfig else [p for p in os.environ.get("KUBECONFIG", "").split(os.pathsep) if p]
     if not listed and context is None and "KUBERNETES_SERVICE_HOST" in os.environ and _ACCOUNT.exists():
         return _in_cluster()
     paths = [Path(path).expanduser() for path in listed or ["~/.kube/config"]]
-    return _from_kubeconfig(kubeconfigs.read(paths), context)
+    return _from_kubeconfig(paths, context)
 
 
 def lenient(tls: ssl.SSLContext) -> ssl.SSLContext:
@@ -122,66 +99,21 @@ def _in_cluster() -> Connection:
     )
 
 
-def _from_kubeconfig(found: Kubeconfig, context_name: str | None) -> Connection:
-    chosen = context_name or found.current
-    if chosen is None:
-        raise Refused(f"{found.origin} names no current-context: choose one with `kubectl config use-context`.")
-    context = found.named("contexts", chosen).value
-    cluster = found.named("clusters", str(context.get("cluster", "")))
-    user = found.named("users", str(context["user"])) if context.get("user") else Entry({}, Path())
-    if not (server := str(cluster.value.get("server") or "").rstrip("/")):
-        raise Refused(f"{found.origin} names no server for the context {chosen!r}.")
+def _from_kubeconfig(paths: list[Path], context: str | None) -> Connection:
     try:
-        tls = _tls(cluster, user) if server.startswith("https") else None
-        credentials = _credentials(user.value, user.folder)
-    except OSError as error:  # also of the ssl module, for what is no certificate
-        what = f"{error.filename}: {error.strerror}" if error.filename else f"{error.strerror or error}"
-        raise Refused(f"What {found.origin} has for the context {chosen!r} can't be used: {what}.") from None
-    except (KeyError, TypeError, ValueError, AttributeError) as error:
+        from matriarch.kube.kubeconfig import load_context
+    except ModuleNotFoundError as error:
         raise Refused(
-            f"What {found.origin} has for the context {chosen!r} can't be used: {type(error).__name__} {error}."
+            f"A kubeconfig can't be read without the Python package {error.name}, which Matriarch's images do not"
+            " contain. In a Pod, mount the service account's token and unset KUBECONFIG."
         ) from None
+    found = load_context(paths, context)
     return Connection(
-        server=server,
-        tls=tls,
-        credentials=credentials,
-        namespace=context.get("namespace") or "default",
-        server_name=cluster.value.get("tls-server-name"),
-        proxy=cluster.value.get("proxy-url"),
-        by_certificate=any(user.value.get(key) for key in ("client-certificate", "client-certificate-data")),
+        server=found.server,
+        tls=lenient(found.tls) if found.tls else None,
+        credentials=Credentials(found.authorization, found.token_file, found.renew, found.impersonation),
+        namespace=found.namespace,
+        server_name=found.server_name,
+        proxy=found.proxy,
+        by_certificate=found.by_certificate,
     )
-
-
-def _material(entry: Entry, key: str) -> bytes | None:
-    if data := entry.value.get(f"{key}-data"):
-        return base64.b64decode(str(data))
-    if file := entry.value.get(key):
-        return Path(entry.folder, file).read_bytes()
-    return None
-
-
-def _tls(cluster: Entry, user: Entry) -> ssl.SSLContext:
-    authority = _material(cluster, "certificate-authority")
-    tls = lenient(ssl.create_default_context(cadata=authority.decode() if authority else None))
-    if cluster.value.get("insecure-skip-tls-verify"):
-        tls.check_hostname = False
-        tls.verify_mode = ssl.CERT_NONE
-    certificate, key = _material(user, "client-certificate"), _material(user, "client-key")
-    if certificate and key:
-        with tempfile.NamedTemporaryFile() as pem:  # the ssl module loads keys from files only
-            pem.write(certificate + b"\n" + key)
-            pem.flush()
-            tls.load_cert_chain(pem.name)
-    return tls
-
-
-def _credentials(user: Mapping[str, Any], folder: Path) -> Credentials:
-    if token_file := user.get("tokenFile"):
-        return Credentials(token_file=folder / token_file)
-    if token := user.get("token"):
-        return Credentials(_token=str(token))
-    if plugin := user.get("exec"):
-        env = {str(v["name"]): str(v["value"]) for v in plugin.get("env") or ()}
-        command = (str(plugin["command"]), *map(str, plugin.get("args") or ()))
-        return Credentials(command=command, command_env=env, command_version=str(plugin.get("apiVersion", "")))
-    return Credentials()

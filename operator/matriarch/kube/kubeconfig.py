@@ -1,84 +1,240 @@
-"""The kubeconfig files of a person, merged as kubectl does it: of each name the first file's entry counts, and the
-current context is that of the first file that names one.
+"""Load a kubeconfig with the official `kubernetes` package.
+
+Only the command and processes outside a Pod import this module: the images do not contain the package. Its loader
+differs from kubectl in ways that would silently change the cluster or the identity, and this module corrects those
+(docs/decisions/kubernetes-client.md lists them). The package's error messages can quote credentials, so they are
+never shown.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import base64
+import ssl
+import sys
+import tempfile
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import Future
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any
+from urllib.parse import quote
 
-from matriarch.errors import Refused
+import yaml
+from kubernetes.client import Configuration
+from kubernetes.config import ConfigException
+from kubernetes.config.exec_provider import ExecProvider
+from kubernetes.config.kube_config import ConfigNode, KubeConfigLoader, KubeConfigMerger
 
-Section = Literal["clusters", "users", "contexts"]
-_SECTIONS: tuple[Section, ...] = ("clusters", "users", "contexts")
+from matriarch.errors import Refused, Unavailable
+
+_PLUGIN_TIMEOUT = 30.0  # seconds
+_INTERACTIVE_PLUGIN_TIMEOUT = 300.0  # on a terminal, the user may have to log in with a browser
+_MALFORMED = (ConfigException, AttributeError, KeyError, TypeError, ValueError)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KubeContext:
+    """The server and the identity of one context."""
+
+    server: str
+    namespace: str
+    tls: ssl.SSLContext | None
+    server_name: str | None
+    proxy: str | None = field(repr=False)
+    by_certificate: bool
+    authorization: str | None = field(repr=False)
+    token_file: Path | None
+    renew: Callable[[], str | None] | None
+    """Runs the credential plugin again and returns the new Authorization header. Blocks."""
+    impersonation: tuple[tuple[str, str], ...]
+    """Headers for every request."""
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
-    """A cluster, user or context, and the folder from which its paths lead."""
+class _Entry:
+    """A cluster, user or context. Its relative paths start at the folder of the file that defines it."""
 
-    value: Mapping[str, Any] = field(repr=False)
+    fields: dict[str, Any] = field(repr=False)
     folder: Path
 
 
-@dataclass(frozen=True, slots=True)
-class Kubeconfig:
-    origin: str
-    """The files, for people."""
-    current: str | None
-    entries: Mapping[tuple[Section, str], Entry]
+def load_context(paths: Sequence[Path], name: str | None) -> KubeContext:
+    """Merge the files as kubectl does and log in to the named context, by default the current one.
 
-    def named(self, section: Section, name: str) -> Entry:
-        """Raises Refused where there is none."""
-        if (found := self.entries.get((section, name))) is None:
-            raise Refused(f"{self.origin} has no entry {name!r} under {section}.")
-        return found
+    Raises:
+        Refused: the files are missing or invalid, or ask for something that is not supported.
+        Unavailable: the credential plugin failed.
+    """
+    merger = _merge(paths)
+    origin = ", ".join(merger.config_files) or ", ".join(map(str, paths))
+    # The package takes the current context of the last file, and kubectl that of the first.
+    name = name or next(filter(None, (file.get("current-context") for file in merger.config_files.values())), None)
+    if not name:
+        raise Refused(f"{origin} names no current-context: choose one with `kubectl config use-context`.")
+
+    def entry(section: str, wanted: object) -> _Entry:
+        node = merger.config[section].get_with_name(wanted, safe=True) if merger.config else None
+        if node is None:  # the package would go on without a missing user, anonymously
+            raise Refused(f"{origin} has no entry {wanted!r} under {section}.")
+        fields = node.value.get(section.removesuffix("s")) or {}
+        return _Entry({key: value for key, value in fields.items() if value}, Path(node.path).absolute().parent)
+
+    problem = f"The context {name!r} of {origin} can't be used"
+    try:
+        context = entry("contexts", name).fields
+        cluster = entry("clusters", context.get("cluster", ""))
+        user = entry("users", context["user"]) if "user" in context else _Entry({}, Path())
+        if reason := _unsupported(cluster.fields, user.fields):
+            raise Refused(f"{problem}: {reason}.")
+        return _log_in(cluster, user, str(context.get("namespace", "default")))
+    except OSError as error:  # includes ssl.SSLError
+        cause = f"{error.filename}: {error.strerror}" if error.filename else error.strerror
+        raise Refused(f"{problem}: {cause}.") from None
+    except _MALFORMED:
+        raise Refused(f"{problem}: a field is missing or malformed. Check it with `kubectl config view`.") from None
 
 
-def read(paths: Iterable[Path]) -> Kubeconfig:
-    """Files that are not there are left out, as long as one is. Raises Refused."""
-    paths = tuple(paths)
-    documents = [(path, found) for path in paths if (found := _document(path)) is not None]
-    if not documents:
-        names = " or ".join(map(str, paths))
-        raise Refused(f"No Kubernetes to talk to: there is no file {names}; set KUBECONFIG.")
-    entries: dict[tuple[Section, str], Entry] = {}
-    for path, document in documents:
-        for section in _SECTIONS:
-            for name, value in _entries(path, document, section):
-                entries.setdefault((section, name), Entry(value, path.parent))
-    current = next(
-        (str(document["current-context"]) for _, document in documents if document.get("current-context")), None
+def _merge(paths: Sequence[Path]) -> Any:
+    """Missing and empty files are skipped, as long as one file exists."""
+    existing = [path for path in paths if path.exists()]
+    if not existing:
+        raise Refused(f"No kubeconfig was found: there is no file {' or '.join(map(str, paths))}; set KUBECONFIG.")
+    merger = KubeConfigMerger("")
+    for path in existing:
+        try:
+            merger.load_config(str(path))
+        except ConfigException:  # the file is empty
+            continue
+        except OSError as error:
+            raise Refused(f"The kubeconfig {path} can't be read: {error.strerror}.") from None
+        except yaml.YAMLError as error:
+            mark = getattr(error, "problem_mark", None)
+            where = f" in line {mark.line + 1}" if mark is not None else ""
+            raise Refused(f"The kubeconfig {path} is not valid YAML: there is an error{where}.") from None
+        except _MALFORMED:
+            raise Refused(
+                f"{path} is not a kubeconfig: it needs lists of named clusters, users and contexts."
+            ) from None
+    return merger
+
+
+def _unsupported(cluster: Mapping[str, Any], user: Mapping[str, Any]) -> str | None:
+    """Return why the entries cannot be honoured, or None."""
+    if "server" not in cluster:
+        return "its cluster has no server"
+    if not cluster.get("proxy-url", "http://").startswith(("http://", "https://")):
+        return "proxy-url must be an http:// or https:// address; SOCKS is not supported"
+    if "auth-provider" in user:
+        # The package skips providers that it does not know, and refreshes OIDC tokens without verifying TLS.
+        return "auth-provider is not supported; use an exec credential plugin, such as kubelogin for OIDC"
+    if "as" not in user and user.keys() & {"as-uid", "as-groups", "as-user-extra"}:
+        return "as-uid, as-groups and as-user-extra need a user name in `as`"
+    if _has(user, "client-certificate") and not _has(user, "client-key"):
+        return "client-certificate needs a client-key"
+    if ("username" in user) != ("password" in user):
+        return "username and password must be set together"
+    return None
+
+
+def _has(fields: Mapping[str, Any], key: str) -> bool:
+    return key in fields or f"{key}-data" in fields
+
+
+def _log_in(cluster: _Entry, user: _Entry, namespace: str) -> KubeContext:
+    impersonation = _impersonation_headers(user.fields)
+    login = _with_absolute_paths(user, "client-certificate", "client-key")
+    # The package reads a token file only once, and carries on without credentials when a plugin fails.
+    token_file, plugin = login.pop("tokenFile", None), login.pop("exec", None)
+    uses_plugin = plugin is not None and token_file is None and "token" not in login
+    if uses_plugin:
+        login = _run_plugin(plugin, cluster, user.folder) | login
+
+    def renew() -> str | None:
+        token = _run_plugin(plugin, cluster, user.folder).get("token")
+        return f"Bearer {token}" if token else None
+
+    document = {
+        "clusters": [{"name": "chosen", "cluster": _with_absolute_paths(cluster, "certificate-authority")}],
+        "users": [{"name": "chosen", "user": login}],
+        "contexts": [{"name": "chosen", "context": {"cluster": "chosen", "user": "chosen"}}],
+    }
+    loaded = Configuration()
+    with tempfile.TemporaryDirectory(prefix="matriarch-") as folder:  # the package writes inline keys to files
+        KubeConfigLoader(document, active_context="chosen", temp_file_path=folder).load_and_set(loaded)
+        tls = _tls_context(loaded) if loaded.host.startswith("https") else None
+    return KubeContext(
+        server=loaded.host,
+        namespace=namespace,
+        tls=tls,
+        server_name=loaded.tls_server_name,
+        proxy=cluster.fields.get("proxy-url"),  # `loaded.proxy` may come from the environment, whatever NO_PROXY says
+        by_certificate=_has(login, "client-certificate"),
+        authorization=loaded.api_key.get("BearerToken"),
+        token_file=user.folder / token_file if token_file else None,
+        renew=renew if uses_plugin else None,
+        impersonation=impersonation,
     )
-    return Kubeconfig(", ".join(str(path) for path, _ in documents), current, entries)
 
 
-def _document(path: Path) -> Mapping[str, Any] | None:
-    import yaml  # only people and tests come here; pods start without it
+def _with_absolute_paths(entry: _Entry, *keys: str) -> dict[str, Any]:
+    """Raises FileNotFoundError for a missing file that no inline data replaces."""
+    files = (key for key in keys if key in entry.fields and f"{key}-data" not in entry.fields)
+    return entry.fields | {key: str((entry.folder / entry.fields[key]).resolve(strict=True)) for key in files}
 
+
+def _tls_context(loaded: Any) -> ssl.SSLContext:
+    tls = ssl.create_default_context(cafile=loaded.ssl_ca_cert)
+    if not loaded.verify_ssl:
+        tls.check_hostname = False
+        tls.verify_mode = ssl.CERT_NONE
+    if loaded.cert_file:
+        tls.load_cert_chain(loaded.cert_file, loaded.key_file)
+    return tls
+
+
+def _impersonation_headers(user: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
+    """The package ignores these fields. Raises TypeError where one has the wrong type."""
+    headers = {
+        "Impersonate-User": [user["as"]] if "as" in user else [],
+        "Impersonate-Uid": [user["as-uid"]] if "as-uid" in user else [],
+        "Impersonate-Group": user.get("as-groups", []),
+    }
+    for key, values in user.get("as-user-extra", {}).items():
+        headers[f"Impersonate-Extra-{quote(key, safe='')}"] = values
+    if not all(isinstance(values, list) and all(isinstance(v, str) for v in values) for values in headers.values()):
+        raise TypeError("impersonation fields hold strings")
+    return tuple((name, value) for name, values in headers.items() for value in values)
+
+
+def _run_plugin(plugin: Mapping[str, Any], cluster: _Entry, folder: Path) -> dict[str, str]:
+    """Run an exec credential plugin and return its credentials as fields of a kubeconfig user."""
+    command = str(folder / plugin["command"]) if "/" in plugin["command"] else plugin["command"]
+    provider = ExecProvider(
+        ConfigNode("exec", {**plugin, "command": command}), None, ConfigNode("cluster", dict(cluster.fields))
+    )
+    result: Future[Any] = Future()
+
+    def run() -> None:
+        try:
+            result.set_result(provider.run())
+        except Exception as error:  # noqa: BLE001 - raised again in the waiting thread
+            result.set_exception(error)
+
+    # The package waits for the plugin without a time limit. A daemon thread does not delay our exit.
+    threading.Thread(target=run, name="credential plugin", daemon=True).start()
+    timeout = _INTERACTIVE_PLUGIN_TIMEOUT if sys.stdout.isatty() else _PLUGIN_TIMEOUT
     try:
-        document = yaml.safe_load(path.read_bytes())
-    except FileNotFoundError:
-        return None
-    except OSError as error:
-        raise Refused(f"The kubeconfig {path} can't be read: {error.strerror}.") from None
-    except yaml.YAMLError as error:
-        mark = getattr(error, "problem_mark", None)  # the error's text quotes the file, which may hold secrets
-        where = f" in line {mark.line + 1}" if mark is not None else ""
-        raise Refused(f"The kubeconfig {path} is no YAML: there is an error{where}.") from None
-    if document is None:
-        return {}
-    if not isinstance(document, dict):
-        raise Refused(f"{path} is no kubeconfig: it holds no fields.")
-    return document
-
-
-def _entries(path: Path, document: Mapping[str, Any], section: Section) -> Iterable[tuple[str, Mapping[str, Any]]]:
-    """The name and the content of each; `clusters` has a list of `{name: …, cluster: {…}}`."""
-    try:
-        for entry in document.get(section) or ():
-            yield str(entry["name"]), dict(entry.get(section.removesuffix("s")) or {})
-    except (AttributeError, KeyError, TypeError, ValueError):
-        raise Refused(f"{path} is no kubeconfig: its {section} are no list of names with their fields.") from None
+        status = result.result(timeout)
+    except TimeoutError:
+        raise Unavailable(f"The credential plugin {command} did not finish within {timeout:.0f} s.") from None
+    except (OSError, *_MALFORMED) as error:  # these quote the plugin's stderr, but never its answer
+        raise Unavailable(f"The credential plugin {command} failed: {error}") from None
+    status = status if isinstance(status, dict) else {}
+    fields = {"token": status["token"]} if status.get("token") else {}
+    if status.get("clientCertificateData") and status.get("clientKeyData"):
+        fields["client-certificate-data"] = base64.b64encode(status["clientCertificateData"].encode()).decode()
+        fields["client-key-data"] = base64.b64encode(status["clientKeyData"].encode()).decode()
+    if not fields:
+        raise Refused(f"The credential plugin {command} returned neither a token nor a client certificate and key.")
+    return fields
