@@ -63,7 +63,7 @@ def test_a_local_store_is_listed(scripts: Path, tmp_path: Path) -> None:
     (tmp_path / "store").mkdir()
     done = execute(scripts / "matriarch", "backups", "--store", tmp_path / "store", "-o", "json", home=tmp_path)
     assert done.returncode == 0, done.stderr
-    assert json.loads(done.stdout) == []
+    assert json.loads(done.stdout) == {"backups": [], "damaged": []}
 
 
 def test_a_missing_kubeconfig_is_one_line_of_error(scripts: Path, tmp_path: Path) -> None:

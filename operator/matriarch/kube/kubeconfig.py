@@ -104,15 +104,15 @@ def _merge(paths: Sequence[Path]) -> Any:
     for path in existing:
         try:
             merger.load_config(str(path))
-        except ConfigException:  # the file is empty
-            continue
         except OSError as error:
             raise Refused(f"The kubeconfig {path} can't be read: {error.strerror}.") from None
         except yaml.YAMLError as error:
             mark = getattr(error, "problem_mark", None)
             where = f" in line {mark.line + 1}" if mark is not None else ""
             raise Refused(f"The kubeconfig {path} is not valid YAML: there is an error{where}.") from None
-        except _MALFORMED:
+        except _MALFORMED as error:
+            if isinstance(error, ConfigException) and str(error).endswith("file is empty"):  # it has no type of its own
+                continue
             raise Refused(
                 f"{path} is not a kubeconfig: it needs lists of named clusters, users and contexts."
             ) from None
