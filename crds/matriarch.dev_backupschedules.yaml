@@ -468,6 +468,10 @@ spec:
                       description: Why nothing may be deleted now; absent when all is well.
                       maxLength: 1024
                       type: string
+                    frozenReason:
+                      description: '`DrillFailed` while a failed drill keeps retention on hold; otherwise absent.'
+                      maxLength: 64
+                      type: string
                     expiring:
                       description: What goes next, soonest first, 20 at most.
                       maxItems: 20

@@ -11,7 +11,7 @@ from matriarch.backup.jobspec import Reason
 from matriarch.controller.queue import Key
 from matriarch.controller.schedule_reconcile import reconcile_schedule
 from matriarch.decide.drill import Last
-from matriarch.decide.drill_doubt import doubted, frozen_by, says_so
+from matriarch.decide.drill_doubt import doubted, frozen_by
 from matriarch.drill import physical
 from matriarch.errors import Corrupt, Unavailable
 from matriarch.kube.client import Object
@@ -54,11 +54,9 @@ def test_whatever_means_damage_is_a_doubt_and_a_full_volume_is_none() -> None:
 
 def test_what_is_said_names_the_backup_and_the_ways_out() -> None:
     said = frozen_by(last("ObjectCorrupt"), "nightly")
-    assert says_so(said)
     assert len(said) <= 1024
     for word in ("Backup b1", "ObjectCorrupt", "matriarch drill nightly", "delete-backup", "spec.drill"):
         assert word in said
-    assert not says_so("The newest backup, x, is suspect or not whole.")
 
 
 def drilled(*reasons: str, planned: bool = True, annotations: Object | None = None, **spec: Any) -> Object:
@@ -96,7 +94,7 @@ async def test_retention_stands_still_while_the_newest_drill_says_that_a_backup_
         assert retain is not None
         assert retain.dry_run == held
         said = there.found["BackupSchedule", "nightly"]["status"]["retention"]
-        assert says_so(said.get("frozen", "")) == held
+        assert (said.get("frozenReason") == "DrillFailed") == held
 
 
 async def test_a_pass_that_has_not_begun_hears_of_the_doubt_and_of_its_end() -> None:
@@ -113,7 +111,26 @@ async def test_a_pass_that_has_not_begun_hears_of_the_doubt_and_of_its_end() -> 
         assert retain is not None
         assert retain.dry_run == held
         status = there.found["BackupSchedule", "nightly"]["status"]
-        assert says_so(status["retention"]["frozen"]) == held
+        assert (status["retention"].get("frozenReason") == "DrillFailed") == held
+
+
+@pytest.mark.parametrize(
+    ("stored", "drill", "kept", "reason"),
+    [
+        pytest.param({"frozen": "Any text.", "frozenReason": "DrillFailed"}, "Passed", False, None, id="hold ended"),
+        pytest.param({"frozen": "Nothing is deleted until a drill passes."}, "Passed", True, None, id="only text"),
+        pytest.param({"frozen": "Text of 0.3.0."}, "ObjectCorrupt", False, "DrillFailed", id="hold of 0.3.0"),
+    ],
+)
+async def test_the_reason_of_a_hold_counts_and_its_wording_does_not(
+    stored: Object, drill: str, kept: bool, reason: str | None
+) -> None:
+    found = drilled(drill, **OFTEN)
+    found["status"]["retention"] = {"after": "uid-b0", **stored}
+    there = Namespace(cluster(), found, backup(0))
+    await reconcile_schedule(KEY, there.env())
+    status = there.found["BackupSchedule", "nightly"]["status"]["retention"]
+    assert (status.get("frozen") == stored["frozen"], status.get("frozenReason")) == (kept, reason)
 
 
 async def test_a_pass_whose_job_was_cleaned_up_unseen_is_over() -> None:

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from matriarch.controller.agents import AgentTimeout
 from matriarch.controller.execute import execute
 from matriarch.decide import attach, leasechanges, leasetext, takeover
 from matriarch.decide.actions import Announce, CreateClaim, CreatePod, TakeOver
@@ -254,7 +255,8 @@ def test_where_all_volumes_are_gone_nothing_is_made() -> None:
         (None, "running", "TakenOver"),
         (Refused("orders-3 holds more"), "aborted", "TakeoverRefused"),
         (Unavailable("orders-2: /v1/takeover answered 503: no API server"), "aborted", "TakeoverRefused"),
-        (Unavailable("orders-2: /v1/takeover did not answer within 15 s"), "running", None),
+        (Unavailable("orders-2: /v1/takeover answered 503: the disk did not answer"), "aborted", "TakeoverRefused"),
+        (AgentTimeout("any wording"), "running", None),
     ],
 )
 async def test_what_the_instance_answers_is_told(answer: Exception | None, state: str, event: str | None) -> None:

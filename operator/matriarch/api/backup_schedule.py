@@ -113,6 +113,8 @@ class RetentionStatus(Model):
     deleted: int | None = None
     frozen: Annotated[str, Field(max_length=1024)] | None = None
     """Why nothing may be deleted now; absent when all is well."""
+    frozen_reason: Annotated[str, Field(max_length=64)] | None = None
+    """`DrillFailed` while a failed drill keeps retention on hold; otherwise absent."""
     expiring: Annotated[list[Expiring], Field(max_length=20, json_schema_extra=LIST_ATOMIC)] | None = None
     """What goes next, soonest first, 20 at most."""
     expiring_total: int | None = None

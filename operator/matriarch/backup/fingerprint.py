@@ -245,6 +245,8 @@ class Difference:
 
     what: str
     detail: str
+    extra_table: str | None = None
+    """`schema.name`, if the difference is a table that the manifest does not list."""
 
     def __str__(self) -> str:
         return f"{self.what}: {self.detail}"
@@ -338,7 +340,8 @@ async def compare(
     for root, (wanted, actual) in totals.items():
         differences += _compare_rows(f"partitioned table {root}", wanted, actual)
     if exact:
-        differences += [Difference(f"table {t.schema}.{t.name}", "is not in the backup") for t in found.values()]
+        extra = (f"{t.schema}.{t.name}" for t in found.values())
+        differences += [Difference(f"table {name}", "is not in the backup", extra_table=name) for name in extra]
     differences += _compare_sequences(sequences, await read_sequences(session))
     differences += await _compare_large_objects(session, large_objects)
     return differences

@@ -333,7 +333,7 @@ async def compare_database(
         progress=progress,
     )
     # Tables whose rows were not dumped are restored empty.
-    return [d for d in found if not (d.detail == "is not in the backup" and d.what.removeprefix("table ") in unlogged)]
+    return [d for d in found if d.extra_table not in unlogged]
 
 
 def different(name: str, differences: list[Difference]) -> Corrupt:

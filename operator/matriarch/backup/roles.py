@@ -33,7 +33,9 @@ _FOR_ALL = re.compile(
     rb"(?:\s|--[^\n]*\n)*(?:ALTER ROLE ALL SET |DO \$\w+\$\nBEGIN\n  BEGIN GRANT "
     rb"|GRANT (?:SET|ALTER SYSTEM) ON PARAMETER )"
 )
-PASSED_OVER = re.compile(r"passed over: .*")
+SKIP_MARKER = "passed over: "
+"""Starts the warning for a skipped statement. Stored backups contain it in their SQL: do not reword it."""
+PASSED_OVER = re.compile(f"{SKIP_MARKER}.*")
 """In a line of psql: what the target does not know, or can't do."""
 
 
@@ -222,7 +224,7 @@ async def _labels(session: Session) -> dict[int, list[str]]:
 def _tried(statement: str, failures: str) -> str:
     return (
         f"BEGIN {statement}; EXCEPTION WHEN {failures} THEN "
-        f"RAISE WARNING 'passed over: % (%)', {literal(statement)}, SQLERRM; END;"
+        f"RAISE WARNING '{SKIP_MARKER}% (%)', {literal(statement)}, SQLERRM; END;"
     )
 
 

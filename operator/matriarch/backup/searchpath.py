@@ -19,6 +19,7 @@ from collections.abc import Iterator
 
 from matriarch.backup.fingerprint import literal, quote
 from matriarch.backup.manifestbody import Properties
+from matriarch.backup.roles import SKIP_MARKER
 from matriarch.backup.server import Session
 from matriarch.backup.sqltext import Statement, Statements
 from matriarch.errors import Corrupt
@@ -79,7 +80,7 @@ DECLARE tried text := ${0}$%s${0}$;
 BEGIN
 %c    EXECUTE tried;
 EXCEPTION WHEN OTHERS THEN
-    RAISE WARNING 'passed over: % (%)', tried, SQLERRM;
+    RAISE WARNING '{1}% (%)', tried, SQLERRM;
 END ${0}_$;
 """
 _SHOWN = """    BEGIN
@@ -136,7 +137,7 @@ def _made(statement: Statement, currency: str) -> bytes:
     if _TRIED.match(statement.outline):
         alone = _COMMENTS.sub(b"", statement.text).strip(b";\n")
         shown = _SHOWN % literal(currency) if statement.outline.startswith(b"REFRESH") else ""
-        return _TRYING.format(tag).encode().replace(b"%c", shown.encode()).replace(b"%s", alone)
+        return _TRYING.format(tag, SKIP_MARKER).encode().replace(b"%c", shown.encode()).replace(b"%s", alone)
     if _TIMEOUT.match(statement.outline):
         return b""
     if _CURRENCY.match(statement.outline):

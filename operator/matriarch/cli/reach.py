@@ -63,7 +63,7 @@ def lost_with(name: WalName, found: Restorable) -> str:
         return f"timeline {name.timeline} cannot be followed, unless a backup was made on it"
     if name.kind != "segment":
         return "no restore reads it"
-    cut = [r for r in found.recovery.reaches if r.gap.startswith(name.text)]
+    cut = [r for r in found.recovery.reaches if r.gap_start == name.text]
     if not cut:
         return "no backup that is here leads to it, or WAL before it is missing or damaged already"
     until = max(r.last_time for r in cut)

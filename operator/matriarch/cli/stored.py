@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from typing import NamedTuple
 
 from matriarch.archive.restorable import Restorable, restorable
 from matriarch.backup import catalog, lineage, loading, opening, ownership, restore
@@ -24,8 +25,15 @@ from matriarch.cli.terminal import Exit, note, show, show_json
 from matriarch.errors import Corrupt, Refused
 
 
+class _State(NamedTuple):
+    """A backup's state in the listing. One that is not `usable` makes the exit code DEGRADED."""
+
+    text: str
+    usable: bool
+
+
 def backups(store: str, *, endpoint: str | None, key_files: list[Path], as_json: bool) -> None:
-    async def work() -> tuple[Catalog, dict[str, str], list[str]]:
+    async def work() -> tuple[Catalog, dict[str, _State], list[str]]:
         keys = read_keys(key_files)
         where = open_store(parse_store(store, endpoint))
         await asyncio.to_thread(where.check)
@@ -39,7 +47,7 @@ def backups(store: str, *, endpoint: str | None, key_files: list[Path], as_json:
     if as_json:
         show_json(
             {
-                "backups": [{**describe(m), "state": states[m.body.id]} for m in known.manifests],
+                "backups": [{**describe(m), "state": states[m.body.id].text} for m in known.manifests],
                 "damaged": [{"manifest": b.key, "error": str(b.error)} for b in known.broken],
             }
         )
@@ -47,7 +55,7 @@ def backups(store: str, *, endpoint: str | None, key_files: list[Path], as_json:
         rows = [
             (m.body.name, _type(m), terminal.ago(m.body.finished), size(m.body.size), size(m.body.stored_size),
              m.body.origin.cluster or "-", m.body.origin.server_version,
-             states[m.body.id])
+             states[m.body.id].text)
             for m in known.manifests
         ]  # fmt: skip
         show(terminal.table(("BACKUP", "TYPE", "FINISHED", "SIZE", "STORED", "CLUSTER", "POSTGRESQL", "STATE"), rows))
@@ -60,7 +68,7 @@ def backups(store: str, *, endpoint: str | None, key_files: list[Path], as_json:
         note("The store holds no complete backup.")
     for broken in known.broken:
         note(f"damaged: {broken.error}")
-    if known.broken or any(s.startswith(("damaged", "incomplete", "Suspect")) for s in states.values()):
+    if known.broken or not all(state.usable for state in states.values()):
         raise SystemExit(Exit.DEGRADED)
 
 
@@ -68,28 +76,30 @@ def _type(manifest: Manifest) -> str:
     return "incremental" if lineage.parent_of(manifest.body) is not None else manifest.body.kind
 
 
-def _state(store: Store, manifest: Manifest, keys: tuple[Kek, ...], looks: lineage.Looks) -> str:
+def _state(store: Store, manifest: Manifest, keys: tuple[Kek, ...], looks: lineage.Looks) -> _State:
     """One word that says what can be said without reading the data."""
     stored = store.size(manifest.body.object.path)
     if stored is None:
-        return "incomplete: its data is missing"
+        return _State("incomplete: its data is missing", usable=False)
     if not catalog.is_complete(store, manifest):
-        return "incomplete: its data has another size"
+        return _State("incomplete: its data has another size", usable=False)
     if manifest.body.suspect:
-        return "Suspect: pages were bad when it was made"
+        return _State("Suspect: pages were bad when it was made", usable=False)
     if lineage.parent_of(manifest.body) is not None and (fault := looks.fault(manifest.body.id)) is not None:
-        return f"incomplete: {fault}"
+        return _State(f"incomplete: {fault}", usable=False)
     if manifest.body.encryption is None:
-        return "complete, unencrypted"
+        return _State("complete, unencrypted", usable=True)
     if not keys:
-        return "complete, encrypted"
+        return _State("complete, encrypted", usable=True)
     try:
         opening.open_manifest(store, manifest, keys)
     except Refused as error:
-        return "complete, another key" if error.reason == Reason.WRONG_KEY else f"complete, {error.reason}"
+        return _State(
+            "complete, another key" if error.reason == Reason.WRONG_KEY else f"complete, {error.reason}", usable=True
+        )
     except Corrupt:
-        return "damaged: its manifest is not authentic"
-    return "complete, authentic"
+        return _State("damaged: its manifest is not authentic", usable=False)
+    return _State("complete, authentic", usable=True)
 
 
 def verify(

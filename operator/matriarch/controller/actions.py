@@ -13,6 +13,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from matriarch.controller import certify, ownership, passwords, quota
+from matriarch.controller.agents import AgentTimeout
 from matriarch.controller.claims import delete_claim
 from matriarch.controller.drift import leads_nowhere
 from matriarch.controller.env import MANAGER, Env
@@ -308,12 +309,10 @@ async def _switchover(action: BeginSwitchover, view: View, env: Env, memory: Mem
         if door is None or not ip:
             raise Unavailable(f"{action.holder} has no address")
         await env.agents.switchover(door, action.holder, ip, action.to)
-    except Refused as e:
+    except AgentTimeout:  # the switchover may have started; later reconciles see it in the Lease
+        return memory
+    except (Refused, Unavailable) as e:
         problem = e
-    except Unavailable as e:
-        problem = e
-        if "did not answer" in str(e):  # it may have begun: the next looks will tell
-            return memory
     else:
         message = f"Switching over from {action.holder} to {action.to} ({action.why})."
         await env.recorder.record(view.resource, "SwitchingOver", message, kind="Normal")
@@ -335,9 +334,9 @@ async def _take_over(action: TakeOver, view: View, env: Env, memory: Memory) -> 
         if door is None or not ip:
             raise Unavailable(f"{action.to} has no address")
         await env.agents.take_over(door, action.to, ip, action.epoch)
+    except AgentTimeout:  # the takeover may have happened; later reconciles see it in the Lease
+        return memory
     except (Refused, Unavailable) as e:
-        if isinstance(e, Unavailable) and "did not answer" in str(e):  # it may have: the next looks will tell
-            return memory
         text = f"Forced takeover by {action.to}: {e}"
         await env.recorder.record(view.resource, "TakeoverRefused", text, kind="Warning")
         return _aborted(memory, e, view)

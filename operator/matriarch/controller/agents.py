@@ -29,6 +29,10 @@ _CLUSTERS = 2000  # contexts that are kept
 _MOST = 1 << 20  # bytes of an answer
 
 
+class AgentTimeout(Unavailable):
+    """The agent sent no response in time. It may have received the request and may still carry it out."""
+
+
 @dataclass(frozen=True, slots=True)
 class Door:
     """How to reach the agents of one cluster: its Secret `…-ca` decoded, and what they are called."""
@@ -117,7 +121,7 @@ class Agents:
                     raise Refused(_message(parsed), reason=str(reason or "RefusedByAgent"))
                 return parsed if isinstance(parsed, dict) else {}
         except TimeoutError as e:
-            raise Unavailable(f"{instance}: {path} did not answer within {limit:g} s") from e
+            raise AgentTimeout(f"{instance}: {path} did not answer within {limit:g} s") from e
         except (aiohttp.ClientError, OSError, ValueError) as e:
             raise Unavailable(f"{instance}: {path}: {type(e).__name__} {e}".strip()) from e
 

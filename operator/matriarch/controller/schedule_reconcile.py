@@ -28,6 +28,7 @@ from matriarch.controller.schedule_drill import DrillSeen
 from matriarch.controller.schedule_retention import RetentionSeen
 from matriarch.decide.chain import MAX_INCREMENTS
 from matriarch.decide.conditions import Condition, conditions, standing
+from matriarch.decide.drill_doubt import DRILL_FAILED
 from matriarch.decide.jobs import Phase
 from matriarch.decide.schedule import (
     Fires,
@@ -246,7 +247,7 @@ async def _report(
     newest = run_name(schedule.metadata.name, plan.create) if plan.create else (runs[-1].name if runs else None)
     retained = {"after": plan.retention_after} if plan.retention_after else dict(retention.status)
     if doubt:
-        retained["frozen"] = doubt[:1024]
+        retained |= {"frozen": doubt[:1024], "frozenReason": DRILL_FAILED}
     since = schedule_since.timed(schedule, around.now)
     status = {
         "observedGeneration": generation,

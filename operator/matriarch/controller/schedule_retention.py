@@ -21,7 +21,7 @@ from matriarch.controller.backup_status import rfc3339
 from matriarch.controller.backup_store import Place
 from matriarch.controller.backup_task import drawn, identity, job_wish
 from matriarch.controller.env import Env
-from matriarch.decide.drill_doubt import says_so
+from matriarch.decide.drill_doubt import DRILL_FAILED
 from matriarch.decide.jobs import JobState
 from matriarch.decide.schedule import RetentionRun
 from matriarch.errors import Refused
@@ -44,8 +44,8 @@ async def look(schedule: BackupSchedule, around: Around, env: Env, doubt: str) -
     if remembered is None or not remembered.after:
         return RetentionSeen()
     status = remembered.model_dump(by_alias=True, exclude_none=True)
-    if says_so(remembered.frozen or ""):
-        del status["frozen"]
+    if status.pop("frozenReason", None) == DRILL_FAILED:  # the caller sets both again while the hold lasts
+        status.pop("frozen", None)
     name = _job_name(schedule, remembered.after)
     looked = await backup_jobs.look(env.kube, schedule.metadata.namespace, name, schedule.metadata.uid, around.now)
     deleted = looked.report.deleted if looked.report is not None else ()

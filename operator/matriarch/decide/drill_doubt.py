@@ -24,8 +24,10 @@ _SAYS_NOTHING = frozenset(
 )  # fmt: skip
 """Reasons for which a drill fails whatever the backup is like. All others are a doubt, also one that is new."""
 _FULL = "No space left on device"
+"""The C library's text for ENOSPC, which PostgreSQL and its tools pass on."""
 
-_UNTIL = "Nothing is deleted until a drill passes."
+DRILL_FAILED = "DrillFailed"
+"""`status.retention.frozenReason` while retention is on hold."""
 
 
 def doubted(newest_first: Iterable[Last]) -> Last | None:
@@ -43,12 +45,8 @@ def frozen_by(drill: Last, schedule: str) -> str:
     """For `status.retention.frozen`."""
     return (
         f"The drill of Backup {drill.backup} failed ({drill.reason}), and the same may be wrong with those after it. "
-        f"{_UNTIL} Mend what status.drills names, back up, then `matriarch drill {schedule}`. If the store fills up "
+        "Nothing is deleted until a drill passes. "
+        f"Mend what status.drills names, back up, then `matriarch drill {schedule}`. If the store fills up "
         "meanwhile, make it larger, or delete by `matriarch delete-backup` what you know to be damaged. If the drill "
         "is wrong and not the backup, correct spec.drill, or remove it and the annotation matriarch.dev/drill."
     )
-
-
-def says_so(frozen: str) -> bool:
-    """Whether this is such a sentence."""
-    return _UNTIL in frozen

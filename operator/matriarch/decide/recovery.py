@@ -49,6 +49,8 @@ class Reach:
     last_time: datetime
     gap: str = ""
     """What is missing between `last` and WAL that lies behind it, by the names of the files."""
+    gap_start: str | None = None
+    """Name of the first segment in that gap."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,6 +152,7 @@ def reach(
         first_time=base.finished,
         last_time=last_time,
         gap=_gap(number, limit, begins, stored, damaged),
+        gap_start=segment_name(timeline_at(begins, number), number * SEGMENT_SIZE) if number <= limit else None,
     )
 
 

@@ -29,6 +29,9 @@ RECLAIMED = timedelta(seconds=3)
 PAUSE = timedelta(seconds=30)
 """Between two attempts, so that a wish which fails every time does not keep clients out again and again."""
 
+BY_SPEC = "spec.primary"
+"""The cause of a switchover that the spec requested. It is stored in the status and compared: do not reword it."""
+
 
 def remember(facts: Facts, now: datetime) -> Memory:
     """The memory brought up to date with what is seen now."""
@@ -40,7 +43,7 @@ def remember(facts: Facts, now: datetime) -> Memory:
     if running is not None and running.state == "running":
         seen = _progress(facts, running, now)
         memory = replace(memory, switchover=seen)
-        if seen.state == "done" and seen.why == "spec.primary":
+        if seen.state == "done" and seen.why == BY_SPEC:
             # Also when the field names another one by now, such as the one before: that is a wish of its own then.
             memory = replace(memory, primary_handled=seen.to)
     if facts.holder is not None and facts.holder != memory.holder:
@@ -136,7 +139,7 @@ def asked_for(facts: Facts, memory: Memory, now: datetime) -> tuple[list[Action]
     if too_soon(memory, now):
         return [], memory, paused(memory, note, now)
     assert facts.holder is not None
-    action = BeginSwitchover(facts.holder, wanted, "spec.primary")
+    action = BeginSwitchover(facts.holder, wanted, BY_SPEC)
     return [action], begun(memory, action, now), note
 
 

@@ -172,7 +172,7 @@ def read_object(store: Store, wanted: Pack, sealing: Sealing, role: str) -> Iter
             yield buffer[:count]
     except (Corrupt, Refused, zstandard.ZstdError) as error:
         reason = getattr(error, "reason", None)
-        if reason == Reason.OBJECT_MISSING or (isinstance(error, Corrupt) and wanted.path in str(error)):
+        if reason == Reason.OBJECT_MISSING or isinstance(error, DamagedObject):
             raise
         if isinstance(error, Refused) and reason not in (Reason.WRONG_KEY, Reason.VERSION_UNSUPPORTED):
             raise  # the store's word
@@ -186,5 +186,9 @@ def read_object(store: Store, wanted: Pack, sealing: Sealing, role: str) -> Iter
         raise damaged(wanted.path, f"it holds {size} bytes in place of {wanted.size}")
 
 
-def damaged(path: str, why: str) -> Corrupt:
-    return Corrupt(f"{path}: {why}", reason=Reason.OBJECT_CORRUPT)
+class DamagedObject(Corrupt):
+    """A failed check whose message already names the object."""
+
+
+def damaged(path: str, why: str) -> DamagedObject:
+    return DamagedObject(f"{path}: {why}", reason=Reason.OBJECT_CORRUPT)
