@@ -17,7 +17,7 @@ import pytest
 from dev.apiserver import ApiServer
 from dev.kubectl import Kubectl
 from matriarch import pki
-from matriarch.backup import jobresult, jobspec
+from matriarch.backup import jobresult, jobspec, reasons
 from matriarch.controller import backup_reconcile, restore_reconcile, schedule_reconcile
 from matriarch.controller.agents import Agents
 from matriarch.controller.env import Env
@@ -253,11 +253,11 @@ def backup_result(name: str, **more: Any) -> jobresult.Result:
         rows=214_000,
     )
     return jobresult.Result(**{
-        "ok": True, "task": "backup", "reason": jobspec.Reason.COMPLETED, "message": "Done.", "backup": done, **more
+        "ok": True, "task": "backup", "reason": reasons.Reason.COMPLETED, "message": "Done.", "backup": done, **more
     })  # fmt: skip
 
 
-def failure(task: jobspec.Task, reason: jobspec.Reason, message: str) -> jobresult.Result:
+def failure(task: jobspec.Task, reason: reasons.Reason, message: str) -> jobresult.Result:
     return jobresult.Result(ok=False, task=task, reason=reason, message=message)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from matriarch.backup.jobresult import RecoverResult, Result
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.decide import leasechanges, leasetext
 from matriarch.decide.lease import LeaseState
 from matriarch.kube.client import Object

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Initializing, Invalid, WebhookAway
 from matriarch.kube.of_cluster import backups_of

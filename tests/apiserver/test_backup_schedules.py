@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from matriarch.backup.jobresult import Going, Result
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.controller.backup_status import parse_time
 from matriarch.controller.metrics import METRICS
 from matriarch.kube.client import Object

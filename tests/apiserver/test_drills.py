@@ -9,7 +9,7 @@ import pytest
 
 from matriarch.backup.drillspec import DrillResult
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.controller.metrics import METRICS
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Invalid

@@ -7,7 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from matriarch.backup.jobspec import Moment, Reason
+from matriarch.backup.jobspec import Moment
+from matriarch.backup.reasons import Reason
 from matriarch.decide.lease import Filling
 from matriarch.kube.client import Object
 from matriarch.resources import names

@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from matriarch.backup.jobspec import ClusterIdentity, Moment, Reason
+from matriarch.backup.jobspec import Moment
+from matriarch.backup.reasons import Reason
+from matriarch.backup.storespec import ClusterIdentity
 from matriarch.controller.databasecluster import reconcile_cluster
 from matriarch.controller.elect import ask_for_election
 from matriarch.controller.metrics import METRICS

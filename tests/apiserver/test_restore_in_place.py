@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.controller import application
 from matriarch.controller.backup_task import SCHEDULE_LABEL
 from matriarch.controller.queue import Key

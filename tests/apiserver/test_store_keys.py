@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from matriarch.backup.jobresult import Result, TendResult
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import KEY_TEXT, S3, World, backup_result, condition, task
 

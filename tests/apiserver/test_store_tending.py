@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from matriarch.backup.jobresult import GapResult, Result, TendResult, WalResult
-from matriarch.backup.jobspec import Reason, Seen
+from matriarch.backup.reasons import Reason
+from matriarch.backup.storespec import Seen
 from matriarch.controller.backup_status import parse_time
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import S3, SHA, Dying, World, backup_result, condition, task

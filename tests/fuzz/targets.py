@@ -29,7 +29,6 @@ from matriarch.archive.vault import Vault
 from matriarch.backup import catalog, loading, manifest, names, opening
 from matriarch.backup.directory import objects as members
 from matriarch.backup.format import Header, Opener, canonical
-from matriarch.backup.jobspec import ClusterIdentity
 from matriarch.backup.jsonclass import decode
 from matriarch.backup.keys import Dek, Kek, open_slots
 from matriarch.backup.manifest import Whole
@@ -39,6 +38,7 @@ from matriarch.backup.physical import unpacking
 from matriarch.backup.physical.contents import Contents
 from matriarch.backup.progress import Tracker
 from matriarch.backup.stop import Stop
+from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import Corrupt, Refused
 from matriarch.postgres.timeline import parse_history
 from tests.fuzz import world

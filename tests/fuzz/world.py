@@ -27,7 +27,6 @@ from matriarch.archive.names import WalName, parse
 from matriarch.backup import manifest, names, ownership
 from matriarch.backup.directory import objects as members
 from matriarch.backup.format import CHUNK_LOG2, SUITE, Header, Sealer, canonical
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Dek, Kek, PrivateKey
 from matriarch.backup.manifest import Whole
 from matriarch.backup.manifestbody import Body, DataObject, Details, Encryption, Origin, Part, Physical
@@ -35,6 +34,7 @@ from matriarch.backup.names import BackupName
 from matriarch.backup.physical.contents import VERSION, Contents, Directory, File, Pack, Piece
 from matriarch.backup.physical.objects import ObjectWriter, Sealing
 from matriarch.backup.pipeline import Packer
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Entry, Exists, Unfinished
 from matriarch.errors import Corrupt
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE

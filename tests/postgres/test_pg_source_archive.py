@@ -19,10 +19,10 @@ from dev.s3 import S3Server
 from matriarch.agent import archiving, sourcearchive
 from matriarch.agent.config import ArchiveWish, ReplicaConfig
 from matriarch.backup import ownership
-from matriarch.backup.jobspec import ClusterIdentity, StoreSpec
 from matriarch.backup.physical import backup
 from matriarch.backup.server import Server
 from matriarch.backup.store import Store, open_store
+from matriarch.backup.storespec import ClusterIdentity, StoreSpec
 from tests.postgres.backup.bed import KEY, s3_spec
 from tests.postgres.backup.conftest import s3server, short_folder, tools
 from tests.postgres.pgbox import Box, Member, eventually

@@ -13,9 +13,9 @@ from pathlib import Path
 from matriarch.archive.keyring import Keyring
 from matriarch.archive.names import WalName, parse
 from matriarch.archive.vault import Vault
-from matriarch.backup.jobspec import ClusterIdentity
 from matriarch.backup.keys import Kek
 from matriarch.backup.store import Entry, Exists
+from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import Corrupt, Unavailable
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, segment_name
 

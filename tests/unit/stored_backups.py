@@ -12,13 +12,13 @@ import pytest
 from matriarch.archive.rotation import add_slot
 from matriarch.backup import catalog, names, ownership
 from matriarch.backup.format import SUITE
-from matriarch.backup.jobspec import LocalStore
 from matriarch.backup.keys import Dek, Kek
 from matriarch.backup.local import Local
 from matriarch.backup.manifest import Manifest, object_context, write
 from matriarch.backup.manifestbody import Body, Details, Encryption, Origin
 from matriarch.backup.names import BackupName
 from matriarch.backup.pipeline import Packer
+from matriarch.backup.storespec import LocalStore
 
 KEY = Kek.of(b"k" * 32)
 SYSTEM = "7000000000000000001"

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from matriarch.archive.config import ENVIRONMENT, ArchiveConfig
-from matriarch.backup.jobspec import ClusterIdentity, LocalStore, StoreSpec
+from matriarch.backup.storespec import ClusterIdentity, LocalStore, StoreSpec
 from tests.unit.archive_world import SYSTEM, DataFolder
 
 PARENT = """

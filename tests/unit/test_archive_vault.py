@@ -15,9 +15,9 @@ from matriarch.archive import objects
 from matriarch.archive.config import ArchiveConfig
 from matriarch.archive.keyring import Keyring
 from matriarch.archive.main import make_vault
-from matriarch.backup.jobspec import LocalStore, StoreSpec
 from matriarch.backup.keys import Kek
 from matriarch.backup.stop import Stop
+from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from tests.unit.archive_world import CLUSTER, KEY, SYSTEM, MemoryStore, named, vault, wal

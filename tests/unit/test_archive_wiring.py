@@ -21,7 +21,7 @@ from matriarch.api.defaults import fill
 from matriarch.api.stores import EncryptionKeyRef
 from matriarch.archive import main as archive_main
 from matriarch.archive.config import ENVIRONMENT, ArchiveConfig
-from matriarch.backup.jobspec import ClusterIdentity, GcsStore, LocalStore, ObjectLock, S3Store, StoreSpec
+from matriarch.backup.storespec import ClusterIdentity, GcsStore, LocalStore, ObjectLock, S3Store, StoreSpec
 from matriarch.controller import archive_key, backup_store
 from matriarch.controller.backup_store import Place
 from matriarch.controller.facts_of import agent

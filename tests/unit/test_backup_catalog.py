@@ -17,13 +17,15 @@ import pytest
 from matriarch.archive.tend import tend
 from matriarch.backup import backup, catalog, expire, intact, names, opening, ownership
 from matriarch.backup.format import canonical
-from matriarch.backup.jobspec import BackupTask, ExpectedStore, LocalStore, Reason, Retention, Seen, TendTask
+from matriarch.backup.jobspec import BackupTask, TendTask
 from matriarch.backup.keys import Dek, Kek, PrivateKey
 from matriarch.backup.local import Local
 from matriarch.backup.manifest import object_context, write
 from matriarch.backup.manifestbody import Details, Physical, Section
 from matriarch.backup.pipeline import unpack
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Exists
+from matriarch.backup.storespec import ExpectedStore, LocalStore, Retention, Seen
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 from tests.unit.stored_backups import KEY, SYSTEM, add, files, ids, let_open, store
 

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from matriarch.backup.jobresult import Result, TendResult
-from matriarch.backup.jobspec import Reason, Seen
+from matriarch.backup.reasons import Reason
+from matriarch.backup.storespec import Seen
 from matriarch.controller import backup_health, objectives, store_status, store_tending
 from matriarch.controller.backup_around import gather
 from matriarch.controller.backup_reconcile import reconcile_cluster_backups

@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup import jobresult, jobspec
+from matriarch.backup import jobresult, reasons
 from matriarch.controller.backup_jobs import seen
 from matriarch.decide.jobs import JobState
 from tests.unit.test_backup_status import MADE
 
 NOW = datetime(2026, 3, 1, 2, 10, tzinfo=UTC)
-GOOD = jobresult.Result(ok=True, task="list", reason=jobspec.Reason.COMPLETED, message="ok")
-BAD = jobresult.Result(ok=False, task="list", reason=jobspec.Reason.STORE_UNAVAILABLE, message="S3 does not answer.")
+GOOD = jobresult.Result(ok=True, task="list", reason=reasons.Reason.COMPLETED, message="ok")
+BAD = jobresult.Result(ok=False, task="list", reason=reasons.Reason.STORE_UNAVAILABLE, message="S3 does not answer.")
 
 
 def job(*conditions: tuple[str, str], **spec: Any) -> dict[str, Any]:

@@ -9,17 +9,19 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.backup import jobresult, jobspec
+from matriarch.backup import jobresult, jobspec, storespec
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import JobSpec, Reason
+from matriarch.backup.jobspec import JobSpec
+from matriarch.backup.progress import Progress
+from matriarch.backup.reasons import Reason
 
 SPEC = JobSpec(
     task="backup",
-    cluster=jobspec.ClusterIdentity(namespace="prod", name="orders", uid="u-1"),
-    store=jobspec.StoreSpec(s3=jobspec.S3Store(bucket="b", prefix="orders", endpoint="https://s3:9000")),
+    cluster=storespec.ClusterIdentity(namespace="prod", name="orders", uid="u-1"),
+    store=storespec.StoreSpec(s3=storespec.S3Store(bucket="b", prefix="orders", endpoint="https://s3:9000")),
     keys=("orders-backup-key",),
     server=jobspec.ServerSpec(hosts=("orders-ro", "orders-rw"), prefer="standby"),
-    backup=jobspec.BackupTask(retention=jobspec.Retention(days=30)),
+    backup=jobspec.BackupTask(retention=storespec.Retention(days=30)),
     report=jobspec.Report(kind="Backup", namespace="prod", name="nightly", uid="u-2"),
 )
 
@@ -30,7 +32,7 @@ def test_round_trip() -> None:
 
 def test_a_bucket_at_google_goes_through_and_no_other_store_mentions_it() -> None:
     """An engine of an earlier release refuses fields that it does not know."""
-    gcs = jobspec.StoreSpec(gcs=jobspec.GcsStore(bucket="b", prefix="orders", project="acme"))
+    gcs = storespec.StoreSpec(gcs=storespec.GcsStore(bucket="b", prefix="orders", project="acme"))
     spec = replace(SPEC, store=gcs)
     assert JobSpec.from_json(spec.to_json()) == spec
     assert "gcs" not in SPEC.to_json()
@@ -38,9 +40,9 @@ def test_a_bucket_at_google_goes_through_and_no_other_store_mentions_it() -> Non
 
 def test_a_folder_below_a_store() -> None:
     for kind, store in (
-        ("s3", jobspec.StoreSpec(s3=jobspec.S3Store(bucket="b", prefix="/a/", region="r"))),
-        ("gcs", jobspec.StoreSpec(gcs=jobspec.GcsStore(bucket="b", prefix="/a/", project="p"))),
-        ("local", jobspec.StoreSpec(local=jobspec.LocalStore(path="/x", prefix="a"))),
+        ("s3", storespec.StoreSpec(s3=storespec.S3Store(bucket="b", prefix="/a/", region="r"))),
+        ("gcs", storespec.StoreSpec(gcs=storespec.GcsStore(bucket="b", prefix="/a/", project="p"))),
+        ("local", storespec.StoreSpec(local=storespec.LocalStore(path="/x", prefix="a"))),
     ):
         found, before = getattr(store.below("prod/orders-74"), kind), getattr(store, kind)
         assert found == replace(before, prefix="a/prod/orders-74")
@@ -91,7 +93,7 @@ def test_a_result_always_fits_the_termination_log(message: str, warnings: list[s
 
 
 def test_progress_leaves_absent_values_out() -> None:
-    status = jobresult.Progress(step="Dumping", bytes_done=5, bytes_total=4).to_status("2026-01-01T00:00:00.000Z")
+    status = Progress(step="Dumping", bytes_done=5, bytes_total=4).to_status("2026-01-01T00:00:00.000Z")
     assert status == {
         "step": "Dumping",
         "percent": 100,
@@ -99,6 +101,6 @@ def test_progress_leaves_absent_values_out() -> None:
         "bytesTotal": 4,
         "updatedAt": "2026-01-01T00:00:00.000Z",
     }
-    assert "percent" not in jobresult.Progress(step="Dumping", bytes_done=5).to_status("")
-    fast = jobresult.Progress(step="Dumping", bytes_per_second=7, eta_seconds=90).to_status("2026-01-01T23:59:00.000Z")
+    assert "percent" not in Progress(step="Dumping", bytes_done=5).to_status("")
+    fast = Progress(step="Dumping", bytes_per_second=7, eta_seconds=90).to_status("2026-01-01T23:59:00.000Z")
     assert (fast["bytesPerSecond"], fast["estimatedCompletion"]) == (7, "2026-01-02T00:00:30Z")

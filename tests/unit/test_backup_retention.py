@@ -16,20 +16,13 @@ import pytest
 from matriarch.archive.tend import Tending
 from matriarch.backup import catalog, expire
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import (
-    ClusterIdentity,
-    ExpectedStore,
-    JobSpec,
-    LocalStore,
-    Reason,
-    Retention,
-    StoreSpec,
-    TendTask,
-)
+from matriarch.backup.jobspec import JobSpec, TendTask
 from matriarch.backup.keys import Dek, Kek, PrivateKey
 from matriarch.backup.local import Local
 from matriarch.backup.manifest import write
 from matriarch.backup.manifestbody import Details
+from matriarch.backup.reasons import Reason
+from matriarch.backup.storespec import ClusterIdentity, ExpectedStore, LocalStore, Retention, StoreSpec
 from matriarch.decide import sharing
 from matriarch.errors import Refused
 from tests.unit.stored_backups import KEY, SYSTEM, add, files, ids, let_open, store

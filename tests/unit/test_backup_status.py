@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 from matriarch.api.backup import WARNINGS, BackupStatus
 from matriarch.backup.jobresult import BackupResult, Result
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.controller.backup_status import backup_status
 from matriarch.decide.backups import BackupPlan
 from matriarch.decide.jobs import Phase

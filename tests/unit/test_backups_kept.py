@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.controller import store_tending
 from matriarch.controller.backup_around import cluster_place, gather
 from matriarch.controller.backup_reconcile import reconcile_cluster_backups

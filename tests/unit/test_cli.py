@@ -15,7 +15,8 @@ import pytest
 from matriarch.api.model import refusals
 from matriarch.api.quantities import quantity
 from matriarch.api.restore import RecoveryTarget
-from matriarch.backup.jobspec import GcsStore, Reason
+from matriarch.backup.reasons import Reason
+from matriarch.backup.storespec import GcsStore
 from matriarch.cli import bare, terminal
 from matriarch.cli import cluster as commands
 from matriarch.cli.cluster import recovery_target, render_status

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from matriarch.backup import catalog, ownership
-from matriarch.backup.jobspec import LocalStore
 from matriarch.backup.local import Local
 from matriarch.backup.manifest import Manifest
+from matriarch.backup.storespec import LocalStore
 from matriarch.cli.terminal import Exit
 from tests.unit.stored_backups import KEY, SYSTEM, add, ids
 from tests.unit.test_cli import matriarch

@@ -13,12 +13,12 @@ import pytest
 from matriarch.backup import catalog, expire, names, ownership
 from matriarch.backup.completing import discard
 from matriarch.backup.directory import objects
-from matriarch.backup.jobspec import LocalStore, Retention
 from matriarch.backup.local import Local
 from matriarch.backup.manifest import Whole, object_context, write
 from matriarch.backup.manifestbody import Details, Part
 from matriarch.backup.names import BackupName
 from matriarch.backup.pipeline import Packer
+from matriarch.backup.storespec import LocalStore, Retention
 from tests.unit.stored_backups import ORIGIN, SYSTEM, add
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from matriarch.archive.fetching import Fetched
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.controller.queue import Key
 from matriarch.controller.schedule_reconcile import reconcile_schedule
 from matriarch.decide.drill import Last

@@ -14,8 +14,10 @@ from matriarch.archive.config import ArchiveConfig
 from matriarch.backup import records
 from matriarch.backup.drillspec import DrillQuery, DrillResult, DrillTask
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import ClusterIdentity, JobSpec, LocalStore, Reason, StoreSpec
+from matriarch.backup.jobspec import JobSpec
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop
+from matriarch.backup.storespec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.cli.drill import record_of
 from matriarch.controller.drill_status import figures
 from matriarch.controller.metrics import Metrics

@@ -12,8 +12,9 @@ import pytest
 from bench.fulldisk import fill
 from dev.host import run, succeeds
 from matriarch.backup import catalog, expire
-from matriarch.backup.jobspec import LocalStore, Reason
 from matriarch.backup.local import Local
+from matriarch.backup.reasons import Reason
+from matriarch.backup.storespec import LocalStore
 from matriarch.errors import Refused, Unavailable
 from tests.unit.stored_backups import KEY, add, ids
 

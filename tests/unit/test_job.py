@@ -9,7 +9,8 @@ import pytest
 
 from matriarch.agent.postgres.facts import Paths
 from matriarch.backup.jobresult import RESULT_LIMIT
-from matriarch.backup.jobspec import KEY_FOLDER, STORE_FOLDER, TLS_FOLDER, Exit
+from matriarch.backup.jobspec import KEY_FOLDER, TLS_FOLDER, Exit
+from matriarch.backup.storespec import STORE_FOLDER
 from matriarch.resources import job as module
 from matriarch.resources import names
 from matriarch.resources.job import DEADLINE, JobWish, deadline, job, job_name, labels, logical_memory

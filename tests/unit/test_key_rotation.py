@@ -12,9 +12,9 @@ from matriarch.archive.keyring import Keyring
 from matriarch.archive.vault import Vault
 from matriarch.backup import opening, ownership
 from matriarch.backup.format import canonical
-from matriarch.backup.jobspec import LocalStore
 from matriarch.backup.keys import Dek, Kek
 from matriarch.backup.local import Local
+from matriarch.backup.storespec import LocalStore
 from matriarch.errors import Refused
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from tests.unit.archive_world import CLUSTER, named, wal

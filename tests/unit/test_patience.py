@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.patience import patiently
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Exists
 from matriarch.errors import MatriarchError, Refused, Unavailable

@@ -12,9 +12,9 @@ import pytest
 from typer.testing import CliRunner
 
 from matriarch.backup import bundle, catalog, ownership
-from matriarch.backup.jobspec import LocalStore
 from matriarch.backup.keys import Kek, LocalKey, PrivateKey
 from matriarch.backup.local import Local
+from matriarch.backup.storespec import LocalStore
 from matriarch.cli.main import app
 from matriarch.errors import Corrupt, Refused
 from tests.unit.stored_backups import KEY, SYSTEM, add

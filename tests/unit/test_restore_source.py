@@ -13,8 +13,10 @@ from matriarch.api.restore import Restore
 from matriarch.backup import ownership
 from matriarch.backup.job import Job
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import ClusterIdentity, JobSpec, LocalStore, Reason, StoreSpec, VerifyTask
+from matriarch.backup.jobspec import JobSpec, VerifyTask
 from matriarch.backup.local import Local
+from matriarch.backup.reasons import Reason
+from matriarch.backup.storespec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.cli.bare import parse_store
 from matriarch.cli.place import cluster_store
 from matriarch.controller.backup_task import SCHEDULE_LABEL

@@ -16,20 +16,11 @@ import pytest
 
 from matriarch.backup import catalog, job, ownership
 from matriarch.backup.jobresult import Exit, exit_code
-from matriarch.backup.jobspec import (
-    BackupTask,
-    ClusterIdentity,
-    ExpectedStore,
-    JobSpec,
-    LocalStore,
-    Reason,
-    Retention,
-    Seen,
-    ServerSpec,
-    StoreSpec,
-)
+from matriarch.backup.jobspec import BackupTask, JobSpec, ServerSpec
 from matriarch.backup.local import Local
 from matriarch.backup.opening import find_trusted
+from matriarch.backup.reasons import Reason
+from matriarch.backup.storespec import ClusterIdentity, ExpectedStore, LocalStore, Retention, Seen, StoreSpec
 from matriarch.errors import Unavailable
 from tests.unit.stored_backups import KEY, add, store
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from matriarch.backup import sharing
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.decide.sharing import AWAY, shared
 from matriarch.decide.tending import FROZEN_LONG, LONGEST_PAUSE, STARVED
 from matriarch.errors import Unavailable

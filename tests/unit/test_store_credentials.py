@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.backup.jobspec import S3Store, StoreSpec
 from matriarch.backup.s3errors import explain
 from matriarch.backup.store import open_store
+from matriarch.backup.storespec import S3Store, StoreSpec
 from matriarch.errors import Refused
 
 KEY = "-----BEGIN PRIVATE KEY-----\nMIGHAgEAMBMG\n-----END PRIVATE KEY-----\n"

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop
 from matriarch.backup.throttle import Throttle
 from matriarch.errors import Unavailable

@@ -11,7 +11,7 @@ import pytest
 from matriarch.api.quantities import quantity
 from matriarch.backup import s3, s3upload
 from matriarch.backup.backup import to_store
-from matriarch.backup.jobspec import S3Store
+from matriarch.backup.storespec import S3Store
 from matriarch.resources.job import logical_memory
 
 GIB = 1 << 30

@@ -17,9 +17,9 @@ from matriarch.archive.keyring import Keyring
 from matriarch.archive.vault import Vault
 from matriarch.backup import catalog, opening, ownership, sealedbox
 from matriarch.backup.format import Opener, seal
-from matriarch.backup.jobspec import LocalStore
 from matriarch.backup.keys import Dek, Kek, LocalKey, PrivateKey, PublicKey, open_slots
 from matriarch.backup.local import Local
+from matriarch.backup.storespec import LocalStore
 from matriarch.errors import Corrupt, Refused
 from tests.unit.archive_world import CLUSTER, named, wal
 from tests.unit.stored_backups import KEY, SYSTEM, add, files

@@ -20,7 +20,7 @@ from matriarch.agent.config import ArchiveWish
 from matriarch.agent.instance import Instance
 from matriarch.agent.rhythm import rest
 from matriarch.archive.config import ENVIRONMENT, KEY_FOLDER, SOCKET, STORE_FOLDER, ArchiveConfig
-from matriarch.backup.jobspec import ClusterIdentity, GcsStore, ObjectLock, S3Store, StoreSpec
+from matriarch.backup.storespec import ClusterIdentity, GcsStore, ObjectLock, S3Store, StoreSpec
 from matriarch.decide import token as tokens
 from matriarch.errors import Unavailable
 from matriarch.postgres.lsn import segment_name

@@ -6,8 +6,8 @@ import json
 from dataclasses import dataclass
 from typing import Literal
 
-from matriarch.backup.jobspec import ClusterIdentity, StoreSpec
 from matriarch.backup.jsonclass import decode, encode
+from matriarch.backup.storespec import ClusterIdentity, StoreSpec
 
 ENVIRONMENT = "MATRIARCH_ARCHIVE"
 SOCKET = "/run/matriarch/archive.sock"

@@ -15,10 +15,10 @@ from matriarch.archive.listing import Listing, Stored, read_listing
 from matriarch.backup import catalog, intact, lineage, names, opening, ownership, sharing
 from matriarch.backup.catalog import Catalog
 from matriarch.backup.format import canonical
-from matriarch.backup.jobspec import ExpectedStore
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Manifest
 from matriarch.backup.store import Store
+from matriarch.backup.storespec import ExpectedStore
 from matriarch.decide.chain import sound
 from matriarch.decide.wal_retention import (
     Archive,

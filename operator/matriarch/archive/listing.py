@@ -10,9 +10,10 @@ from datetime import datetime
 from matriarch.archive.keyring import Keyring
 from matriarch.archive.names import ENCRYPTED, PLAIN, WalName, parse
 from matriarch.archive.vault import Vault, system_of
-from matriarch.backup.jobspec import ClusterIdentity, Reason
 from matriarch.backup.keys import Kek
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store
+from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import Corrupt, Refused
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import Switch, parse_history

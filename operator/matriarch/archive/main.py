@@ -25,11 +25,11 @@ from matriarch.archive.report import Reason
 from matriarch.archive.trail import Trail
 from matriarch.archive.vault import Vault
 from matriarch.archive.walfolder import WalFolder
-from matriarch.backup.jobspec import Reason as StoreReason
-from matriarch.backup.jobspec import StoreSpec
 from matriarch.backup.keys import Kek
+from matriarch.backup.reasons import Reason as StoreReason
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import open_store
+from matriarch.backup.storespec import StoreSpec
 from matriarch.backup.throttle import Throttle
 from matriarch.errors import Corrupt, Refused, Unavailable
 

@@ -21,8 +21,8 @@ import zstandard
 from matriarch.archive.names import WalName
 from matriarch.archive.segment import TEXT_LIMIT
 from matriarch.backup.format import MAGIC, TAG, Header, Opener, Sealer
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Dek, derive
+from matriarch.backup.reasons import Reason
 from matriarch.errors import Corrupt
 from matriarch.postgres.lsn import SEGMENT_SIZE
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 
 class Reason(enum.StrEnum):
-    """Why a file is not stored, or not given back; beside those of backup/jobspec.py, which the store says."""
+    """Why a file is not stored, or not given back; beside those of backup/reasons.py, which the store says."""
 
     BAD_SEGMENT = "BadSegment"  # the file is not what its name says
     SPLIT_BRAIN = "SplitBrain"  # the store has the same name with other content

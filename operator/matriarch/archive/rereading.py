@@ -16,10 +16,10 @@ from matriarch.archive import objects, segment
 from matriarch.archive.keyring import Keyring
 from matriarch.archive.listing import Stored
 from matriarch.archive.names import ENCRYPTED
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Kek
 from matriarch.backup.physical.crew import work
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.rereading import UNOPENED, not_given
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Store, beginning

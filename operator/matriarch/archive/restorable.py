@@ -13,10 +13,10 @@ from dataclasses import dataclass, replace
 from matriarch.archive import expire
 from matriarch.archive.listing import histories, read_listing
 from matriarch.backup import catalog, names
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Manifest
 from matriarch.backup.manifestbody import Body
+from matriarch.backup.reasons import Reason
 from matriarch.backup.rereading import system_of
 from matriarch.backup.store import Store
 from matriarch.decide.base_choice import choose_accepting

@@ -16,10 +16,11 @@ from matriarch.archive.restorable import base_of
 from matriarch.backup import catalog, intact, opening, ownership, sharing
 from matriarch.backup.job import Job, main
 from matriarch.backup.jobresult import GapResult, Result, TendResult, WalResult
-from matriarch.backup.jobspec import Reason, TendTask
+from matriarch.backup.jobspec import TendTask
 from matriarch.backup.keys import Kek
 from matriarch.backup.names import timestamp
 from matriarch.backup.progress import size
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store
 from matriarch.decide.holes import holes
 from matriarch.decide.wal_retention import Step, Turn

@@ -17,10 +17,10 @@ from matriarch.archive.keyring import Keyring
 from matriarch.archive.names import ENCRYPTED, PLAIN, WalName, parse
 from matriarch.archive.report import Reason
 from matriarch.backup import ownership
-from matriarch.backup.jobspec import ClusterIdentity
-from matriarch.backup.jobspec import Reason as StoreReason
 from matriarch.backup.names import timestamp
+from matriarch.backup.reasons import Reason as StoreReason
 from matriarch.backup.store import Exists, Store, beginning
+from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import Corrupt, Refused
 
 _BEGINNING = 1 << 20  # bytes: more than a header with its slots

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 
 from matriarch.backup.children import Child
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop
 from matriarch.errors import Corrupt
 

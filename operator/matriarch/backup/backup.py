@@ -20,7 +20,7 @@ from matriarch.backup.databases import Known, application_databases, left_out, u
 from matriarch.backup.directory import objects
 from matriarch.backup.dump import dump_database, explained
 from matriarch.backup.format import SUITE, Header
-from matriarch.backup.jobspec import BackupTask, ClusterIdentity, Prefer, Reason
+from matriarch.backup.jobspec import BackupTask, Prefer
 from matriarch.backup.keys import Dek, Kek
 from matriarch.backup.manifest import FORMAT, Manifest, Opened, object_context
 from matriarch.backup.manifestbody import Body, DataObject, Details, Encryption
@@ -28,10 +28,12 @@ from matriarch.backup.names import BackupName
 from matriarch.backup.origin import origin_of
 from matriarch.backup.pipeline import Packer
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.roles import dump_roles
 from matriarch.backup.server import MAX_REPLAY_DELAY, Facts, NoDatabase, Server, choose, look
 from matriarch.backup.stop import Stop, in_thread
 from matriarch.backup.store import PART_OF_MANY, Exists, Store, beginning, clock_warnings
+from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import MatriarchError, Refused, Unavailable
 
 RENEW = 60.0  # seconds between renewals of the marker

@@ -18,9 +18,9 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from matriarch.backup import sealedbox
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Kek, LocalKey, PrivateKey, PublicKey
 from matriarch.backup.manifest import Manifest
+from matriarch.backup.reasons import Reason
 from matriarch.errors import Corrupt, Refused
 
 FORMAT = "matriarch-recovery-bundle/1"

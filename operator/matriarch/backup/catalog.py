@@ -14,8 +14,8 @@ from datetime import timedelta
 from typing import Literal
 
 from matriarch.backup import names
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.manifest import Manifest, Whole
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Exists, Store
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 

@@ -25,7 +25,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop
 from matriarch.errors import Refused, Unavailable
 

@@ -11,10 +11,10 @@ from datetime import UTC, datetime
 
 from matriarch.backup import catalog, names, opening
 from matriarch.backup.format import canonical
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Dek, Kek
 from matriarch.backup.manifest import Opened, Whole, write
 from matriarch.backup.manifestbody import Body, Details
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import in_thread
 from matriarch.backup.store import Exists, Store
 from matriarch.errors import Corrupt, Refused, Unavailable

@@ -22,8 +22,8 @@ import asyncpg
 from matriarch.backup import fingerprint
 from matriarch.backup.bigtables import Apart
 from matriarch.backup.children import STALL
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.native import NATIVE
+from matriarch.backup.reasons import Reason
 from matriarch.backup.rowsum import LONG, RowSum
 from matriarch.backup.server import Server, Session
 from matriarch.errors import Unavailable

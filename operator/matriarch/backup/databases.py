@@ -8,9 +8,9 @@ from dataclasses import dataclass
 import asyncpg
 
 from matriarch.backup.fingerprint import quote
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.manifestbody import Database, LargeObjects
 from matriarch.backup.properties import read_properties
+from matriarch.backup.reasons import Reason
 from matriarch.backup.said import said
 from matriarch.backup.server import Facts, NoDatabase, Server, Session
 from matriarch.errors import Refused

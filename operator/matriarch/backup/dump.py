@@ -25,11 +25,11 @@ from matriarch.backup.directory.dump import TABLES, Spread, stretches
 from matriarch.backup.directory.objects import Parts
 from matriarch.backup.dumptext import CURRENCY, DumpText, Source
 from matriarch.backup.fingerprint import Found
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.manifestbody import Database, Table
 from matriarch.backup.pipeline import Packer
 from matriarch.backup.progress import Tracker
 from matriarch.backup.properties import create_section, read_properties
+from matriarch.backup.reasons import Reason
 from matriarch.backup.said import said
 from matriarch.backup.server import Facts, Server, Session, look
 from matriarch.backup.stop import Stop, in_thread

@@ -24,7 +24,7 @@ from matriarch.backup.bigtables import Apart
 from matriarch.backup.children import Child
 from matriarch.backup.copyout import CopyOut, Sink, copy
 from matriarch.backup.crew import share
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.backup.rowsum import RowSum
 from matriarch.backup.server import PATIENT, Server, Session
 from matriarch.backup.stop import Stop

@@ -13,10 +13,11 @@ from datetime import datetime, timedelta
 from matriarch.backup import catalog, intact, lineage, names, opening, ownership, sharing
 from matriarch.backup.catalog import Broken, Catalog
 from matriarch.backup.format import canonical
-from matriarch.backup.jobspec import Reason, Retention
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Manifest
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store
+from matriarch.backup.storespec import Retention
 from matriarch.decide.chain import sound
 from matriarch.decide.expiry import plan_expiry
 from matriarch.decide.retention import BackupFact, RetentionPlan, RetentionPolicy, plan_retention

@@ -25,8 +25,8 @@ from typing import Any, Self
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Dek, Kek, derive
+from matriarch.backup.reasons import Reason
 from matriarch.errors import Corrupt, Refused
 
 MAGIC = b"MTRBKUP\x00"

@@ -31,10 +31,11 @@ from matriarch.backup.gcswire import (
     status_of,
     stored_crc,
 )
-from matriarch.backup.jobspec import GcsStore, Reason
 from matriarch.backup.patience import patiently
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import SMALL, Entry, Exists, Unfinished
+from matriarch.backup.storespec import GcsStore
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 
 if TYPE_CHECKING:

@@ -20,7 +20,8 @@ from google.oauth2 import service_account
 from requests.adapters import HTTPAdapter
 
 from matriarch.backup.gcserrors import explain
-from matriarch.backup.jobspec import GcsStore, Reason
+from matriarch.backup.reasons import Reason
+from matriarch.backup.storespec import GcsStore
 from matriarch.errors import MatriarchError, Refused
 
 KEY_FILE = "key.json"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.errors import MatriarchError, Refused, Unavailable
 
 _AGAIN = {408, 429}  # and everything from 500 on

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable
 
 from matriarch.backup import ownership
 from matriarch.backup.catalog import Catalog
-from matriarch.backup.jobspec import ExpectedStore, Seen
 from matriarch.backup.store import Store
+from matriarch.backup.storespec import ExpectedStore, Seen
 from matriarch.decide import intact
 from matriarch.decide.intact import Expected, Holdings, Known, Link
 

@@ -32,7 +32,7 @@ from matriarch.backup import (
 )
 from matriarch.backup.description import describe
 from matriarch.backup.jobresult import Going, Result, exit_code
-from matriarch.backup.jobspec import JobSpec, Reason
+from matriarch.backup.jobspec import JobSpec
 from matriarch.backup.keys import Kek
 from matriarch.backup.loading import check_object
 from matriarch.backup.manifest import Opened
@@ -40,6 +40,7 @@ from matriarch.backup.names import timestamp
 from matriarch.backup.opening import find_trusted
 from matriarch.backup.ownership import OWNER, only_cluster
 from matriarch.backup.progress import Tracker, size
+from matriarch.backup.reasons import Reason
 from matriarch.backup.said import said
 from matriarch.backup.server import Server
 from matriarch.backup.stop import Stop

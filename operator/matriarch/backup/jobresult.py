@@ -1,7 +1,7 @@
 """What a backup Job tells back: the other half of the contract of jobspec.py.
 
-The Job answers with a Result in /dev/termination-log and with its exit code; on the way it reports Progress to the
-status of the Backup or Restore it works for. Standard library only, so that both sides can import it.
+The Job answers with a Result in /dev/termination-log and with its exit code. Standard library only, so that both
+sides can import it.
 """
 
 from __future__ import annotations
@@ -9,14 +9,13 @@ from __future__ import annotations
 import dataclasses
 import json
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta
-from typing import Any, Literal
+from typing import Literal
 
 from matriarch.backup.drillspec import DrillResult
-from matriarch.backup.jobspec import Exit, Reason, Seen, Task
+from matriarch.backup.jobspec import Exit, Task
 from matriarch.backup.jsonclass import LEFT_OUT, decode, encode
-
-_LONGEST = 365 * 86_400  # seconds; an end further away than that is no estimate
+from matriarch.backup.reasons import Reason
+from matriarch.backup.storespec import Seen
 
 TERMINATION_LOG = "/dev/termination-log"
 RESULT_LIMIT = 4096  # bytes; what the kubelet keeps of a termination message
@@ -211,51 +210,6 @@ class Result:
     @classmethod
     def from_json(cls, text: str) -> Result:
         return decode(cls, json.loads(text))
-
-
-BACKUP_STEPS = ("Connecting", "Dumping", "Reading", "Completing", "Retaining")
-RESTORE_STEPS = ("Checking", "Roles", "Loading", "Comparing", "Amcheck", "Switching", "Finishing")
-RECOVER_STEPS = ("Checking", "Restoring", "Replaying", "Finishing")
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Progress:
-    """Where the Job is. Bytes are of SQL text; `bytes_total` is an estimate for a backup and exact for a restore."""
-
-    step: str  # of BACKUP_STEPS, RESTORE_STEPS or RECOVER_STEPS
-    message: str = ""  # rate, tables, time left, as a sentence
-    bytes_done: int = 0
-    bytes_total: int | None = None
-    bytes_per_second: int = 0
-    tables_done: int = 0
-    tables_total: int | None = None
-    eta_seconds: int | None = None
-
-    @property
-    def percent(self) -> int | None:
-        if not self.bytes_total:
-            return None
-        return min(100 * self.bytes_done // self.bytes_total, 100)
-
-    def to_status(self, updated_at: str) -> dict[str, Any]:
-        """status.progress of a Backup or Restore; absent values are left out.
-
-        `updated_at`: RFC 3339, from which the end is reckoned; empty to compare two of them.
-        """
-        end = None
-        if updated_at and self.eta_seconds is not None and self.eta_seconds < _LONGEST:
-            end = datetime.fromisoformat(updated_at) + timedelta(seconds=self.eta_seconds)
-        status = {
-            "step": self.step,
-            "percent": self.percent,
-            "bytesDone": self.bytes_done,
-            "bytesTotal": self.bytes_total,
-            "bytesPerSecond": self.bytes_per_second or None,
-            "estimatedCompletion": None if end is None else f"{end:%Y-%m-%dT%H:%M:%SZ}",
-            "updatedAt": updated_at,
-            "message": self.message or None,
-        }
-        return {key: value for key, value in status.items() if value is not None}
 
 
 def exit_code(result: Result) -> Exit:

@@ -15,10 +15,10 @@ from itertools import pairwise
 
 from matriarch.backup import catalog, opening
 from matriarch.backup.catalog import Catalog
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Manifest, Opened, Whole
 from matriarch.backup.manifestbody import Body, Lineage
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store
 from matriarch.decide.chain import chain_of, children_first
 from matriarch.errors import Corrupt, Refused

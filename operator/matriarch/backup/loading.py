@@ -15,11 +15,11 @@ from matriarch.backup.children import Child, tool_version
 from matriarch.backup.directory import objects
 from matriarch.backup.directory.load import Load
 from matriarch.backup.fingerprint import quote
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.manifest import Opened
 from matriarch.backup.manifestbody import Database, Properties, Section
 from matriarch.backup.progress import Tracker
 from matriarch.backup.properties import create_sql, properties_sql
+from matriarch.backup.reasons import Reason
 from matriarch.backup.server import Server, Session
 from matriarch.backup.stop import Stop, in_thread
 from matriarch.backup.store import Store

@@ -16,8 +16,9 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 
-from matriarch.backup.jobspec import LocalStore, Reason
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Entry, Exists, Unfinished
+from matriarch.backup.storespec import LocalStore
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 
 _PART = ".part"

@@ -21,11 +21,11 @@ from isal import isal_zlib
 
 from matriarch.backup import names
 from matriarch.backup.format import canonical, seal, unseal
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.jsonclass import decode, encode
 from matriarch.backup.keys import Dek, Kek, open_slots
 from matriarch.backup.manifestbody import Body, Details, Origin
 from matriarch.backup.names import BackupName
+from matriarch.backup.reasons import Reason
 from matriarch.errors import Corrupt, Refused
 
 FORMAT = 1

@@ -13,9 +13,9 @@ from typing import Any
 
 from matriarch.backup import catalog
 from matriarch.backup.catalog import Catalog, whole
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Manifest, Opened, Whole
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store
 from matriarch.errors import Corrupt, Refused
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from matriarch import __version__
-from matriarch.backup.jobspec import ClusterIdentity, Reason
 from matriarch.backup.manifestbody import Origin
+from matriarch.backup.reasons import Reason
 from matriarch.backup.server import Facts
+from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import Refused
 
 

@@ -12,8 +12,9 @@ from typing import Any
 
 from matriarch.backup.catalog import marker_key
 from matriarch.backup.format import canonical
-from matriarch.backup.jobspec import ClusterIdentity, Reason
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Exists, Store
+from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import Corrupt, Refused
 
 OWNER = "owner.json"

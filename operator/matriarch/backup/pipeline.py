@@ -14,9 +14,9 @@ from typing import Literal, Self
 from isal import isal_zlib
 
 from matriarch.backup.format import CHUNK_LOG2, Header, Opener, Sealer
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Dek
 from matriarch.backup.manifestbody import DataObject, Encryption, Section
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store
 from matriarch.backup.textroot import TextRoot
 from matriarch.errors import Corrupt, Refused

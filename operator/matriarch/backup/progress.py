@@ -6,11 +6,53 @@ import threading
 import time
 from collections import deque
 from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+from typing import Any
 
-from matriarch.backup.jobresult import Progress
 from matriarch.backup.throttle import Throttle
 
 _WINDOW = 10.0  # seconds over which the rate is taken
+_LONGEST = 365 * 86_400  # seconds; an end further away than that is no estimate
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Progress:
+    """Where the Job is. Bytes are of SQL text; `bytes_total` is an estimate for a backup and exact for a restore."""
+
+    step: str
+    message: str = ""  # rate, tables, time left, as a sentence
+    bytes_done: int = 0
+    bytes_total: int | None = None
+    bytes_per_second: int = 0
+    tables_done: int = 0
+    tables_total: int | None = None
+    eta_seconds: int | None = None
+
+    @property
+    def percent(self) -> int | None:
+        if not self.bytes_total:
+            return None
+        return min(100 * self.bytes_done // self.bytes_total, 100)
+
+    def to_status(self, updated_at: str) -> dict[str, Any]:
+        """status.progress of a Backup or Restore; absent values are left out.
+
+        `updated_at`: RFC 3339, from which the end is reckoned; empty to compare two of them.
+        """
+        end = None
+        if updated_at and self.eta_seconds is not None and self.eta_seconds < _LONGEST:
+            end = datetime.fromisoformat(updated_at) + timedelta(seconds=self.eta_seconds)
+        status = {
+            "step": self.step,
+            "percent": self.percent,
+            "bytesDone": self.bytes_done,
+            "bytesTotal": self.bytes_total,
+            "bytesPerSecond": self.bytes_per_second or None,
+            "estimatedCompletion": None if end is None else f"{end:%Y-%m-%dT%H:%M:%SZ}",
+            "updatedAt": updated_at,
+            "message": self.message or None,
+        }
+        return {key: value for key, value in status.items() if value is not None}
 
 
 @dataclass(slots=True)

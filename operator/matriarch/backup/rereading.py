@@ -14,12 +14,12 @@ from dataclasses import dataclass
 from matriarch.backup import catalog, lineage, loading, opening, ownership
 from matriarch.backup.catalog import Catalog
 from matriarch.backup.format import canonical
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Manifest, Whole
 from matriarch.backup.physical import unpacking
 from matriarch.backup.physical.crew import work
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Store
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable

@@ -24,7 +24,7 @@ from matriarch.backup.directory.compare import measure
 from matriarch.backup.directory.load import check_tool
 from matriarch.backup.fingerprint import Difference
 from matriarch.backup.jobresult import RestoreResult
-from matriarch.backup.jobspec import Reason, RestoreTask
+from matriarch.backup.jobspec import RestoreTask
 from matriarch.backup.keys import Kek
 from matriarch.backup.loading import check_object, load
 from matriarch.backup.manifest import Opened
@@ -32,6 +32,7 @@ from matriarch.backup.manifestbody import Database, Table
 from matriarch.backup.opening import find_trusted
 from matriarch.backup.progress import Tracker
 from matriarch.backup.properties import last_options
+from matriarch.backup.reasons import Reason
 from matriarch.backup.said import said
 from matriarch.backup.server import Facts, Server, Session, choose, look, undisturbed
 from matriarch.backup.stop import Stop

@@ -13,7 +13,7 @@ import time
 from collections.abc import AsyncIterator
 from dataclasses import replace
 
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.backup.server import Server, Session
 from matriarch.backup.stop import Stop
 from matriarch.errors import Refused

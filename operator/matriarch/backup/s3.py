@@ -17,8 +17,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from matriarch.backup.jobspec import Reason, S3Store
 from matriarch.backup.patience import patiently
+from matriarch.backup.reasons import Reason
 from matriarch.backup.s3errors import (
     NAMED,
     code_of,
@@ -32,6 +32,7 @@ from matriarch.backup.s3errors import (
 from matriarch.backup.s3upload import IN_FLIGHT, MultipartUpload, md5
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import SMALL, Entry, Exists, Unfinished
+from matriarch.backup.storespec import S3Store
 from matriarch.errors import Corrupt, Refused, Unavailable
 
 if TYPE_CHECKING:

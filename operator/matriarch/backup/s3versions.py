@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import NoReturn
 
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.backup.s3 import S3
 from matriarch.backup.store import SMALL, Entry, Unfinished, Upload
 from matriarch.errors import Corrupt, Refused

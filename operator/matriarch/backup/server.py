@@ -18,7 +18,8 @@ from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
 
 import asyncpg
 
-from matriarch.backup.jobspec import Prefer, Reason, ServerSpec
+from matriarch.backup.jobspec import Prefer, ServerSpec
+from matriarch.backup.reasons import Reason
 from matriarch.backup.said import said
 from matriarch.errors import MatriarchError, Refused, Unavailable
 from matriarch.postgres.conninfo import render_conninfo

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 
 from matriarch.backup.format import canonical
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store
 from matriarch.decide import sharing
 from matriarch.errors import Unavailable

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable
 from typing import TypeVar
 
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.errors import Unavailable
 
 T = TypeVar("T")

@@ -2,7 +2,7 @@
 
 Every implementation promises: `put` and `Upload.finish` with `if_absent` never replace an object (two writers, one
 wins); a key is either absent or complete; nothing waits for ever. Failures come as errors.Refused, Unavailable and
-Corrupt with a reason of jobspec.Reason. Keys are relative to the store's prefix.
+Corrupt with a reason of reasons.Reason. Keys are relative to the store's prefix.
 """
 
 from __future__ import annotations
@@ -13,8 +13,9 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Protocol
 
-from matriarch.backup.jobspec import Reason, StoreSpec
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop
+from matriarch.backup.storespec import StoreSpec
 from matriarch.errors import Refused
 
 PART_OF_MANY = 5 << 20  # bytes; the least that S3 takes, for who writes several objects at a time

@@ -19,8 +19,8 @@ from matriarch.backup import subscriptions
 from matriarch.backup.databases import BEFORE, REPLACED, TEMPORARY
 from matriarch.backup.fingerprint import literal, quote
 from matriarch.backup.jobresult import RestoreResult
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.jsonclass import decode, encode
+from matriarch.backup.reasons import Reason
 from matriarch.backup.roles import revoke_parameters
 from matriarch.backup.server import Server, Session
 from matriarch.errors import MatriarchError, Refused, Unavailable

@@ -11,14 +11,16 @@ from typing import Any
 from urllib.parse import parse_qs, unquote, urlsplit
 
 from matriarch.backup import backup as engine
-from matriarch.backup.jobspec import BackupTask, GcsStore, LocalStore, Reason, S3Store, StoreSpec
+from matriarch.backup.jobspec import BackupTask
 from matriarch.backup.jsonclass import encode
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Manifest, Opened
 from matriarch.backup.progress import Tracker, size
+from matriarch.backup.reasons import Reason
 from matriarch.backup.server import Server
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Store, open_store
+from matriarch.backup.storespec import GcsStore, LocalStore, S3Store, StoreSpec
 from matriarch.backup.throttle import Throttle
 from matriarch.cli import terminal
 from matriarch.cli.terminal import note, show, show_json

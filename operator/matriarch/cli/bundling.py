@@ -10,9 +10,9 @@ from pathlib import Path
 
 from matriarch.backup import bundle, catalog, ownership, sealedbox
 from matriarch.backup.bundle import Known
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Kek, PrivateKey, PublicKey
 from matriarch.backup.names import timestamp
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store, open_store
 from matriarch.cli import terminal
 from matriarch.cli.bare import parse_store, read_keys

@@ -11,11 +11,12 @@ from pathlib import Path
 from typing import Any
 
 from matriarch.backup.drillspec import DrillQuery, DrillResult, DrillTask
-from matriarch.backup.jobspec import ClusterIdentity, JobSpec
+from matriarch.backup.jobspec import JobSpec
 from matriarch.backup.jsonclass import encode
 from matriarch.backup.opening import find_trusted
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import open_store
+from matriarch.backup.storespec import ClusterIdentity
 from matriarch.cli import terminal
 from matriarch.cli.bare import line, read_keys
 from matriarch.cli.cluster import call

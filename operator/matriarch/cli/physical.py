@@ -11,16 +11,17 @@ from matriarch.archive import main as archive
 from matriarch.archive.config import ArchiveConfig
 from matriarch.archive.restorable import base_of, look_for, newest_for, read_archive
 from matriarch.archive.walfolder import WalFolder
-from matriarch.backup.jobspec import ClusterIdentity, Reason
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Opened
 from matriarch.backup.manifestbody import Body
 from matriarch.backup.physical import backup as engine
 from matriarch.backup.physical import restore as filling
 from matriarch.backup.progress import size
+from matriarch.backup.reasons import Reason
 from matriarch.backup.server import Server
 from matriarch.backup.stop import Stop, in_thread
 from matriarch.backup.store import Store, open_store
+from matriarch.backup.storespec import ClusterIdentity
 from matriarch.cli import terminal
 from matriarch.cli.bare import describe, line, parse_store, read_keys, working
 from matriarch.cli.place import cluster_store

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from matriarch.backup.jobspec import StoreSpec
 from matriarch.backup.ownership import only_cluster
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import open_store
+from matriarch.backup.storespec import StoreSpec
 from matriarch.cli.bare import parse_store
 
 

@@ -11,9 +11,9 @@ from matriarch.archive.listing import read_listing
 from matriarch.archive.rereading import Reread, reread
 from matriarch.archive.restorable import restorable
 from matriarch.backup import catalog, ownership
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Kek
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.rereading import Read, read_all, read_small, system_of
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Store, open_store

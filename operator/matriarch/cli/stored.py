@@ -11,10 +11,10 @@ from matriarch.backup import catalog, lineage, loading, opening, ownership, rest
 from matriarch.backup.catalog import Catalog
 from matriarch.backup.dump import explained
 from matriarch.backup.fingerprint import Difference
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Manifest, Opened
 from matriarch.backup.progress import Tracker, size
+from matriarch.backup.reasons import Reason
 from matriarch.backup.server import Server, Session
 from matriarch.backup.store import Store, open_store
 from matriarch.cli import terminal

@@ -10,7 +10,7 @@ from matriarch.api.backup import Backup
 from matriarch.api.database_cluster import DatabaseCluster
 from matriarch.api.defaults import S3_REGION
 from matriarch.api.stores import BackupStore, EncryptionKeyRef, LocalStore, S3Store
-from matriarch.backup import jobspec
+from matriarch.backup import storespec
 from matriarch.backup.keys import Kek, PublicKey
 from matriarch.decide.jobs import Need, lacking
 from matriarch.errors import MatriarchError
@@ -72,17 +72,17 @@ def claim_name(place: Place) -> str:
     return local.claim_name or f"{place.cluster}-store-{place.store.name}"
 
 
-def spec(place: Place) -> jobspec.StoreSpec:
+def spec(place: Place) -> storespec.StoreSpec:
     """What a Job is told."""
     return _whole(place).below(place.folder)
 
 
-def _whole(place: Place) -> jobspec.StoreSpec:
+def _whole(place: Place) -> storespec.StoreSpec:
     """The store with the folders of all its clusters."""
     if place.store.s3 is not None:
         s3 = place.store.s3
-        return jobspec.StoreSpec(
-            s3=jobspec.S3Store(
+        return storespec.StoreSpec(
+            s3=storespec.S3Store(
                 bucket=s3.bucket,
                 prefix=s3.prefix or "",
                 region=s3.region or S3_REGION,
@@ -93,15 +93,15 @@ def _whole(place: Place) -> jobspec.StoreSpec:
             )
         )
     if (gcs := place.store.gcs) is not None:
-        return jobspec.StoreSpec(
-            gcs=jobspec.GcsStore(
+        return storespec.StoreSpec(
+            gcs=storespec.GcsStore(
                 bucket=gcs.bucket,
                 prefix=gcs.prefix or "",
                 project=gcs.project_id,
                 endpoint=gcs.endpoint,
             )
         )
-    return jobspec.StoreSpec(local=jobspec.LocalStore(path=LOCAL_PATH))
+    return storespec.StoreSpec(local=storespec.LocalStore(path=LOCAL_PATH))
 
 
 def _prefix(of_store: str | None, folder: str) -> str:
@@ -122,11 +122,11 @@ def key_names(place: Place) -> tuple[str, ...]:
     return (KEY_FILE,) if place.key is not None else ()
 
 
-def _lock(s3: S3Store) -> jobspec.ObjectLock | None:
+def _lock(s3: S3Store) -> storespec.ObjectLock | None:
     asked = s3.object_lock
     if asked is None:
         return None
-    return jobspec.ObjectLock(mode="GOVERNANCE" if asked.mode == "Governance" else "COMPLIANCE", days=asked.days)
+    return storespec.ObjectLock(mode="GOVERNANCE" if asked.mode == "Governance" else "COMPLIANCE", days=asked.days)
 
 
 def lock_advice(store: BackupStore, days: int, what: str) -> str:

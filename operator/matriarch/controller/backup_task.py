@@ -7,7 +7,7 @@ from dataclasses import replace
 from matriarch.api.database_cluster import DatabaseCluster
 from matriarch.api.quantities import quantity
 from matriarch.api.stores import BackupSettings
-from matriarch.backup import jobspec
+from matriarch.backup import jobspec, storespec
 from matriarch.controller import backup_store
 from matriarch.controller.backup_around import Around
 from matriarch.controller.backup_store import Place
@@ -86,10 +86,10 @@ def rate(asked: str | None) -> int | None:
     return int(quantity(asked)) if asked is not None else None
 
 
-def identity(around: Around) -> jobspec.ClusterIdentity:
+def identity(around: Around) -> storespec.ClusterIdentity:
     """Whose backups these are."""
     cluster = around.cluster
-    return jobspec.ClusterIdentity(
+    return storespec.ClusterIdentity(
         namespace=around.namespace,
         name=around.name,
         uid=cluster.metadata.uid if cluster else "",

@@ -11,7 +11,7 @@ from typing import Any
 from matriarch.api.database_cluster import DatabaseCluster
 from matriarch.api.quantities import quantity
 from matriarch.api.restore import CheckedBackup, Restore
-from matriarch.backup import jobresult, jobspec
+from matriarch.backup import jobresult, jobspec, storespec
 from matriarch.controller import backup_store, restore_check
 from matriarch.controller.backup_around import Around
 from matriarch.controller.backup_status import parse_time
@@ -256,9 +256,9 @@ async def recover_job(env: Env, found: Object, restore: Restore, around: Around,
     )
 
 
-def _replaced(cluster: DatabaseCluster) -> jobspec.ClusterIdentity:
+def _replaced(cluster: DatabaseCluster) -> storespec.ClusterIdentity:
     metadata = cluster.metadata
-    return jobspec.ClusterIdentity(
+    return storespec.ClusterIdentity(
         namespace=metadata.namespace,
         name=metadata.name,
         uid=metadata.uid,

@@ -11,7 +11,7 @@ from matriarch.api.database_cluster import DatabaseCluster
 from matriarch.api.defaults import fill
 from matriarch.api.restore import RecoveryTarget, Restore
 from matriarch.api.stores import BackupStore
-from matriarch.backup import jobspec
+from matriarch.backup import storespec
 from matriarch.controller import archive_begins
 from matriarch.controller.backup_status import is_suspect, parse_time, restored_size
 from matriarch.controller.backup_store import Place, address, place_of, with_archive
@@ -42,7 +42,7 @@ class Source:
     """Major version of PostgreSQL, where it is known."""
     cluster: DatabaseCluster | None = None
     """The backed-up cluster, if it still exists."""
-    identity: jobspec.ClusterIdentity | None = None
+    identity: storespec.ClusterIdentity | None = None
     physical: bool = False
     size: int = 0
     """Bytes of its files, where that is known."""
@@ -71,7 +71,7 @@ async def source_of(restore: Restore, env: Env) -> Source:
         ),
         backup=store.backup_id or "latest",
         physical=store.method == "physical" or (store.method is None and restore.spec.recovery_target is not None),
-        identity=jobspec.ClusterIdentity(
+        identity=storespec.ClusterIdentity(
             namespace=(match["namespace"] if match else None) or namespace,
             name=match["cluster"] if match else restore.spec.target.cluster,
             uid="",
@@ -237,7 +237,7 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> Source:
         manifest_sha256=status.manifest_sha256,
         version=major(status.postgres_version),
         cluster=source,
-        identity=jobspec.ClusterIdentity(
+        identity=storespec.ClusterIdentity(
             namespace=namespace,
             name=backup.spec.cluster,
             uid=cluster["metadata"]["uid"] if cluster is not None else "",

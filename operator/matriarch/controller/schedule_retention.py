@@ -13,7 +13,7 @@ from typing import Any
 from matriarch.api import defaults
 from matriarch.api.backup import Backup
 from matriarch.api.backup_schedule import BackupSchedule
-from matriarch.backup import jobspec
+from matriarch.backup import jobspec, storespec
 from matriarch.backup.jobresult import Result
 from matriarch.controller import backup_jobs, backup_store, store_tending
 from matriarch.controller.backup_around import Around, is_pinned
@@ -141,7 +141,7 @@ def _task(schedule: BackupSchedule, around: Around, place: Place, doubt: str) ->
         cluster=identity(around),
         store=backup_store.spec(place),
         keys=backup_store.key_names(place),
-        retain=jobspec.Retention(
+        retain=storespec.Retention(
             days=rules.days,
             count=rules.count,
             daily=rules.daily,

@@ -14,7 +14,7 @@ from typing import Any
 from matriarch.api.backup import Backup
 from matriarch.api.database_cluster_status import StoreStatus
 from matriarch.api.stores import BackupStore
-from matriarch.backup import jobspec
+from matriarch.backup import jobspec, storespec
 from matriarch.controller import backup_jobs, backup_store, store_status
 from matriarch.controller.backup_around import Around, beside_archive, cluster_place
 from matriarch.controller.backup_status import parse_time, rfc3339
@@ -179,7 +179,7 @@ async def _start(
     return entry
 
 
-def remembered(around: Around, place: Place) -> jobspec.ExpectedStore:
+def remembered(around: Around, place: Place) -> storespec.ExpectedStore:
     """What a store is to have, for another Job that deletes from it."""
     entry, where = _entry(around, place), backup_store.address(place)
     here = [b for b in _complete(around) if _where(b) == where]
@@ -201,16 +201,16 @@ def window_of(around: Around, place: Place) -> int | None:
     return wanted.window_days if wanted is not None and (had or beside_archive(around, place)) else None
 
 
-def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | None) -> jobspec.ExpectedStore:
+def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | None) -> storespec.ExpectedStore:
     """What the store is to have: the newest that was seen of it, and every backup whose record says so."""
     head = None
     if entry.get("manifestSha256"):
-        head = jobspec.Seen(
+        head = storespec.Seen(
             id=entry.get("newestBackup") or "", sha256=entry["manifestSha256"], sequence=entry.get("sequence") or 0
         )
     accepted = parse_time(entry.get("accepted"))
     records = [
-        jobspec.Seen(id=b.status.id, sha256=b.status.manifest_sha256)
+        storespec.Seen(id=b.status.id, sha256=b.status.manifest_sha256)
         for b in here
         if b.status.id
         and b.status.manifest_sha256
@@ -218,7 +218,7 @@ def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | Non
     ]
     # The archiver's word counts where it is newer than the last look: names sort by timeline, then by LSN.
     segments = [s for s in (entry.get("newestSegment"), stored if accepted is None else None) if s and len(s) == 24]
-    return jobspec.ExpectedStore(
+    return storespec.ExpectedStore(
         head=head,
         wal=max(segments, default=None),
         backups=tuple(records[-AT_MOST:]),

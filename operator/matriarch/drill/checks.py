@@ -13,7 +13,7 @@ import asyncpg
 from matriarch.backup import amcheck as pg_amcheck
 from matriarch.backup.drillspec import Amcheck, DrillQuery
 from matriarch.backup.fingerprint import find_tables, quote
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.backup.said import said
 from matriarch.backup.server import Session
 from matriarch.backup.stop import Stop

@@ -21,11 +21,12 @@ from pathlib import Path
 
 from matriarch.backup import names, opening, restore
 from matriarch.backup.drillspec import DrillResult, DrillTask
-from matriarch.backup.jobspec import JobSpec, Reason, RestoreTask
+from matriarch.backup.jobspec import JobSpec, RestoreTask
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Opened
 from matriarch.backup.names import timestamp
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop, in_thread
 from matriarch.backup.store import Store
 from matriarch.drill import checks, physical

@@ -23,11 +23,12 @@ from matriarch.archive.main import make_vault
 from matriarch.archive.restorable import base_of, read_archive
 from matriarch.archive.walfolder import WalFolder
 from matriarch.backup.drillspec import DrillTask
-from matriarch.backup.jobspec import JobSpec, Reason
+from matriarch.backup.jobspec import JobSpec
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Opened
 from matriarch.backup.physical import recovery, restore
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.said import said
 from matriarch.backup.stop import Stop, in_thread
 from matriarch.backup.store import Store

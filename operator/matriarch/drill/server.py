@@ -15,7 +15,7 @@ from pathlib import Path
 import asyncpg
 
 from matriarch.backup.children import find_tool
-from matriarch.backup.jobspec import Reason
+from matriarch.backup.reasons import Reason
 from matriarch.backup.server import Server, undisturbed
 from matriarch.drill.settings import HBA, PORT, last_word, settings
 from matriarch.errors import Corrupt, Refused, Unavailable

@@ -14,9 +14,9 @@ import time
 from pathlib import Path
 
 from matriarch.backup.children import find_tool
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.physical.control import system_identifier, with_identifier
 from matriarch.backup.physical.exclude import CONTROL
+from matriarch.backup.reasons import Reason
 from matriarch.errors import Corrupt
 
 _LIMIT = 600.0  # seconds; pg_resetwal removes the old WAL

@@ -13,8 +13,8 @@ from matriarch.backup import subscriptions
 from matriarch.backup.description import describe
 from matriarch.backup.job import Job, main
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Kek
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store, open_store
 from matriarch.errors import Refused
 from matriarch.postgres.lsn import format_lsn

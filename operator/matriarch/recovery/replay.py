@@ -30,8 +30,8 @@ from matriarch.archive.config import ENVIRONMENT, ArchiveConfig
 from matriarch.archive.report import Reason as Archiving
 from matriarch.backup import subscriptions
 from matriarch.backup.children import find_tool
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.said import said
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.postgres.lsn import segment_start

@@ -27,15 +27,17 @@ from pathlib import Path
 from matriarch.archive.config import ArchiveConfig
 from matriarch.backup.children import find_tool
 from matriarch.backup.jobresult import RecoverResult
-from matriarch.backup.jobspec import ClusterIdentity, JobSpec, Moment, Reason, RecoverTask
+from matriarch.backup.jobspec import JobSpec, Moment, RecoverTask
 from matriarch.backup.jsonclass import decode, encode
 from matriarch.backup.keys import Kek
 from matriarch.backup.names import timestamp
 from matriarch.backup.physical import restore as filling
 from matriarch.backup.physical.recovery import settings
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop, in_thread
 from matriarch.backup.store import Store
+from matriarch.backup.storespec import ClusterIdentity
 from matriarch.decide.pitr import LATEST
 from matriarch.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.controldata import ControlData, parse_controldata

@@ -13,11 +13,12 @@ from datetime import UTC
 from matriarch.archive.listing import read_listing
 from matriarch.archive.restorable import base_of, look_for, newest_for, read_archive
 from matriarch.backup.children import tool_version
-from matriarch.backup.jobspec import Moment, Reason, WalPoint
+from matriarch.backup.jobspec import Moment, WalPoint
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Opened
 from matriarch.backup.physical import restore as filling
 from matriarch.backup.physical import unpacking
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store
 from matriarch.decide.pitr import LATEST, Archive, Route, Target, Written, expected_end, route
 from matriarch.decide.recovery import Base

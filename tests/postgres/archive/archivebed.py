@@ -18,9 +18,9 @@ from matriarch.archive.config import ENVIRONMENT, ArchiveConfig
 from matriarch.archive.keyring import Keyring
 from matriarch.archive.vault import Vault
 from matriarch.archive.walfolder import WalFolder
-from matriarch.backup.jobspec import ClusterIdentity, StoreSpec
 from matriarch.backup.keys import Kek
 from matriarch.backup.store import Store, open_store
+from matriarch.backup.storespec import ClusterIdentity, StoreSpec
 from tests.postgres.backup.bed import Postgres
 
 KEY = Kek.of(bytes(range(32)))

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 from matriarch.archive.names import parse
-from matriarch.backup.jobspec import StoreSpec
+from matriarch.backup.storespec import StoreSpec
 from tests.postgres.archive.archivebed import (
     Archiver,
     archiving,

@@ -12,8 +12,8 @@ from matriarch.archive import expire
 from matriarch.archive.listing import read_listing
 from matriarch.archive.restorable import restorable
 from matriarch.backup import catalog
-from matriarch.backup.jobspec import StoreSpec
 from matriarch.backup.store import Store
+from matriarch.backup.storespec import StoreSpec
 from matriarch.decide import wal_retention
 from matriarch.decide.wal_retention import Step
 from matriarch.postgres.lsn import format_lsn, segment_name

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.backup.jobspec import StoreSpec
+from matriarch.backup.storespec import StoreSpec
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from tests.postgres.archive.archivebed import Archiver, archiving, base_backup, ready, recover, wait
 from tests.postgres.backup.bed import Postgres

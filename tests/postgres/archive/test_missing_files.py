@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from matriarch.archive.restorable import look_for, read_archive, restorable
-from matriarch.backup.jobspec import StoreSpec
+from matriarch.backup.storespec import StoreSpec
 from matriarch.decide.pitr import Target
 from matriarch.errors import MatriarchError
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait

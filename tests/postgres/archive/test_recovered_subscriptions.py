@@ -11,8 +11,9 @@ import pytest
 
 from matriarch.backup import catalog
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import ClusterIdentity, JobSpec, LocalStore, RecoverTask, StoreSpec
+from matriarch.backup.jobspec import JobSpec, RecoverTask
 from matriarch.backup.store import open_store
+from matriarch.backup.storespec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.recovery.job import RecoveryJob
 from tests.postgres.archive.archivebed import CLUSTER
 from tests.postgres.backup.bed import KEY, Postgres

@@ -21,19 +21,11 @@ from typing import Any
 import pytest
 
 from matriarch.backup.jobresult import Result, exit_code
-from matriarch.backup.jobspec import (
-    Exit,
-    JobSpec,
-    LocalStore,
-    Moment,
-    Reason,
-    RecoverTask,
-    StoreSpec,
-    VerifyTask,
-    WalPoint,
-)
+from matriarch.backup.jobspec import Exit, JobSpec, Moment, RecoverTask, VerifyTask, WalPoint
 from matriarch.backup.manifest import Opened
 from matriarch.backup.ownership import OWNER
+from matriarch.backup.reasons import Reason
+from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.postgres.restored import MARK, restored_by
 from matriarch.recovery.job import RecoveryJob

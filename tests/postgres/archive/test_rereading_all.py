@@ -17,9 +17,9 @@ from typer.testing import CliRunner, Result
 from dev.s3 import S3Server
 from matriarch.archive import rotation
 from matriarch.backup import bigtables, lineage, ownership
-from matriarch.backup.jobspec import LocalStore, StoreSpec
 from matriarch.backup.keys import Kek
 from matriarch.backup.store import open_store
+from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.cli.main import app
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import Postgres, local, make_backup, s3

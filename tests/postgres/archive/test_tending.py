@@ -15,8 +15,9 @@ from matriarch.archive.listing import read_listing
 from matriarch.archive.restorable import restorable
 from matriarch.backup import catalog, expire
 from matriarch.backup.jobresult import TendResult
-from matriarch.backup.jobspec import ExpectedStore, ObjectLock, Retention, Seen, StoreSpec, TendTask
+from matriarch.backup.jobspec import TendTask
 from matriarch.backup.store import Store, open_store
+from matriarch.backup.storespec import ExpectedStore, ObjectLock, Retention, Seen, StoreSpec
 from matriarch.decide import holes, sharing, wal_retention
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
 from tests.postgres.archive.test_expiring import Killed, Mortal

@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.backup.jobspec import LocalStore, Moment, Reason, StoreSpec, WalPoint
+from matriarch.backup.jobspec import Moment, WalPoint
+from matriarch.backup.reasons import Reason
+from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_start
 from matriarch.recovery import job, way
 from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait

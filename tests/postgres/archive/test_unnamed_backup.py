@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import JobSpec, LocalStore, Moment, RecoverTask, StoreSpec, VerifyTask
+from matriarch.backup.jobspec import JobSpec, Moment, RecoverTask, VerifyTask
 from matriarch.backup.keys import Kek
+from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.recovery.job import RecoveryJob
 from tests.postgres.archive.archivebed import CLUSTER, Archiver, archiving, ready, wait
 from tests.postgres.archive.test_recovery import UID, looked_at, volume_in

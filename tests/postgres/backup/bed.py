@@ -24,7 +24,7 @@ import asyncpg
 
 from matriarch.backup import backup, jobspec, restore
 from matriarch.backup.jobresult import RestoreResult
-from matriarch.backup.jobspec import BackupTask, ClusterIdentity, LocalStore, RestoreTask, S3Store
+from matriarch.backup.jobspec import BackupTask, RestoreTask
 from matriarch.backup.keys import Kek, LocalKey
 from matriarch.backup.local import Local
 from matriarch.backup.manifest import Opened
@@ -32,6 +32,7 @@ from matriarch.backup.progress import Tracker
 from matriarch.backup.s3 import S3
 from matriarch.backup.server import Server
 from matriarch.backup.store import Store
+from matriarch.backup.storespec import ClusterIdentity, LocalStore, S3Store
 from tests.postgres.pgbox import _ENTER
 
 T = TypeVar("T")

@@ -26,7 +26,7 @@ from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from dev.gcs import GcsServer
 from dev.s3 import S3Server
 from matriarch.backup.gcs import Gcs
-from matriarch.backup.jobspec import GcsStore
+from matriarch.backup.storespec import GcsStore
 from tests.postgres.backup.faultproxy import FaultProxy
 
 

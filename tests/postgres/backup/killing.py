@@ -36,12 +36,13 @@ from dev.s3 import S3Server
 from matriarch.archive.names import parse
 from matriarch.backup import catalog, loading, names, opening
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import BackupTask, JobSpec, ServerSpec, StoreSpec
+from matriarch.backup.jobspec import BackupTask, JobSpec, ServerSpec
 from matriarch.backup.names import BackupName
 from matriarch.backup.physical import unpacking
 from matriarch.backup.progress import Tracker
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Store, open_store
+from matriarch.backup.storespec import StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, done, wait
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, do_restore, install_tools, job_environment, s3_spec
 from tests.postgres.backup.physbed import physical_restore, started

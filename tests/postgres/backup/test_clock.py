@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup.jobspec import LocalStore, Reason
 from matriarch.backup.local import Local
+from matriarch.backup.reasons import Reason
+from matriarch.backup.storespec import LocalStore
 from matriarch.errors import Refused
 from tests.postgres.backup.bed import Postgres, make_backup
 from tests.postgres.backup.physbed import physical_backup

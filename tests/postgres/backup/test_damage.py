@@ -14,12 +14,12 @@ from dev.s3 import S3Server
 from matriarch.archive.rotation import rotate
 from matriarch.backup import catalog, loading, opening
 from matriarch.backup.format import canonical
-from matriarch.backup.jobspec import ClusterIdentity
 from matriarch.backup.keys import Kek
 from matriarch.backup.local import Local
 from matriarch.backup.progress import Tracker
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Store
+from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import Corrupt, MatriarchError, Refused
 from tests.postgres.backup.bed import KEY, Postgres, copy_of, do_restore, keys_in, local, make_backup, root
 

@@ -17,7 +17,7 @@ from asyncpg.types import ServerVersion
 
 from matriarch.backup import catalog, copyout, loading, names, opening, restore
 from matriarch.backup.directory import dump, objects
-from matriarch.backup.jobspec import BackupTask, JobSpec, LocalStore, ServerSpec, StoreSpec
+from matriarch.backup.jobspec import BackupTask, JobSpec, ServerSpec
 from matriarch.backup.local import Local
 from matriarch.backup.manifest import Opened
 from matriarch.backup.manifestbody import Part
@@ -28,6 +28,7 @@ from matriarch.backup.rowsum import RowSum
 from matriarch.backup.server import Session
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Store
+from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 from tests.postgres.backup.bed import (
     CLUSTER,

@@ -19,8 +19,8 @@ from dev.gcs import GcsServer
 from matriarch.backup import gcs as gcs_module
 from matriarch.backup import gcsupload
 from matriarch.backup.gcs import Gcs
-from matriarch.backup.jobspec import GcsStore
 from matriarch.backup.stop import Stop
+from matriarch.backup.storespec import GcsStore
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 from tests.postgres.backup.gcsbed import Tokens, gcs, gcs_spec, tokens
 
@@ -206,7 +206,7 @@ def test_other_stores_pay_no_memory_for_it() -> None:
     program = """
 import sys
 from matriarch.backup import job
-from matriarch.backup.jobspec import LocalStore, S3Store, StoreSpec
+from matriarch.backup.storespec import LocalStore, S3Store, StoreSpec
 from matriarch.backup.store import open_store
 open_store(StoreSpec(s3=S3Store(bucket="b", endpoint="http://127.0.0.1:1", credentials=""))).client
 open_store(StoreSpec(local=LocalStore(path="/x")))

@@ -18,9 +18,10 @@ from matriarch.backup import backup, restore
 from matriarch.backup import target as places
 from matriarch.backup.databases import Known
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import JobSpec, LocalStore, RestoreTask, ServerSpec, StoreSpec
+from matriarch.backup.jobspec import JobSpec, RestoreTask, ServerSpec
 from matriarch.backup.local import Local
 from matriarch.backup.server import Session
+from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.errors import Refused, Unavailable
 from matriarch.postgres.preload import CLOSED
 from tests.postgres.backup.bed import (

@@ -15,13 +15,15 @@ from dev.s3 import S3Server
 from matriarch.archive import expire as wal_expire
 from matriarch.backup import catalog, expire, lineage
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import JobSpec, LocalStore, Moment, Reason, Retention, StoreSpec, VerifyTask
+from matriarch.backup.jobspec import JobSpec, Moment, VerifyTask
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Opened
 from matriarch.backup.physical import summaries, unpacking
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Store
+from matriarch.backup.storespec import LocalStore, Retention, StoreSpec
 from matriarch.errors import Corrupt, Refused
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.recovery.job import RecoveryJob

@@ -18,8 +18,8 @@ import pytest
 
 from matriarch.agent.postgres.bootstrap import _BACKUP_FUNCTIONS
 from matriarch.backup import catalog, expire
-from matriarch.backup.jobspec import Retention
 from matriarch.backup.server import Server
+from matriarch.backup.storespec import Retention
 from tests.postgres.backup.bed import KEY, ROLES, Postgres, local
 from tests.postgres.backup.incrbed import checksums_are_right, content, incremental, summarizing
 from tests.postgres.backup.physbed import amcheck, physical_restore, started

@@ -23,10 +23,12 @@ from matriarch.backup import backup as engine
 from matriarch.backup import catalog, jobspec, loading, opening
 from matriarch.backup import s3 as s3_module
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import BackupTask, JobSpec, LocalStore, Reason, ServerSpec, StoreSpec
+from matriarch.backup.jobspec import BackupTask, JobSpec, ServerSpec
 from matriarch.backup.local import Local
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop
+from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.errors import MatriarchError, Unavailable
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, job_environment, keys_in, local, make_backup, s3, s3_spec

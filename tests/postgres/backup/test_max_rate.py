@@ -16,11 +16,12 @@ import pytest
 from dev.s3 import S3Server
 from matriarch.backup import copyout, names
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import BackupTask, Exit, JobSpec, RestoreTask, ServerSpec, StoreSpec
+from matriarch.backup.jobspec import BackupTask, Exit, JobSpec, RestoreTask, ServerSpec
 from matriarch.backup.names import BackupName
 from matriarch.backup.progress import Tracker
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import open_store
+from matriarch.backup.storespec import StoreSpec
 from matriarch.backup.throttle import Throttle
 from tests.postgres.backup.bed import (
     CLUSTER,

@@ -14,7 +14,8 @@ import pytest
 
 from dev.s3 import S3Server
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import BackupTask, JobSpec, LocalStore, RestoreTask, ServerSpec, StoreSpec, VerifyTask
+from matriarch.backup.jobspec import BackupTask, JobSpec, RestoreTask, ServerSpec, VerifyTask
+from matriarch.backup.storespec import LocalStore, StoreSpec
 from tests.postgres.backup.bed import CLUSTER, Postgres, job_environment, s3_spec
 from tests.postgres.backup.gcsbed import gcs_spec
 from tests.postgres.backup.memgroup import MemoryGroup, memory_group

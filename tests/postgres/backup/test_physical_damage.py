@@ -11,13 +11,14 @@ import pytest
 
 from dev.s3 import S3Server
 from matriarch.backup import catalog, expire
-from matriarch.backup.jobspec import Reason, Retention
 from matriarch.backup.keys import Kek
 from matriarch.backup.local import Local
 from matriarch.backup.physical import plan, restore, unpacking
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Store
+from matriarch.backup.storespec import Retention
 from matriarch.errors import Corrupt, MatriarchError, Refused
 from tests.postgres.backup.bed import KEY, Postgres, copy_of, do_restore, local, make_backup, root
 from tests.postgres.backup.physbed import physical_backup, physical_restore

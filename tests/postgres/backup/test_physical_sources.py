@@ -19,11 +19,12 @@ from typing import Any
 import pytest
 
 from matriarch.backup import catalog, expire
-from matriarch.backup.jobspec import Reason, Retention
 from matriarch.backup.physical import backup as engine
 from matriarch.backup.physical.exclude import relation
 from matriarch.backup.physical.pages import PAGE, check
 from matriarch.backup.physical.reading import PackReader
+from matriarch.backup.reasons import Reason
+from matriarch.backup.storespec import Retention
 from matriarch.errors import Refused, Unavailable
 from tests.postgres.backup.bed import KEY, Postgres, keys_in, local
 from tests.postgres.backup.physbed import amcheck, load, physical_backup, physical_restore, started

@@ -13,12 +13,12 @@ from botocore.exceptions import ClientError
 
 from dev.s3 import S3Server
 from matriarch.backup import catalog, expire, loading, s3upload
-from matriarch.backup.jobspec import ObjectLock, Retention, S3Store, StoreSpec
 from matriarch.backup.physical.unpacking import verify as verify_physical
 from matriarch.backup.progress import Tracker
 from matriarch.backup.s3 import S3
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Exists, Store, open_store
+from matriarch.backup.storespec import ObjectLock, Retention, S3Store, StoreSpec
 from matriarch.cli.bare import parse_store
 from matriarch.errors import Corrupt, Refused
 from tests.postgres.backup.bed import KEY, Postgres, make_backup, s3_spec

@@ -14,13 +14,14 @@ from pathlib import Path
 import pytest
 
 from matriarch.backup import catalog
-from matriarch.backup.jobspec import LocalStore, Reason
 from matriarch.backup.local import Local
 from matriarch.backup.physical import plan, restore, unpacking
 from matriarch.backup.physical.contents import Contents, Pack
 from matriarch.backup.physical.exclude import CONTROL
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop
+from matriarch.backup.storespec import LocalStore
 from matriarch.backup.throttle import Throttle
 from matriarch.errors import Corrupt, Refused, Unavailable
 from tests.postgres.backup.bed import KEY, Postgres, local, root

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.backup.jobspec import S3Store
 from matriarch.backup.s3 import S3
+from matriarch.backup.storespec import S3Store
 from matriarch.errors import Refused
 
 

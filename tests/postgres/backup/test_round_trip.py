@@ -13,9 +13,9 @@ import pytest
 
 from dev.s3 import S3Server
 from matriarch.backup import expire
-from matriarch.backup.jobspec import Retention
 from matriarch.backup.sqltext import Statements
 from matriarch.backup.store import Store
+from matriarch.backup.storespec import Retention
 from tests.postgres.backup.bed import KEY, ODD, Postgres, do_restore, keys_in, load_by_hand, local, make_backup, s3
 from tests.postgres.backup.gcsbed import gcs
 

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.backup.jobspec import StoreSpec
 from matriarch.backup.keys import PrivateKey
+from matriarch.backup.storespec import StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, done, wait
 from tests.postgres.backup.bed import KEY, ODD, Postgres, local, make_backup, s3_spec
 from tests.postgres.backup.incrbed import Workload, checksums_are_right, content, incremental, summarizing

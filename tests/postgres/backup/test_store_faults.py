@@ -18,7 +18,6 @@ import pytest
 from dev.s3 import S3Server
 from matriarch.archive import rotation
 from matriarch.backup import catalog, expire, loading, names, opening
-from matriarch.backup.jobspec import Retention
 from matriarch.backup.keys import Kek
 from matriarch.backup.names import BackupName
 from matriarch.backup.physical import unpacking
@@ -26,6 +25,7 @@ from matriarch.backup.progress import Tracker
 from matriarch.backup.s3 import S3
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Store
+from matriarch.backup.storespec import Retention
 from matriarch.errors import MatriarchError, Refused
 from tests.postgres.backup.bed import KEY, ROLES, Postgres, do_restore, make_backup
 from tests.postgres.backup.faultbed import Place, count, proxy, rounds

@@ -14,11 +14,11 @@ from dev.s3 import S3Server
 from matriarch.backup import gcsupload, ownership, s3upload
 from matriarch.backup import s3 as s3_module
 from matriarch.backup.gcs import Gcs
-from matriarch.backup.jobspec import LocalStore, S3Store
 from matriarch.backup.local import Local
 from matriarch.backup.s3 import S3
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Exists, Store
+from matriarch.backup.storespec import LocalStore, S3Store
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import local, s3, s3_spec

@@ -10,9 +10,10 @@ from typing import Any
 from dev.s3 import S3Server
 from matriarch.backup.drillspec import DrillTask
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import JobSpec, StoreSpec
+from matriarch.backup.jobspec import JobSpec
 from matriarch.backup.manifest import Opened
 from matriarch.backup.store import Store, open_store
+from matriarch.backup.storespec import StoreSpec
 from matriarch.drill.job import DrillJob
 from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop, s3_spec

@@ -12,9 +12,10 @@ from dev.s3 import S3Server
 from matriarch.backup import catalog
 from matriarch.backup.drillspec import DrillQuery
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import LocalStore, Reason, StoreSpec
 from matriarch.backup.manifest import Opened
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store, open_store
+from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.drill import checks
 from matriarch.drill.server import Throwaway
 from matriarch.errors import Refused

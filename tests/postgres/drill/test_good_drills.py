@@ -15,8 +15,9 @@ import pytest
 from dev.s3 import S3Server
 from matriarch.backup.drillspec import DrillQuery
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import Reason, StoreSpec
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import open_store
+from matriarch.backup.storespec import StoreSpec
 from matriarch.errors import Refused
 from tests.postgres.backup.bed import Postgres, do_restore, job_environment, local, make_backup
 from tests.postgres.backup.physbed import building_unlogged_index, physical_backup

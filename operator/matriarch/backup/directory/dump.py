@@ -20,9 +20,9 @@ from matriarch.backup.copyout import CopyOut, Sink, copy
 from matriarch.backup.directory.objects import Parts
 from matriarch.backup.dumptext import DumpText, Source
 from matriarch.backup.fingerprint import quote
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.manifestbody import Part
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.rowsum import RowSum
 from matriarch.backup.server import Session
 from matriarch.backup.stop import Stop

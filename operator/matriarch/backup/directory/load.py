@@ -17,10 +17,10 @@ from matriarch.backup.children import Child, tool_version
 from matriarch.backup.copyout import watched
 from matriarch.backup.crew import share
 from matriarch.backup.directory.objects import read
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.manifest import Opened
 from matriarch.backup.manifestbody import Part
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.server import Server, Session
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Store

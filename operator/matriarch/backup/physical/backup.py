@@ -22,7 +22,6 @@ from matriarch.backup.backup import is_whole
 from matriarch.backup.completing import Marker, complete, discard
 from matriarch.backup.databases import largest
 from matriarch.backup.format import SUITE
-from matriarch.backup.jobspec import ClusterIdentity, Reason
 from matriarch.backup.keys import Dek, Kek
 from matriarch.backup.manifest import FORMAT, Manifest, Opened
 from matriarch.backup.manifestbody import Body, DataObject, Details, Encryption, Lineage, Physical
@@ -41,9 +40,11 @@ from matriarch.backup.physical.reading import order
 from matriarch.backup.physical.session import Begun, begin, connected, end, read_control
 from matriarch.backup.physical.walk import Tree, walk
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.server import Facts, Server, Session, not_the_primary
 from matriarch.backup.stop import Stop, in_thread
 from matriarch.backup.store import Store, clock_warnings
+from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import MatriarchError, Refused, Unavailable
 from matriarch.postgres.lsn import format_lsn
 

@@ -16,10 +16,10 @@ import numpy as np
 import numpy.typing as npt
 
 from matriarch.backup.format import canonical
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.jsonclass import LEFT_OUT, decode, members
 from matriarch.backup.physical.exclude import CONTROL
 from matriarch.backup.physical.pages import PAGE
+from matriarch.backup.reasons import Reason
 from matriarch.errors import Corrupt
 
 VERSION, INCREMENTAL = 1, 2

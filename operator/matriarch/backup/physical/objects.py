@@ -15,11 +15,11 @@ from typing import IO, Any, Self, cast
 import zstandard
 
 from matriarch.backup.format import Header, Opener, Sealer
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Dek
 from matriarch.backup.manifest import object_context
 from matriarch.backup.manifestbody import Encryption, Origin
 from matriarch.backup.physical.contents import Pack
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store
 from matriarch.errors import Corrupt, Refused
 

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 import zstandard
 
 from matriarch.backup.format import CHUNK_LOG2
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.manifestbody import DataObject
 from matriarch.backup.physical.contents import Contents, Pack, Piece
 from matriarch.backup.physical.crew import work
@@ -19,6 +18,7 @@ from matriarch.backup.physical.objects import FRAME, ObjectWriter, Sealing
 from matriarch.backup.physical.plan import Found, Stretch
 from matriarch.backup.physical.reading import PackReader, PageFindings, PageRule, Part
 from matriarch.backup.physical.session import Begun
+from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Exists
 from matriarch.errors import Unavailable
 

@@ -17,7 +17,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Opened
 from matriarch.backup.opening import find_trusted
@@ -28,6 +27,7 @@ from matriarch.backup.physical.exclude import CONTROL
 from matriarch.backup.physical.merge import Source
 from matriarch.backup.physical.unpacking import merged, read_packs
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Store
 from matriarch.decide.pitr import LATEST, Target

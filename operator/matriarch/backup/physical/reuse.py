@@ -24,11 +24,11 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.physical.contents import Piece
 from matriarch.backup.physical.merge import Place, Source, Span, spans
 from matriarch.backup.physical.objects import FRAME
 from matriarch.backup.physical.writing import Writer
+from matriarch.backup.reasons import Reason
 from matriarch.errors import Refused
 
 CLONE = 256 << 10  # bytes from which on extents are shared; many small ones would make a file slow to read

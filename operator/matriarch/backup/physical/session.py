@@ -18,11 +18,11 @@ from typing import TypeVar
 
 import asyncpg
 
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.physical import wal
 from matriarch.backup.physical.control import SIZE, is_whole, system_identifier
 from matriarch.backup.physical.exclude import CONTROL
 from matriarch.backup.physical.pages import PAGE
+from matriarch.backup.reasons import Reason
 from matriarch.backup.said import said
 from matriarch.backup.server import Facts, Server, Session, look
 from matriarch.errors import Refused, Unavailable

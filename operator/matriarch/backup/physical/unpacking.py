@@ -10,7 +10,6 @@ from typing import TypeVar
 
 from matriarch.backup import lineage
 from matriarch.backup.catalog import Catalog
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Opened
 from matriarch.backup.physical import reuse, writing
@@ -19,6 +18,7 @@ from matriarch.backup.physical.crew import work
 from matriarch.backup.physical.merge import Merge, Place, Source, everything, spans
 from matriarch.backup.physical.objects import Sealing, damaged, read_object
 from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import Stop
 from matriarch.backup.store import Store
 from matriarch.errors import Corrupt

@@ -5,8 +5,8 @@ from __future__ import annotations
 import struct
 from pathlib import Path
 
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.physical.plan import Found
+from matriarch.backup.reasons import Reason
 from matriarch.errors import Unavailable
 from matriarch.postgres.lsn import segment_name, segment_start
 from matriarch.postgres.timeline import history_file

@@ -11,9 +11,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from matriarch.backup.jobspec import Reason
 from matriarch.backup.physical.exclude import WAL_FOLDERS, enters, left_out
 from matriarch.backup.physical.plan import Found
+from matriarch.backup.reasons import Reason
 from matriarch.errors import Refused
 
 
