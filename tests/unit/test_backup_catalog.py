@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.archive.tend import tend
+from matriarch.archive.maintenance import tend
 from matriarch.backup import backup, catalog, expire, intact, names, opening, ownership
 from matriarch.backup.format import canonical
 from matriarch.backup.jobspec import BackupTask, TendTask

@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 
 from matriarch.backup import jobresult, reasons
-from matriarch.controller.backup_jobs import seen
+from matriarch.controller.jobs.status import job_status
 from matriarch.decide.jobs import JobState
 from tests.unit.test_backup_status import MADE
 
 NOW = datetime(2026, 3, 1, 2, 10, tzinfo=UTC)
-GOOD = jobresult.Result(ok=True, task="list", reason=reasons.Reason.COMPLETED, message="ok")
-BAD = jobresult.Result(ok=False, task="list", reason=reasons.Reason.STORE_UNAVAILABLE, message="S3 does not answer.")
+GOOD = jobresult.Result(ok=True, task="backup", reason=reasons.Reason.COMPLETED, message="ok")
+BAD = jobresult.Result(ok=False, task="backup", reason=reasons.Reason.STORE_UNAVAILABLE, message="S3 does not answer.")
 
 
 def job(*conditions: tuple[str, str], **spec: Any) -> dict[str, Any]:
@@ -37,7 +37,7 @@ def pod(name: str, created: str, *, said: str | None = None, waits: Any = None, 
 def test_a_container_that_others_injected_says_nothing_of_the_job() -> None:
     found = pod("p", "2026-03-01T02:00:00Z", waits={"reason": "CrashLoopBackOff"})
     found["status"]["containerStatuses"][0]["name"] = "a-sidecar"
-    looked = seen(job(), [found], NOW).job
+    looked = job_status(job(), [found], NOW).job
     assert looked is not None
     assert looked.waiting == ""
 
@@ -46,7 +46,7 @@ def test_the_last_word_of_an_injected_container_is_not_the_job_s() -> None:
     found = pod("p", "2026-03-01T02:00:00Z", said=BAD.to_json())
     theirs = {"name": "a-sidecar", "state": {"terminated": {"exitCode": 0, "message": GOOD.to_json()}}}
     found["status"]["containerStatuses"].insert(0, theirs)
-    assert seen(job(), [found], NOW).report == BAD
+    assert job_status(job(), [found], NOW).report == BAD
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,7 @@ def test_the_last_word_of_an_injected_container_is_not_the_job_s() -> None:
     ],
 )
 def test_the_job_s_state(conditions: Any, state: JobState, reason: str) -> None:
-    found = seen(job(*conditions), [], NOW).job
+    found = job_status(job(*conditions), [], NOW).job
     assert found is not None
     assert (found.state, found.reason) == (state, reason)
 
@@ -78,7 +78,7 @@ def test_whether_the_last_pod_that_ended_lacked_memory(name: str, ended: Any, fo
     one, other = pod("a", "2026-03-01T02:00:00Z"), pod("b", "2026-03-01T02:01:00Z")
     one["status"]["containerStatuses"] = [{"name": name, "state": {"terminated": ended}}]
     after = pod("c", "2026-03-01T02:02:00Z", said=BAD.to_json())
-    looked = [seen(job(), pods, NOW).job for pods in ([one], [one, other], [one, after])]
+    looked = [job_status(job(), pods, NOW).job for pods in ([one], [one, other], [one, after])]
     assert [facts is not None and facts.out_of_memory for facts in looked] == [found, found, False]
 
 
@@ -88,9 +88,9 @@ def test_the_newest_pod_that_left_a_result_counts() -> None:
         pod("b", "2026-03-01T02:01:00Z", said=GOOD.to_json()),
         pod("c", "2026-03-01T02:02:00Z", said="failed to start container: no such image"),
     ]
-    assert seen(job(), pods, NOW).report == GOOD
-    assert seen(job(), pods[:1], NOW).report == BAD
-    assert seen(job(), pods[2:], NOW).report is None
+    assert job_status(job(), pods, NOW).report == GOOD
+    assert job_status(job(), pods[:1], NOW).report == BAD
+    assert job_status(job(), pods[2:], NOW).report is None
 
 
 def test_what_a_restore_in_place_needs_at_least() -> None:
@@ -98,7 +98,9 @@ def test_what_a_restore_in_place_needs_at_least() -> None:
     files = jobresult.PhysicalResult(start_lsn="0/2000028", files=9, pages="passed", pages_checked=9, bad_pages=0)
     logical = replace(MADE, size=400, databases=(jobresult.DatabaseResult(name="app", owner="app", size=800),))
     for made, least in ((logical, 100), (replace(logical, physical=files), 400)):
-        found = seen(job(), [pod("p", "2026-03-01T02:00:00Z", said=replace(GOOD, backup=made).to_json())], NOW).result
+        found = job_status(
+            job(), [pod("p", "2026-03-01T02:00:00Z", said=replace(GOOD, backup=made).to_json())], NOW
+        ).result
         assert found is not None
         assert found.least == least
 
@@ -111,7 +113,7 @@ def test_what_a_restore_in_place_needs_at_least() -> None:
     ],
 )
 def test_why_a_pod_does_not_run(waits: Any, unplaced: str, says: str) -> None:
-    found = seen(job(), [pod("p", "2026-03-01T02:00:00Z", waits=waits, unplaced=unplaced)], NOW).job
+    found = job_status(job(), [pod("p", "2026-03-01T02:00:00Z", waits=waits, unplaced=unplaced)], NOW).job
     assert found is not None
     assert says in found.waiting
 
@@ -119,15 +121,15 @@ def test_why_a_pod_does_not_run(waits: Any, unplaced: str, says: str) -> None:
 @pytest.mark.parametrize(("created", "unusual"), [("2026-03-01T02:08:00Z", False), ("2026-03-01T02:07:59Z", True)])
 def test_a_pod_that_waits_for_a_secret_or_a_volume_that_never_comes(created: str, unusual: bool) -> None:
     """For some time that is part of every start."""
-    found = seen(job(), [pod("p", created, waits={"reason": "ContainerCreating"})], NOW).job
+    found = job_status(job(), [pod("p", created, waits={"reason": "ContainerCreating"})], NOW).job
     assert found is not None
     assert bool(found.waiting) == unusual
     assert not unusual or "kubectl describe pod p" in found.waiting
 
 
 def test_a_suspended_job_is_seen_as_such() -> None:
-    assert seen(job(suspend=True), [], NOW).suspended
-    assert not seen(job(suspend=False), [], NOW).suspended
+    assert job_status(job(suspend=True), [], NOW).suspended
+    assert not job_status(job(suspend=False), [], NOW).suspended
 
 
 @pytest.mark.parametrize(
@@ -145,18 +147,18 @@ def test_a_pod_that_no_node_ever_ends_is_found(deadline: str | None, phase: str,
     one["status"]["phase"] = phase
     if deadline:
         one["metadata"]["deletionTimestamp"] = deadline
-    assert bool(seen(job(), [one], NOW).stuck) is stuck
+    assert bool(job_status(job(), [one], NOW).stuck) is stuck
 
 
 def test_a_job_without_a_pod_says_so() -> None:
     made = job()
     made["status"]["startTime"] = "2026-03-01T02:00:00Z"
-    found = seen(made, [], NOW).job
+    found = job_status(made, [], NOW).job
     assert found is not None
     assert "kubectl describe job job-1" in found.waiting
     assert found.pending == timedelta(0), "a drain may have sent its Pod away a moment ago"
     assert found.podless == datetime(2026, 3, 1, 2, tzinfo=UTC)
     made["status"]["startTime"] = "2026-03-01T02:09:50Z"
-    found = seen(made, [], NOW).job
+    found = job_status(made, [], NOW).job
     assert found is not None
     assert found.waiting == ""

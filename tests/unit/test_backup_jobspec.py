@@ -21,7 +21,7 @@ SPEC = JobSpec(
     store=storespec.StoreSpec(s3=storespec.S3Store(bucket="b", prefix="orders", endpoint="https://s3:9000")),
     keys=("orders-backup-key",),
     server=jobspec.ServerSpec(hosts=("orders-ro", "orders-rw"), prefer="standby"),
-    backup=jobspec.BackupTask(retention=storespec.Retention(days=30)),
+    backup=jobspec.BackupTask(schedule="nightly"),
     report=jobspec.Report(kind="Backup", namespace="prod", name="nightly", uid="u-2"),
 )
 

@@ -13,7 +13,6 @@ from typing import Any
 
 import pytest
 
-from matriarch.archive.tend import Tending
 from matriarch.backup import catalog, expire
 from matriarch.backup.jobresult import Result
 from matriarch.backup.jobspec import JobSpec, TendTask
@@ -25,6 +24,7 @@ from matriarch.backup.reasons import Reason
 from matriarch.backup.storespec import ClusterIdentity, ExpectedStore, LocalStore, Retention, StoreSpec
 from matriarch.decide import sharing
 from matriarch.errors import Refused
+from matriarch.jobs.runner import Job
 from tests.unit.stored_backups import KEY, SYSTEM, add, files, ids, let_open, store
 
 __all__ = ["store"]
@@ -106,7 +106,7 @@ def test_nothing_goes_while_another_cluster_keeps_its_backups_here(store: Local)
     def job(uid: str, **task: Any) -> Result:
         cluster = ClusterIdentity(namespace="prod", name="orders", uid=uid, system_identifier=SYSTEM)
         where = StoreSpec(local=LocalStore(path=store.address))
-        return asyncio.run(Tending(JobSpec(cluster=cluster, store=where, **task)).run())
+        return asyncio.run(Job(JobSpec(cluster=cluster, store=where, **task)).run())
 
     assert job("uid-a", task="tend", tend=TendTask(expected=ExpectedStore())).ok
     for uid, other in (("uid-b", "uid-a"), ("uid-a", "uid-b")):

@@ -16,9 +16,9 @@ from matriarch.controller.drill_status import KEPT, drill_status, figures
 from matriarch.controller.metrics import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.schedule_reconcile import reconcile_schedule
+from matriarch.decide.cron import Fires
 from matriarch.decide.drill import MADE_WITHIN, Active, DrillFacts, DrillPlan, Ended, Good, Last, plan_drill
 from matriarch.decide.jobs import JobFacts, JobState, Result
-from matriarch.decide.schedule import Fires
 from matriarch.decide.verdict import Standing, Verdict
 from tests.unit.backups_namespace import SYSTEM, Namespace, backup, cluster, schedule
 

@@ -25,6 +25,7 @@ WISH = JobWish(
     owner=OWNER,
     image="postgres:17",
     task="{}",
+    command=("python", "-m", "matriarch.backup.job"),
     purpose="backup",
     account="orders-backup",
     tls="orders-backup-tls",

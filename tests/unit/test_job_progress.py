@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup import job as module
-from matriarch.backup.job import Job
 from matriarch.backup.jobresult import Result
 from matriarch.errors import Unavailable
+from matriarch.jobs import runner as module
+from matriarch.jobs.runner import Job
 from matriarch.kube import client
 from tests.unit.test_backup_jobspec import SPEC
 

@@ -11,12 +11,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.backup.job import reason_of
 from matriarch.backup.jobresult import RecoverResult, Result, exit_code
 from matriarch.backup.jobspec import Exit, JobSpec, Moment, RecoverTask
 from matriarch.backup.reasons import Reason
 from matriarch.backup.storespec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.jobs.runner import reason_of
 from matriarch.postgres.restored import restored_by
 from matriarch.recovery import identity
 from matriarch.recovery.replay import NotReached, _settings, _why

@@ -11,7 +11,6 @@ import pytest
 from matriarch.api.backup import Backup
 from matriarch.api.restore import Restore
 from matriarch.backup import ownership
-from matriarch.backup.job import Job
 from matriarch.backup.jobresult import Result
 from matriarch.backup.jobspec import JobSpec, VerifyTask
 from matriarch.backup.local import Local
@@ -27,6 +26,7 @@ from matriarch.controller.restore_status import restore_status
 from matriarch.decide.restore import plan_restore
 from matriarch.decide.restore_facts import Mode, Step
 from matriarch.errors import Refused
+from matriarch.jobs.runner import Job
 from tests.unit.restorebed import NOW, facts
 from tests.unit.stored_backups import SYSTEM, add
 

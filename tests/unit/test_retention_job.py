@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup import catalog, job, ownership
+from matriarch.backup import catalog, job_handlers, ownership
 from matriarch.backup.jobresult import Exit, exit_code
 from matriarch.backup.jobspec import BackupTask, JobSpec, ServerSpec
 from matriarch.backup.local import Local
@@ -22,6 +22,7 @@ from matriarch.backup.opening import find_trusted
 from matriarch.backup.reasons import Reason
 from matriarch.backup.storespec import ClusterIdentity, ExpectedStore, LocalStore, Retention, Seen, StoreSpec
 from matriarch.errors import Unavailable
+from matriarch.jobs import runner
 from tests.unit.stored_backups import KEY, add, store
 
 __all__ = ["store"]
@@ -41,16 +42,17 @@ def test_records_of_what_is_gone_go_too(monkeypatch: pytest.MonkeyPatch, before:
         deleted += before
         raise Unavailable("the store went away", reason=Reason.STORE_UNAVAILABLE)
 
-    monkeypatch.setattr(job.catalog, "sweep", lambda *_: None)
-    monkeypatch.setattr(job.intact, "lacking", lambda *_: ())
-    monkeypatch.setattr(job.expire, "retain", fails)
+    monkeypatch.setattr(job_handlers.catalog, "sweep", lambda *_: None)
+    monkeypatch.setattr(job_handlers.intact, "lacking", lambda *_: ())
+    monkeypatch.setattr(job_handlers.expire, "retain", fails)
     store: Any = SimpleNamespace(check=lambda: None, get=lambda _: b"{}")
-    work = job.Job(SPEC, "/nowhere")
+    work = runner.Job(SPEC, "/nowhere")
+    work.store = store
     if not before:
         with pytest.raises(Unavailable):
-            work._retain(store, ())
+            job_handlers.apply_retention(work, SPEC.retain)
         return
-    result = work._retain(store, ())
+    result = job_handlers.apply_retention(work, SPEC.retain)
     assert (result.ok, result.deleted) == (False, before)
     assert exit_code(result) == Exit.REFUSED, "the next attempt of this Job would know nothing of them"
 
@@ -62,7 +64,9 @@ def test_what_a_killed_pass_deleted_is_told_by_the_next(store: Local) -> None:
     store.put(catalog.tombstone_key(begun), catalog.whole(store, begun).raw)  # its manifest is still there
     recorded = tuple(Seen(id=m.body.id, sha256=m.sha256) for m in (gone, begun, kept))
     spec = replace(SPEC, retain=Retention(count=3, expected=ExpectedStore(backups=recorded)))
-    result = job.Job(spec, "/nowhere")._retain(store, (KEY,))
+    work = runner.Job(spec, "/nowhere")
+    work.store, work.keys = store, (KEY,)
+    result = job_handlers.apply_retention(work, spec.retain)
     assert (result.ok, result.deleted, result.backups) == (True, (gone.body.id,), 2)
 
 
@@ -76,11 +80,11 @@ async def test_sigterm_after_the_manifest_cancels_no_backup(store: Local, monkey
         os.kill(os.getpid(), signal.SIGTERM)
         over.wait(30)
 
-    monkeypatch.setattr(job, "open_store", lambda *_: store)
-    monkeypatch.setattr(job.backup, "backup", backup)
-    monkeypatch.setattr(job.catalog, "sweep", sweep)
+    monkeypatch.setattr(runner, "open_store", lambda *_: store)
+    monkeypatch.setattr(job_handlers.backup, "backup", backup)
+    monkeypatch.setattr(job_handlers.catalog, "sweep", sweep)
     try:
-        result = await asyncio.wait_for(job.Job(BACKUP, "/nowhere").run(), 30)
+        result = await asyncio.wait_for(runner.Job(BACKUP, "/nowhere").run(), 30)
     finally:
         over.set()
     assert (result.ok, result.reason) == (True, Reason.COMPLETED)
@@ -97,8 +101,8 @@ async def test_what_dead_backups_left_does_not_keep_a_store_full(store: Local, m
     async def backup(_: object) -> object:
         raise Unavailable("no room", reason=Reason.STORE_FULL)
 
-    monkeypatch.setattr(job, "open_store", lambda *_: store)
-    monkeypatch.setattr(job.backup, "backup", backup)
-    result = await job.Job(BACKUP, "/nowhere").run()
+    monkeypatch.setattr(runner, "open_store", lambda *_: store)
+    monkeypatch.setattr(job_handlers.backup, "backup", backup)
+    result = await runner.Job(BACKUP, "/nowhere").run()
     assert (result.reason, result.retryable) == (Reason.STORE_FULL, True)
     assert list(store.list("physical")) == []

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from matriarch.decide.cron import Fires
 from matriarch.decide.schedule import (
-    Fires,
     RetentionRun,
     Run,
     RunPhase,

@@ -12,13 +12,15 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from matriarch.backup.drillspec import DrillResult
-from matriarch.backup.jobspec import Exit, Task
+from matriarch.backup.jobspec import Exit
 from matriarch.backup.jsonclass import LEFT_OUT, decode, encode
 from matriarch.backup.reasons import Reason
 from matriarch.backup.storespec import Seen
 
 TERMINATION_LOG = "/dev/termination-log"
 RESULT_LIMIT = 4096  # bytes; what the kubelet keeps of a termination message
+UNKNOWN_TASK = "list"
+"""`Result.task` when the payload could not be read. Controllers of 0.3.0 expect this value."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -168,7 +170,7 @@ class Result:
     """What the Job leaves in its termination log; `to_json` never exceeds RESULT_LIMIT bytes."""
 
     ok: bool
-    task: Task
+    task: str  # the JobSpec's, or UNKNOWN_TASK
     reason: Reason
     message: str
     retryable: bool = False
@@ -177,7 +179,7 @@ class Result:
     recover: RecoverResult | None = None
     drill: DrillResult | None = None
     deleted: tuple[str, ...] = ()  # backup ids, at most 100 a run
-    backups: int | None = None  # list: complete backups in the store
+    backups: int | None = None  # complete backups in the store
     warnings: tuple[str, ...] = ()
     tend: TendResult | None = None
     going: tuple[Going, ...] = ()  # what goes next, soonest first, not all of it

@@ -24,13 +24,15 @@ from typing import Literal
 
 from matriarch.backup.drillspec import DrillTask
 from matriarch.backup.jsonclass import LEFT_OUT, decode, encode
+from matriarch.backup.reasons import Reason
 from matriarch.backup.storespec import ClusterIdentity, ExpectedStore, Retention, StoreSpec
+from matriarch.errors import Refused
 
 ENVIRONMENT = "MATRIARCH_JOB"
 TLS_FOLDER = "/etc/matriarch/tls"
 KEY_FOLDER = "/etc/matriarch/key"
 
-Task = Literal["backup", "restore", "recover", "verify", "delete", "retain", "list", "drill", "tend"]
+Task = Literal["backup", "restore", "recover", "verify", "retain", "drill", "tend"]
 
 
 class Exit(enum.IntEnum):
@@ -90,7 +92,7 @@ class BackupTask:
     scheduled_for: str | None = None  # the schedule's time (RFC 3339); only recorded
     resource: str | None = None  # name of the Backup, recorded in the manifest
     schedule: str | None = None  # name of the BackupSchedule, recorded in the manifest: retention goes by it
-    retention: Retention | None = None  # applied after this backup succeeded, to this store
+    retention: None = None  # unused; payloads of 0.3.0 have this key
     sweep: bool = True  # remove what dead backups left; False where these credentials may not delete
 
 
@@ -154,12 +156,6 @@ class VerifyTask:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DeleteTask:
-    backups: tuple[str, ...]
-    allow_last_good: bool = False
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class Report:
     """Whose status gets the progress. Best effort: a missing API server never fails a backup."""
 
@@ -171,11 +167,11 @@ class Report:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobSpec:
-    """The whole task. The member named like `task` is set (`list` needs none)."""
+    """The whole task. The member named like `task` holds the payload."""
 
     task: Task
     cluster: ClusterIdentity
-    store: StoreSpec
+    store: StoreSpec | None = None
     keys: tuple[str, ...] = ()  # files in KEY_FOLDER; the first one encrypts, all can decrypt
     max_rate: int | None = field(default=None, metadata=LEFT_OUT)  # bytes a second, before compression: see progress
     server: ServerSpec | None = None  # backup, restore
@@ -184,18 +180,29 @@ class JobSpec:
     restore: RestoreTask | None = None
     recover: RecoverTask | None = None
     verify: VerifyTask | None = None
-    delete: DeleteTask | None = None
+    delete: None = None  # unused; payloads of 0.3.0 have this key
     retain: Retention | None = None
     drill: DrillTask | None = None
     tend: TendTask | None = None
 
     def __post_init__(self) -> None:
-        if self.task != "list" and getattr(self, self.task) is None:
+        if self.payload is None:
             raise ValueError(f"task {self.task} needs the member {self.task}")
         if self.task in ("backup", "restore") and self.server is None:
             raise ValueError(f"task {self.task} needs a server")
         if self.backup is not None and (self.backup.method == "physical") != (self.backup.pgdata is not None):
             raise ValueError("a physical backup, and no other, needs pgdata")
+
+    @property
+    def payload(self) -> object:
+        return getattr(self, self.task)
+
+    @property
+    def required_store(self) -> StoreSpec:
+        """The store, for a task that cannot run without one. Raises Refused if there is none."""
+        if self.store is None:
+            raise Refused(f"Task {self.task} needs a store.", reason=Reason.BAD_SPEC)
+        return self.store
 
     def to_json(self) -> str:
         return json.dumps(encode(self), sort_keys=True)

@@ -107,4 +107,4 @@ def _decode_dataclass(kind: type, value: Any, path: str) -> Any:
 
 
 def _optional(kind: Any) -> bool:
-    return type(None) in typing.get_args(kind) or kind is Any
+    return type(None) in typing.get_args(kind) or kind in (Any, type(None))

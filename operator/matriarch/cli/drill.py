@@ -23,7 +23,7 @@ from matriarch.cli.cluster import call
 from matriarch.cli.place import cluster_store
 from matriarch.cli.terminal import Exit, note, show, show_json
 from matriarch.drill import drill as engine
-from matriarch.drill.job import sentence
+from matriarch.drill.job_handlers import sentence
 from matriarch.errors import Refused, Unavailable
 from matriarch.kube.client import Kube, Object
 

@@ -30,7 +30,6 @@ from matriarch.decide import keys_needed
 from matriarch.decide.backup_health import OVERDUE_AFTER, HealthFacts, backup_health, newest
 from matriarch.decide.conditions import Condition, conditions
 from matriarch.decide.jobs import Phase
-from matriarch.errors import Refused
 from matriarch.kube.client import Object
 from matriarch.kube.errors import NotFound
 
@@ -216,13 +215,9 @@ def _due(around: Around) -> tuple[dict[str, datetime | None], dict[str, str]]:
         spec = schedule["spec"]
         if spec.get("suspend"):
             continue
-        try:
-            fires = schedule_cron.fires(spec["cron"], spec.get("timeZone") or "UTC", around.now - OVERDUE_AFTER)
-        except Refused as error:
-            broken[schedule["metadata"]["name"]] = str(error)
-            continue
+        fires, refusal = schedule_cron.read(spec["cron"], spec.get("timeZone"), around.now - OVERDUE_AFTER)
         if fires.next is None:
-            broken[schedule["metadata"]["name"]] = "The cron line never fires: no date matches it."
+            broken[schedule["metadata"]["name"]] = refusal or "The cron line never fires: no date matches it."
             continue
         last = fires.last
         since = schedule_since.counts_from(BackupSchedule.model_validate(schedule), around.now)

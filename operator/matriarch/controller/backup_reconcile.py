@@ -12,20 +12,26 @@ from typing import Any
 
 from matriarch.api.backup import Backup
 from matriarch.backup.names import BackupName, new_id
-from matriarch.controller import backup_health, backup_jobs, backup_key, backup_member, backup_store, once
+from matriarch.controller import backup_health, backup_key, backup_member, backup_store, once
 from matriarch.controller.backup_around import OF_CLUSTER, Around, cluster_place, created, gather, prepare
 from matriarch.controller.backup_status import backup_status, parse_time, rfc3339
 from matriarch.controller.backup_store import Place
-from matriarch.controller.backup_task import RESTORE, SCHEDULE_LABEL, backup_job, drawn
+from matriarch.controller.backup_task import RESTORE, SCHEDULE_LABEL, backup_job
 from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.jobs.lifecycle import (
+    REFUSALS,
+    clean_up,
+    create_job,
+    read_job,
+)
+from matriarch.controller.jobs.status import ABSENT, JobStatus
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.decide.backups import BackupFacts, BackupPlan, ClusterFacts, OtherBackup, plan_backup, refused
 from matriarch.decide.jobs import Need, Phase
 from matriarch.decide.verdict import Standing, Verdict
-from matriarch.errors import Refused
 from matriarch.kube.client import Object
-from matriarch.kube.errors import ApiError, Conflict, Forbidden, Invalid, WebhookAway
+from matriarch.kube.errors import ApiError, WebhookAway
 from matriarch.resources.job import job_name
 
 
@@ -71,9 +77,9 @@ async def _one(backup: Object, around: Around, env: Env) -> float | None:
         needs = backup_key.say_lost(needs, place, around.name, around.backups)
     made = int(status.get("attempt") or 0)
     name = job_name(around.name, "backup", metadata["uid"], made)
-    looked = backup_jobs.ABSENT
+    looked = ABSENT
     if made:
-        looked = await backup_jobs.look(env.kube, around.namespace, name, metadata["uid"], around.now)
+        looked = await read_job(env, around.namespace, name, metadata["uid"], around.now)
     member: str | Verdict | None = None
     if backup["spec"].get("method") == "physical" and looked.job is None:
         member = await backup_member.choose_for(backup, around, env)
@@ -81,8 +87,7 @@ async def _one(backup: Object, around: Around, env: Env) -> float | None:
     plan = plan_backup(facts)
     if plan.make_job and place is not None:  # what it is for was written down in an earlier round
         plan = await _make(env, backup, around, place, plan, facts, member if isinstance(member, str) else None)
-    if plan.drop_job:
-        await env.kube.delete("Job", around.namespace, name)
+    await clean_up(env, looked, delete=plan.drop_job)
     begun = _begin(backup, around, place) if plan.begin and place is not None else {}
     written = backup_status(backup, plan, now=around.now, job=name, begun=begun, report=looked.report)
     await _write(env, backup, written, exclusive=plan.begin)
@@ -98,17 +103,14 @@ async def _make(
     """Make the Job; the plan says otherwise if it is refused."""
     name = job_name(around.name, "backup", backup["metadata"]["uid"], plan.jobs_made)
     try:
-        await env.kube.create(await drawn(env, backup_job(env, backup, around, place, name, member)))
-    except Conflict as e:
-        if not e.exists:
-            raise
-    except (Forbidden, Invalid, Refused, WebhookAway) as e:  # said, and tried again for a while: a quota, no image
+        await create_job(env, backup_job(env, backup, around, place, name, member))
+    except (*REFUSALS, WebhookAway) as e:  # reported, and retried for a while
         plan = refused(facts, str(e))
         await env.recorder.record(backup, plan.verdict.reason, plan.verdict.message, kind="Warning")
     return plan
 
 
-async def _why_it_waits(looked: backup_jobs.Seen, place: Place | None, env: Env, namespace: str) -> backup_jobs.Seen:
+async def _why_it_waits(looked: JobStatus, place: Place | None, env: Env, namespace: str) -> JobStatus:
     """Its Pod does not name a Secret that was deleted after the backup had begun."""
     if looked.job is None or not looked.job.waiting or place is None:
         return looked
@@ -121,7 +123,7 @@ def _facts(
     around: Around,
     place: Place | None,
     needs: tuple[Need, ...],
-    looked: backup_jobs.Seen,
+    looked: JobStatus,
     member: str | Verdict | None,
 ) -> BackupFacts:
     metadata, status = backup["metadata"], backup.get("status") or {}

@@ -10,9 +10,13 @@ from __future__ import annotations
 import json
 import logging
 
-from matriarch.controller import application, backup_jobs
+from matriarch.controller import application
 from matriarch.controller.backup_around import over
 from matriarch.controller.env import Env
+from matriarch.controller.jobs.lifecycle import (
+    delete_stuck_pods,
+)
+from matriarch.controller.jobs.status import is_stuck
 from matriarch.decide.restore_application import keeps_out
 from matriarch.decide.restore_facts import Step, StepState
 from matriarch.errors import MatriarchError
@@ -71,9 +75,8 @@ async def _still_writes(namespace: str, cluster: str, env: Env) -> str:
     it run nevertheless, it finds the door open and replaces nothing (`backup/target.py`), or has filled a folder beside
     the data, which counts only while its Restore is there."""
     pods = await env.kube.list("Pod", namespace, labels(cluster, "restore"))
-    await backup_jobs.forget_stuck(
-        env.kube, namespace, stuck := [p for p in pods if backup_jobs.is_stuck(p, env.now())]
-    )
+    stuck = [p for p in pods if is_stuck(p, env.now())]
+    await delete_stuck_pods(env, namespace, stuck)
     left = [p for p in pods if p not in stuck and (p.get("status") or {}).get("phase") not in ("Succeeded", "Failed")]
     return str(left[0]["metadata"]["name"]) if left else ""
 

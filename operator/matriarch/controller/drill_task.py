@@ -7,14 +7,13 @@ import hashlib
 from matriarch.api.backup import Backup
 from matriarch.api.backup_schedule import BackupSchedule
 from matriarch.api.drill import Drill
-from matriarch.backup import jobspec
 from matriarch.backup.drillspec import DrillQuery, DrillTask
 from matriarch.controller import backup_store
 from matriarch.controller.backup_around import Around, beside_archive, is_base
 from matriarch.controller.backup_status import restored_size
 from matriarch.controller.backup_store import Place
-from matriarch.controller.backup_task import identity, job_wish, rate
 from matriarch.controller.env import Env
+from matriarch.controller.jobs.template import job_template
 from matriarch.errors import Refused
 from matriarch.kube.client import Object
 from matriarch.resources.drilljob import FOLDER, DrillVolume, DrillWish
@@ -44,23 +43,16 @@ def wish(
     """Raises Refused for a drill that no Job can be told."""
     drill, parsed = schedule.spec.drill or _DRILL, Backup.model_validate(backup)
     timeout = drill.timeout_seconds or TIMEOUT
-    task = jobspec.JobSpec(
-        task="drill",
-        cluster=identity(around),
-        store=backup_store.spec(place),
-        keys=backup_store.key_names(place),
-        max_rate=rate(drill.max_rate),
-        drill=_task(drill, around, parsed, place, timeout),
-    )
-    if len(text := task.to_json()) > TASK_LIMIT:
-        raise Refused(
-            f"spec.drill.queries make a task of {len(text)} bytes, more than {TASK_LIMIT}: shorten them, or put them "
-            "into views of the database.",
-            reason="QueriesTooLong",
-        )
+    task = _task(drill, around, parsed, place, timeout)
     if parsed.spec.method == "physical":
         place = backup_store.with_archive(place, around.cluster)
-    made = job_wish(env, around, place, name=name, owner=owner, purpose="drill", task=task, tls=None)
+    made = job_template(env, around, place, task, name=name, owner=owner, max_rate=drill.max_rate)
+    if len(made.task) > TASK_LIMIT:
+        raise Refused(
+            f"spec.drill.queries make a task of {len(made.task)} bytes, more than {TASK_LIMIT}: shorten them, or put "
+            "them into views of the database.",
+            reason="QueriesTooLong",
+        )
     asked = drill.resources
     return made, DrillWish(
         timeout=timeout,

@@ -6,20 +6,13 @@ from dataclasses import replace
 
 from matriarch.api.restore import Restore
 from matriarch.backup import jobspec
-from matriarch.controller import backup_store
 from matriarch.controller.backup_around import Around
-from matriarch.controller.backup_task import job_wish, memory_limit, rate
 from matriarch.controller.env import Env
+from matriarch.controller.jobs.template import job_template, memory_limit
 from matriarch.controller.restore_source import Source
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.job import JobWish
-
-
-def report_to(restore: Restore) -> jobspec.Report:
-    """Where the Jobs of this Restore write their progress."""
-    metadata = restore.metadata
-    return jobspec.Report(kind="Restore", namespace=metadata.namespace, name=metadata.name, uid=metadata.uid)
 
 
 def check_job(
@@ -28,24 +21,15 @@ def check_job(
     """Reads and changes nothing. A new cluster has no account yet: that of the backed-up one may write the progress."""
     assert source.place is not None
     assert source.identity is not None
-    task = jobspec.JobSpec(
-        task="verify",
-        cluster=source.identity,
-        store=backup_store.spec(source.place),
-        keys=backup_store.key_names(source.place),
-        max_rate=rate(restore.spec.max_rate),
-        report=report_to(restore),
-        verify=verify,
-    )
-    wish = job_wish(
+    wish = job_template(
         env,
         around,
         source.place,
+        verify,
         name=name,
         owner=found,
-        purpose="verify",
-        task=task,
-        tls=None,
+        source=source.identity,
+        max_rate=restore.spec.max_rate,
         version=source.version,
         account=names.backup_account(source.cluster.metadata.name) if source.cluster is not None else None,
     )

@@ -5,10 +5,11 @@ from __future__ import annotations
 from datetime import datetime
 
 from matriarch.api.restore import Restore
-from matriarch.controller import backup_jobs, backup_store, once, restore_in_place, restore_recovery, restore_source
+from matriarch.controller import backup_store, once, restore_in_place, restore_recovery, restore_source
 from matriarch.controller.backup_around import Around, order, over
 from matriarch.controller.backup_status import is_suspect, parse_time
 from matriarch.controller.env import Env
+from matriarch.controller.jobs.status import JobStatus
 from matriarch.controller.restore_cluster import RESTORED_BY
 from matriarch.controller.restore_source import Source
 from matriarch.decide.jobs import Need, Phase
@@ -41,7 +42,7 @@ async def facts(
     around: Around,
     source: Source,
     job_of_step: str | None,
-    looked: backup_jobs.Seen,
+    looked: JobStatus,
     env: Env,
 ) -> RestoreFacts:
     status, namespace = restore.status, around.namespace

@@ -10,8 +10,6 @@ from matriarch.api.restore import CheckedBackup, Restore
 from matriarch.backup import jobspec
 from matriarch.controller import (
     application,
-    backup_jobs,
-    backup_store,
     once,
     restore_access,
     restore_check,
@@ -20,20 +18,27 @@ from matriarch.controller import (
     restore_recovery,
 )
 from matriarch.controller.backup_around import OF_CLUSTER, Around, gather, over
-from matriarch.controller.backup_task import RESTORE, drawn, job_wish, rate
+from matriarch.controller.backup_task import RESTORE
 from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.jobs.lifecycle import (
+    REFUSALS,
+    clean_up,
+    create_if_absent,
+    create_job,
+    read_job,
+    resume_job,
+)
+from matriarch.controller.jobs.status import ABSENT
+from matriarch.controller.jobs.template import job_template
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
-from matriarch.controller.restore_check import report_to
 from matriarch.controller.restore_cluster import wanted_cluster
 from matriarch.controller.restore_source import Source, begun_physical, source_of
 from matriarch.controller.restore_status import restore_status
-from matriarch.decide.jobs import JobState, Phase
+from matriarch.decide.jobs import Phase
 from matriarch.decide.restore import plan_restore
 from matriarch.decide.restore_facts import Mode, RestorePlan, Step
-from matriarch.errors import Refused
 from matriarch.kube.client import Object
-from matriarch.kube.errors import Conflict, Forbidden, Invalid
 from matriarch.resources import names
 from matriarch.resources.job import JobWish, job_name
 
@@ -61,9 +66,9 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
     mode = _mode(restore, source)
     step = restore_gather.current_step(restore, mode)
     name = job_name(target, str(step), restore.metadata.uid, restore.status.attempt or 1)
-    looked = backup_jobs.ABSENT
+    looked = ABSENT
     if step in _JOB_STEPS:
-        looked = await backup_jobs.look(env.kube, key.namespace, name, restore.metadata.uid, around.now)
+        looked = await read_job(env, key.namespace, name, restore.metadata.uid, around.now)
     facts = await restore_gather.facts(
         found, restore, mode, around, source, name if step in _JOB_STEPS else None, looked, env
     )
@@ -87,14 +92,13 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
     await _tell(env, found, plan, step)
     try:
         await _act(env, found, restore, mode, around, source, plan, name)
-    except (Forbidden, Invalid, Refused) as e:  # a quota, a rule, no image: a person has to mend it
+    except REFUSALS as e:
         plan = plan_restore(replace(facts, refused=str(e)))
         status = restore_status(found, plan, mode, now=around.now, job=name, safety=facts.safety_name, report=None)
         await _write(env, found, status)
         await _tell(env, found, plan, step)
+    await clean_up(env, looked, delete=plan.finished and plan.phase is Phase.FAILED and looked.active)
     if plan.finished:
-        if plan.phase is Phase.FAILED and looked.job is not None and looked.job.state is JobState.ACTIVE:
-            await env.kube.delete("Job", key.namespace, name)  # nobody wants what it would make
         await restore_access.revoke(env, found, target)
     if plan.step is not step or plan.finished:
         env.enqueue(OF_CLUSTER, key.namespace, target)
@@ -109,9 +113,8 @@ async def _end_job(env: Env, restore: Object) -> None:
     metadata, status = restore["metadata"], restore.get("status") or {}
     if status.get("phase") != Phase.FAILED or not status.get("job"):
         return
-    looked = await backup_jobs.look(env.kube, metadata["namespace"], status["job"], metadata["uid"], env.now())
-    if looked.job is not None and looked.job.state is JobState.ACTIVE:
-        await env.kube.delete("Job", metadata["namespace"], status["job"])
+    looked = await read_job(env, metadata["namespace"], status["job"], metadata["uid"], env.now())
+    await clean_up(env, looked, delete=looked.active)
 
 
 async def _let_go(key: Key, env: Env) -> None:
@@ -143,9 +146,9 @@ async def _act(
     namespace = around.namespace
     if plan.create_cluster:
         checked = restore.status.checked or CheckedBackup()
-        await _create(env, wanted_cluster(restore, source.cluster, checked, physical=mode is Mode.RECOVER))
+        await create_if_absent(env, wanted_cluster(restore, source.cluster, checked, physical=mode is Mode.RECOVER))
     elif plan.create_safety:
-        await _create(env, _safety_backup(restore, around, mode))
+        await create_if_absent(env, _safety_backup(restore, around, mode))
     elif plan.make_job is not None and source.place is not None:
         recovers = mode in (Mode.RECOVER, Mode.REPLACE)
         if recovers and plan.make_job is Step.VERIFY:
@@ -157,9 +160,9 @@ async def _act(
         else:
             await restore_access.grant(env, found, around.name, around.now)
             wish = _restore_job(env, found, restore, mode, around, source, name)
-        await _create(env, await drawn(env, wish))
+        await create_job(env, wish)
     elif plan.resume_job:
-        await env.kube.patch("Job", namespace, name, {"spec": {"suspend": False}})
+        await resume_job(env, namespace, name)
     elif plan.suspend:
         await restore_recovery.suspend(env, around, restore, plan.suspend)
     elif plan.lift:
@@ -168,15 +171,6 @@ async def _act(
         await application.start_again(env, namespace, done=restore.metadata.uid)
     for workload in plan.scale:
         await application.stop(env, namespace, workload, restore.metadata.uid)
-
-
-async def _create(env: Env, obj: Object) -> None:
-    """Whether one of that name is ours is seen in the next round."""
-    try:
-        await env.kube.create(obj)
-    except Conflict as e:
-        if not e.exists:
-            raise
 
 
 def _safety_backup(restore: Restore, around: Around, mode: Mode) -> Object:
@@ -205,40 +199,27 @@ def _verify_job(env: Env, found: Object, restore: Restore, around: Around, sourc
 def _restore_job(
     env: Env, found: Object, restore: Restore, mode: Mode, around: Around, source: Source, name: str
 ) -> JobWish:
-    """Made suspended, and kept until the Restore goes: nobody may take its absence for `never ran`."""
     assert source.place is not None
     assert source.identity is not None
     status = restore.status
     checked = status.checked or CheckedBackup()
-    task = jobspec.JobSpec(
-        task="restore",
-        cluster=source.identity,
-        store=backup_store.spec(source.place),
-        keys=backup_store.key_names(source.place),
-        max_rate=rate(restore.spec.max_rate),
-        server=jobspec.ServerSpec(hosts=(f"{around.name}-rw",), user="postgres", prefer="primary"),
-        report=report_to(restore),
-        restore=jobspec.RestoreTask(
-            backup=status.backup_name or source.backup,
-            mode="in-place" if mode is Mode.IN_PLACE else "new",
-            restore_id=restore.metadata.uid,
-            manifest_sha256=checked.manifest_sha256 or source.manifest_sha256,
-            allow_unencrypted=source.place.key is None,
-        ),
+    task = jobspec.RestoreTask(
+        backup=status.backup_name or source.backup,
+        mode="in-place" if mode is Mode.IN_PLACE else "new",
+        restore_id=restore.metadata.uid,
+        manifest_sha256=checked.manifest_sha256 or source.manifest_sha256,
+        allow_unencrypted=source.place.key is None,
     )
-    superuser = around.defaults is not None and around.defaults.superuser_access
-    return job_wish(
+    return job_template(
         env,
         around,
         source.place,
+        task,
         name=name,
         owner=found,
-        purpose="restore",
-        task=task,
-        tls=restore_access.secret_name(around.name),
-        password=names.superuser_secret(around.name) if superuser else None,
-        suspended=True,
-        keep=True,
+        source=source.identity,
+        server=jobspec.ServerSpec(hosts=(f"{around.name}-rw",), user="postgres", prefer="primary"),
+        max_rate=restore.spec.max_rate,
     )
 
 

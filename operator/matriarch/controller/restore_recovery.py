@@ -12,12 +12,11 @@ from matriarch.api.database_cluster import DatabaseCluster
 from matriarch.api.quantities import quantity
 from matriarch.api.restore import CheckedBackup, Restore
 from matriarch.backup import jobresult, jobspec, storespec
-from matriarch.controller import backup_store, restore_check
+from matriarch.controller import restore_check
 from matriarch.controller.backup_around import Around
 from matriarch.controller.backup_status import parse_time
-from matriarch.controller.backup_task import job_wish, rate
 from matriarch.controller.env import Env
-from matriarch.controller.restore_check import report_to
+from matriarch.controller.jobs.template import job_template
 from matriarch.controller.restore_source import Source
 from matriarch.controller.view import door_of
 from matriarch.decide import leasechanges, leasetext
@@ -30,10 +29,7 @@ from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.job import MEMBER_PATH, JobWish
 
-COMMAND = ("python", "-m", "matriarch.recovery.job")
 ANSWER = 3.0  # seconds that an agent has to say how much room there is
-MEMORY = "1Gi"
-"""At least: the engine's 256 MiB, the archive's reader with four segments in memory, and PostgreSQL's replay."""
 
 
 def moment(restore: Restore) -> jobspec.Moment:
@@ -208,7 +204,7 @@ def check_job(env: Env, found: Object, restore: Restore, around: Around, source:
         written=_written(restore),
     )
     wish = restore_check.check_job(env, found, restore, around, source, name, verify)
-    return replace(wish, command=COMMAND, image=_image(restore, source) or wish.image)
+    return replace(wish, image=_image(restore, source) or wish.image)
 
 
 async def recover_job(env: Env, found: Object, restore: Restore, around: Around, source: Source, name: str) -> JobWish:
@@ -223,36 +219,29 @@ async def recover_job(env: Env, found: Object, restore: Restore, around: Around,
     if lease is None:
         raise Refused(f"The Lease {around.name} is gone.", reason="TargetDeleted")
     checked = status.checked or CheckedBackup()
-    task = jobspec.JobSpec(
-        task="recover",
-        cluster=source.identity,
-        store=backup_store.spec(source.place),
-        keys=backup_store.key_names(source.place),
-        max_rate=rate(restore.spec.max_rate),
-        report=report_to(restore),
-        recover=jobspec.RecoverTask(
-            backup=status.backup_name or source.backup,
-            restore_id=restore.metadata.uid,
-            volume=MEMBER_PATH,
-            moment=moment(restore),
-            manifest_sha256=checked.manifest_sha256 or source.manifest_sha256,
-            allow_unencrypted=source.place.key is None,
-            replaces=restore.spec.in_place is not None,
-            replaced=_replaced(cluster) if restore.spec.in_place is not None else None,
-            written=_written(restore),
-        ),
+    task = jobspec.RecoverTask(
+        backup=status.backup_name or source.backup,
+        restore_id=restore.metadata.uid,
+        volume=MEMBER_PATH,
+        moment=moment(restore),
+        manifest_sha256=checked.manifest_sha256 or source.manifest_sha256,
+        allow_unencrypted=source.place.key is None,
+        replaces=restore.spec.in_place is not None,
+        replaced=_replaced(cluster) if restore.spec.in_place is not None else None,
+        written=_written(restore),
     )
-    wish = job_wish(env, around, source.place, name=name, owner=found, purpose="restore", task=task, tls=None)
+    wish = job_template(
+        env, around, source.place, task, name=name, owner=found, source=source.identity, max_rate=restore.spec.max_rate
+    )
     asked = cluster.spec.resources
     limit = (asked.limits or {}).get("memory") if asked is not None else None
     wanted = (asked.requests if asked is not None else None) or {}
     requests = {key: str(wanted.get(key, least)) for key, least in (("cpu", "100m"), ("memory", "256Mi"))}
     return replace(
         wish,
-        command=COMMAND,
         fills=leasetext.from_manifest(lease).state.bootstrap,
         requests=requests,
-        memory=max(MEMORY, wish.memory, str(limit or MEMORY), requests["memory"], key=quantity),
+        memory=max(wish.memory, str(limit or wish.memory), requests["memory"], key=quantity),
     )
 
 

@@ -12,7 +12,7 @@ from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
 
-from matriarch.decide.schedule import Fires
+from matriarch.decide.cron import NEVER, Fires
 from matriarch.errors import Refused
 
 MACROS = {
@@ -24,6 +24,14 @@ MACROS = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
 }
+
+
+def read(line: str, zone: str | None, now: datetime) -> tuple[Fires, str | None]:
+    """Return the times of `line` around `now`, or NEVER and the reason why it is invalid. The default zone is UTC."""
+    try:
+        return fires(line, zone or "UTC", now), None
+    except Refused as error:
+        return NEVER, str(error)
 
 
 def fires(line: str, zone: str, now: datetime) -> Fires:
@@ -39,7 +47,7 @@ def fires(line: str, zone: str, now: datetime) -> Fires:
         return Fires(last=_at_or_before(expression, local), next=following)
     except CronSimError as error:
         if "day-of-month" in str(error) and _readable_in_some_month(expression, now):
-            return Fires(last=None, next=None)
+            return NEVER
         raise Refused(
             f"The cron line {line!r} cannot be read ({str(error)[0].lower()}{str(error)[1:]}). "
             "Use five fields: minute, hour, day of month, month, day of week, for example `0 2 * * *`.",

@@ -2,33 +2,37 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Any
 
 from matriarch.api.backup import Backup
 from matriarch.api.backup_schedule import BackupSchedule
 from matriarch.api.drill import ANNOTATION
-from matriarch.controller import backup_jobs, backup_store, drill_task, schedule_cron, schedule_since
+from matriarch.controller import backup_store, drill_task, schedule_cron, schedule_since
 from matriarch.controller.backup_around import OF_CLUSTER, Around
 from matriarch.controller.backup_status import is_suspect, parse_time
 from matriarch.controller.backup_task import SCHEDULE_LABEL
 from matriarch.controller.drill_status import drill_status, latest
 from matriarch.controller.env import Env
+from matriarch.controller.jobs.lifecycle import (
+    REFUSALS,
+    clean_up,
+    create_job,
+    expire_soon,
+    read_job,
+)
+from matriarch.controller.jobs.status import ABSENT, JobStatus
 from matriarch.decide.conditions import Condition
+from matriarch.decide.cron import NEVER
 from matriarch.decide.drill import Active, DrillFacts, DrillPlan, Good, Last, plan_drill
 from matriarch.decide.jobs import Phase, lacking
-from matriarch.decide.schedule import Fires
 from matriarch.decide.verdict import Standing, Verdict
 from matriarch.errors import Refused
 from matriarch.kube.client import Object
-from matriarch.kube.errors import Conflict, Forbidden, Invalid, NotFound
 from matriarch.resources.drilljob import drill_job, has_claim
-from matriarch.resources.job import FINISHED_KEPT
-
-_NEVER = Fires(last=None, next=None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,6 +45,7 @@ class DrillSeen:
     conditions: tuple[Condition, ...]
     backup: Object | None
     """The Backup that the drill at work restores."""
+    job: JobStatus
 
     @property
     def requeue(self) -> timedelta | None:
@@ -52,9 +57,9 @@ async def look(
 ) -> DrillSeen:
     """Read and decide; writes nothing."""
     active = schedule.status.drill.active if schedule.status.drill else None
-    looked = backup_jobs.ABSENT
+    looked = ABSENT
     if active is not None:
-        looked = await backup_jobs.look(env.kube, around.namespace, active.job, schedule.metadata.uid, around.now)
+        looked = await read_job(env, around.namespace, active.job, schedule.metadata.uid, around.now)
     backup = _newest_good(around, schedule.metadata.name)
     facts = _facts(schedule, around, backup, looked, resumed)
     if latest(found.get("status") or {}, asked=facts.asked) is None:
@@ -69,23 +74,18 @@ async def look(
     if plan.restorable is not None:
         said = plan.restorable
         conditions = (Condition("Restorable", said.status, said.reason, said.message[:4096]),)
-    return DrillSeen(plan=plan, status=status, conditions=conditions, backup=restored)
+    return DrillSeen(plan=plan, status=status, conditions=conditions, backup=restored, job=looked)
 
 
 def _facts(
     schedule: BackupSchedule,
     around: Around,
     backup: Object | None,
-    looked: backup_jobs.Seen,
+    looked: JobStatus,
     resumed: datetime | None,
 ) -> DrillFacts:
     spec, status, last = schedule.spec, schedule.status.drill, schedule.status.last_drill
-    fires, refusal = _NEVER, None
-    if spec.drill is not None:
-        try:
-            fires = schedule_cron.fires(spec.drill.cron, spec.time_zone or "UTC", around.now)
-        except Refused as error:
-            refusal = str(error)
+    fires, refusal = schedule_cron.read(spec.drill.cron, spec.time_zone, around.now) if spec.drill else (NEVER, None)
     active = status.active if status else None
     return DrillFacts(
         now=around.now,
@@ -158,6 +158,7 @@ async def _blocked(env: Env, schedule: BackupSchedule, around: Around, backup: O
 async def act(env: Env, found: Object, schedule: BackupSchedule, around: Around, seen: DrillSeen) -> None:
     """Make the Job, tell the story's turns. After the status was written."""
     plan, active = seen.plan, schedule.status.drill.active if schedule.status.drill else None
+    await clean_up(env, seen.job)
     if plan.begin is not None:
         message = f"A drill of Backup {plan.begin.backup} begins."
         await env.recorder.record(found, "DrillStarted", message, kind="Normal")
@@ -169,17 +170,8 @@ async def act(env: Env, found: Object, schedule: BackupSchedule, around: Around,
         else:
             await env.recorder.record(found, "DrillFailed", plan.ended.message, kind="Warning")
         env.enqueue(OF_CLUSTER, around.namespace, schedule.spec.cluster)  # its objectives may be met now, or missed
-        if active is not None:
-            await _release(env, around.namespace, active.job, schedule.metadata.uid)
-
-
-async def _release(env: Env, namespace: str, name: str, owner_uid: str) -> None:
-    """Have the volume of a drill that is over go soon, and with it the Job's log."""
-    job = await env.kube.get("Job", namespace, name)
-    if job is None or not backup_jobs.owned(job, owner_uid) or not has_claim(job):
-        return
-    with contextlib.suppress(NotFound):  # deleted meanwhile
-        await env.kube.patch("Job", namespace, name, {"spec": {"ttlSecondsAfterFinished": FINISHED_KEPT}})
+        if seen.job.manifest is not None and has_claim(seen.job.manifest):
+            await expire_soon(env, seen.job.manifest)  # its volume stays allocated for as long as the Job exists
 
 
 async def _make(env: Env, found: Object, schedule: BackupSchedule, around: Around, seen: DrillSeen, name: str) -> None:
@@ -188,9 +180,6 @@ async def _make(env: Env, found: Object, schedule: BackupSchedule, around: Aroun
         if seen.backup is None or place is None:
             raise Refused("The Backup that was to be drilled is gone.", reason="MissingBackup")
         wish, drill = drill_task.wish(env, schedule, around, seen.backup, place, name, found)
-        await env.kube.create(drill_job(wish, drill))
-    except Conflict as e:
-        if not e.exists:
-            raise
-    except (Forbidden, Invalid, Refused) as e:  # a quota, a policy: said, and tried again for a while
+        await create_job(env, wish, partial(drill_job, drill=drill))
+    except REFUSALS as e:  # reported, and retried for a while
         await env.recorder.record(found, "JobRefused", f"The drill's Job cannot be made: {e}", kind="Warning")

@@ -21,6 +21,7 @@ from matriarch.controller.backup_around import OF_CLUSTER, Around, cluster_place
 from matriarch.controller.backup_status import is_suspect, parse_time, rfc3339
 from matriarch.controller.backup_task import SCHEDULE_LABEL, SCHEDULED_FOR
 from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.jobs.lifecycle import clean_up
 from matriarch.controller.metrics import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
@@ -31,7 +32,6 @@ from matriarch.decide.conditions import Condition, conditions, standing
 from matriarch.decide.drill_doubt import DRILL_FAILED
 from matriarch.decide.jobs import Phase
 from matriarch.decide.schedule import (
-    Fires,
     Run,
     RunPhase,
     ScheduleFacts,
@@ -46,7 +46,6 @@ from matriarch.kube.errors import Conflict
 from matriarch.resources.names import BACKUP_OF_LABEL
 
 RETENTION_LOOK = 60.0  # seconds between looks at a Job that may wait for something
-_NEVER = Fires(last=None, next=None)
 _ENDED: Mapping[str | None, RunPhase] = {Phase.COMPLETE: RunPhase.COMPLETE, Phase.FAILED: RunPhase.FAILED}
 
 
@@ -64,6 +63,7 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
     retention = await schedule_retention.look(schedule, around, env, doubt)
     facts = _facts(found, schedule, around, retention)
     plan = plan_schedule(facts)
+    await clean_up(env, retention.job, delete=retention.outdated)
     for name in plan.prune:
         await env.kube.delete("Backup", key.namespace, name)
     if plan.create is not None:
@@ -91,11 +91,7 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
 
 def _facts(found: Object, schedule: BackupSchedule, around: Around, retention: RetentionSeen) -> ScheduleFacts:
     spec, status = schedule.spec, schedule.status
-    fires, refusal = _NEVER, None
-    try:
-        fires = schedule_cron.fires(spec.cron, spec.time_zone or "UTC", around.now)
-    except Refused as error:
-        refusal = str(error)
+    fires, refusal = schedule_cron.read(spec.cron, spec.time_zone, around.now)
     made = parse_time(schedule.metadata.creation_timestamp)
     assert made is not None
     of_it = [b for b in around.backups if _is_of(b, schedule.metadata.name)]

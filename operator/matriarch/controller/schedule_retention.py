@@ -15,18 +15,23 @@ from matriarch.api.backup import Backup
 from matriarch.api.backup_schedule import BackupSchedule
 from matriarch.backup import jobspec, storespec
 from matriarch.backup.jobresult import Result
-from matriarch.controller import backup_jobs, backup_store, store_tending
+from matriarch.backup.jsonclass import encode
+from matriarch.controller import backup_store, store_tending
 from matriarch.controller.backup_around import Around, is_pinned
 from matriarch.controller.backup_status import rfc3339
 from matriarch.controller.backup_store import Place
-from matriarch.controller.backup_task import drawn, identity, job_wish
 from matriarch.controller.env import Env
+from matriarch.controller.jobs.lifecycle import (
+    REFUSALS,
+    create_job,
+    read_job,
+)
+from matriarch.controller.jobs.status import ABSENT, JobStatus
+from matriarch.controller.jobs.template import job_template
 from matriarch.decide.drill_doubt import DRILL_FAILED
 from matriarch.decide.jobs import JobState
 from matriarch.decide.schedule import RetentionRun
-from matriarch.errors import Refused
 from matriarch.kube.client import Object
-from matriarch.kube.errors import Conflict, Forbidden, Invalid
 from matriarch.resources.job import CONTAINER, job_name
 
 
@@ -36,6 +41,9 @@ class RetentionSeen:
 
     run: RetentionRun | None = None
     status: Mapping[str, Any] = field(default_factory=dict)
+    job: JobStatus = ABSENT
+    outdated: bool = False
+    """The Job has not started and must be deleted."""
 
 
 async def look(schedule: BackupSchedule, around: Around, env: Env, doubt: str) -> RetentionSeen:
@@ -47,19 +55,19 @@ async def look(schedule: BackupSchedule, around: Around, env: Env, doubt: str) -
     if status.pop("frozenReason", None) == DRILL_FAILED:  # the caller sets both again while the hold lasts
         status.pop("frozen", None)
     name = _job_name(schedule, remembered.after)
-    looked = await backup_jobs.look(env.kube, schedule.metadata.namespace, name, schedule.metadata.uid, around.now)
+    looked = await read_job(env, schedule.metadata.namespace, name, schedule.metadata.uid, around.now)
     deleted = looked.report.deleted if looked.report is not None else ()
-    if looked.job is None:  # removed an hour after its end, which nobody may have seen
+    if looked.job is None or looked.manifest is None:  # removed an hour after its end, which nobody may have seen
         status.setdefault("finishedAt", rfc3339(around.now))
         return RetentionSeen(RetentionRun(after=remembered.after, state="done"), status)
     if looked.job.state is JobState.ACTIVE:
         idle = looked.job.pending or looked.job.podless
-        if idle and await _withdrawn(env, schedule, around, remembered.after, name, doubt):
-            return RetentionSeen()  # as if none had begun: another follows at once
+        if idle and _is_outdated(looked.manifest, schedule, around, remembered.after, doubt):
+            return RetentionSeen(job=looked, outdated=True)  # as if none had begun: another follows at once
         status.pop("frozen", None)
         if waits := await _waits(looked, remembered.after, around, env):
             status["frozen"] = waits[:1024]
-        return RetentionSeen(RetentionRun(after=remembered.after, state="active"), status)
+        return RetentionSeen(RetentionRun(after=remembered.after, state="active"), status, looked)
     status.setdefault("finishedAt", rfc3339(around.now))
     if looked.report is not None and looked.report.ok:
         status["deleted"] = len(deleted)
@@ -69,31 +77,27 @@ async def look(schedule: BackupSchedule, around: Around, env: Env, doubt: str) -
         status.pop("frozen", None)
         if looked.report.warnings:
             status["frozen"] = "; ".join(looked.report.warnings)[:1024]
-        return RetentionSeen(RetentionRun(after=remembered.after, state="done", deleted=deleted), status)
+        return RetentionSeen(RetentionRun(after=remembered.after, state="done", deleted=deleted), status, looked)
     said = looked.report.message if looked.report is not None else f"Job {name} failed ({looked.job.reason})."
     status["frozen"] = said[:1024]
-    return RetentionSeen(RetentionRun(after=remembered.after, state="failed", deleted=deleted), status)
+    return RetentionSeen(RetentionRun(after=remembered.after, state="failed", deleted=deleted), status, looked)
 
 
-async def _withdrawn(env: Env, schedule: BackupSchedule, around: Around, after: str, name: str, doubt: str) -> bool:
-    """Remove a Job that has not begun if it would be told something else now, or to wait: it may have waited for a
-    Secret since before somebody pinned a backup, changed the rules or made a Restore, or a drill failed."""
-    place, found = _place_after(after, around), await env.kube.get("Job", around.namespace, name)
-    if found is None:
-        return False
-    # Without a place the record of that Backup went meanwhile: a newer one has the next turn.
-    if place is not None and not around.choosing:
-        containers = found["spec"]["template"]["spec"]["containers"]
-        variables = next(c["env"] for c in containers if c["name"] == CONTAINER)
-        told = json.loads(next(v["value"] for v in variables if v["name"] == jobspec.ENVIRONMENT))["retain"]
-        wanted = json.loads(_task(schedule, around, place, doubt).to_json())["retain"]
-        if all(told.get(key) == value for key, value in wanted.items() if key not in ("asked", "expected")):
-            return False
-    await env.kube.delete("Job", around.namespace, name, uid=found["metadata"]["uid"])
-    return True
+def _is_outdated(job: Object, schedule: BackupSchedule, around: Around, after: str, doubt: str) -> bool:
+    """Whether a Job that has not started would get other rules now, or should wait.
+
+    It may have been pending since before a backup was pinned, the rules changed, a Restore began or a drill failed.
+    """
+    place = _place_after(after, around)
+    if place is None or around.choosing:  # without a place, that Backup was deleted: a newer one has the next turn
+        return True
+    variables = next(c["env"] for c in job["spec"]["template"]["spec"]["containers"] if c["name"] == CONTAINER)
+    given = json.loads(next(v["value"] for v in variables if v["name"] == jobspec.ENVIRONMENT))["retain"]
+    wanted = encode(_rules(schedule, around, place, doubt))
+    return any(given.get(key) != value for key, value in wanted.items() if key not in ("asked", "expected"))
 
 
-async def _waits(looked: backup_jobs.Seen, after: str, around: Around, env: Env) -> str:
+async def _waits(looked: JobStatus, after: str, around: Around, env: Env) -> str:
     """Why the Job does not start, as a sentence."""
     place = _place_after(after, around)
     lacks = await backup_store.unmet(env.kube, around.namespace, place) if place is not None else ""
@@ -119,45 +123,32 @@ async def start(env: Env, owner: Object, schedule: BackupSchedule, around: Aroun
         return ""
     if around.choosing:
         return f"Waits until Restore {around.choosing} has checked its backup, which may be any."
-    task = _task(schedule, around, place, doubt)
-    name = _job_name(schedule, after)
+    rules, name = _rules(schedule, around, place, doubt), _job_name(schedule, after)
     try:
-        wish = job_wish(
-            env, around, place, name=name, owner=owner, purpose="retain", task=task, tls=None, deleting=True
-        )
-        await env.kube.create(await drawn(env, wish))
-    except Conflict as e:
-        if not e.exists:
-            raise
-    except (Forbidden, Invalid, Refused) as e:  # a quota, an admission policy, no image
+        await create_job(env, job_template(env, around, place, rules, name=name, owner=owner))
+    except REFUSALS as e:
         return f"The Job could not be made: {e}"
     return ""
 
 
-def _task(schedule: BackupSchedule, around: Around, place: Place, doubt: str) -> jobspec.JobSpec:
+def _rules(schedule: BackupSchedule, around: Around, place: Place, doubt: str) -> storespec.Retention:
     rules = defaults.retention(schedule.spec)
-    return jobspec.JobSpec(
-        task="retain",
-        cluster=identity(around),
-        store=backup_store.spec(place),
-        keys=backup_store.key_names(place),
-        retain=storespec.Retention(
-            days=rules.days,
-            count=rules.count,
-            daily=rules.daily,
-            weekly=rules.weekly,
-            monthly=rules.monthly,
-            yearly=rules.yearly,
-            grace_hours=rules.grace_hours or 0,
-            dry_run=bool(rules.dry_run or doubt),  # it still clears up after killed backups, and says what would go
-            schedule=schedule.metadata.name,
-            verified=around.proven,
-            pinned=(*_pinned(around), *_in_use(schedule, around), *around.read),
-            window_days=store_tending.window_of(around, place),
-            expected=store_tending.remembered(around, place),
-            # Buckets have a clock of their own; a volume has that of whichever node the Job comes to.
-            asked=rfc3339(around.now) if place.store.local is not None else None,
-        ),
+    return storespec.Retention(
+        days=rules.days,
+        count=rules.count,
+        daily=rules.daily,
+        weekly=rules.weekly,
+        monthly=rules.monthly,
+        yearly=rules.yearly,
+        grace_hours=rules.grace_hours or 0,
+        dry_run=bool(rules.dry_run or doubt),  # it still clears up after killed backups, and says what would go
+        schedule=schedule.metadata.name,
+        verified=around.proven,
+        pinned=(*_pinned(around), *_in_use(schedule, around), *around.read),
+        window_days=store_tending.window_of(around, place),
+        expected=store_tending.remembered(around, place),
+        # Buckets have a clock of their own; a volume has that of whichever node the Job comes to.
+        asked=rfc3339(around.now) if place.store.local is not None else None,
     )
 
 

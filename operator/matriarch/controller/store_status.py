@@ -8,9 +8,9 @@ from typing import Any
 
 from matriarch.backup import jobresult
 from matriarch.backup.progress import size
-from matriarch.controller import backup_jobs
 from matriarch.controller.backup_around import Around
 from matriarch.controller.backup_status import parse_time, rfc3339
+from matriarch.controller.jobs.status import JobStatus
 from matriarch.decide import holes
 from matriarch.decide.conditions import Condition
 from matriarch.decide.holes import Hole
@@ -21,7 +21,7 @@ ACCEPT = "matriarch.dev/accept-store"
 """Annotation of the cluster: `<store>@<lostSince>` says that somebody looked at what this store lost."""
 
 
-def heard(entry: dict[str, Any], looked: backup_jobs.Seen, now: datetime) -> dict[str, Any]:
+def heard(entry: dict[str, Any], looked: JobStatus, now: datetime) -> dict[str, Any]:
     """The entry after a look at the Job it names."""
     found = looked.job
     if found is None:

@@ -15,20 +15,24 @@ from matriarch.api.backup import Backup
 from matriarch.api.database_cluster_status import StoreStatus
 from matriarch.api.stores import BackupStore
 from matriarch.backup import jobspec, storespec
-from matriarch.controller import backup_jobs, backup_store, store_status
+from matriarch.controller import backup_store, store_status
 from matriarch.controller.backup_around import Around, beside_archive, cluster_place
 from matriarch.controller.backup_status import parse_time, rfc3339
 from matriarch.controller.backup_store import Place
-from matriarch.controller.backup_task import drawn, identity, job_wish
 from matriarch.controller.env import Env
+from matriarch.controller.jobs.lifecycle import (
+    REFUSALS,
+    clean_up,
+    create_job,
+    read_job,
+)
+from matriarch.controller.jobs.template import identity, job_template
 from matriarch.controller.store_status import ACCEPT
 from matriarch.decide.backup_health import newest
 from matriarch.decide.conditions import Condition
 from matriarch.decide.jobs import Phase
 from matriarch.decide.tending import LastRun, TendingFacts, due
-from matriarch.errors import Refused
-from matriarch.kube.errors import Conflict, Forbidden, Invalid
-from matriarch.resources.job import TENDING, job_name
+from matriarch.resources.job import job_name
 
 AT_MOST = 500
 """Backups that a Job is told to look for, the newest: its task is one variable of its environment."""
@@ -66,9 +70,10 @@ async def _one(env: Env, around: Around, store: BackupStore, place: Place, entry
         entry = {"run": entry.get("run", 0), "finishedAt": rfc3339(around.now)}
     entry |= {"name": store.name, "place": where}
     if entry.get("startedAt") and not entry.get("finishedAt"):
-        looked = await backup_jobs.look(
-            env.kube, around.namespace, _name(around, store.name, entry["run"]), _uid(around), around.now
+        looked = await read_job(
+            env, around.namespace, _name(around, store.name, entry["run"]), _uid(around), around.now
         )
+        await clean_up(env, looked)
         entry = store_status.heard(entry, looked, around.now)
         if not entry.get("finishedAt") and (lacks := await backup_store.unmet(env.kube, around.namespace, place)):
             entry["error"] = lacks[:1024]
@@ -146,35 +151,22 @@ async def _start(
     run = int(entry.get("run") or 0) + 1
     wanted = around.defaults.wal_archive if around.defaults is not None else None
     archives = _archives_to(around, store) and wanted is not None
-    task = jobspec.JobSpec(
-        task="tend",
-        cluster=identity(around),
-        store=backup_store.spec(place),
-        keys=backup_store.key_names(place),
-        tend=jobspec.TendTask(
-            # The first look at a place: what the status names may lie in the one of before.
-            expected=expected(entry, here, _newest_stored(around) if archives and entry.get("lookedAt") else None),
-            wal=archives,
-            window_days=wanted.window_days if archives and wanted else 0,
-            delete=archives and wanted is not None and wanted.expires,
-            sweep=backup_store.deletes_apart(place),
-            elsewhere=_elsewhere(around, place) if archives else (),
-        ),
+    task = jobspec.TendTask(
+        # The first look at a place: what the status names may lie in the one of before.
+        expected=expected(entry, here, _newest_stored(around) if archives and entry.get("lookedAt") else None),
+        wal=archives,
+        window_days=wanted.window_days if archives and wanted else 0,
+        delete=archives and wanted is not None and wanted.expires,
+        sweep=backup_store.deletes_apart(place),
+        elsewhere=_elsewhere(around, place) if archives else (),
     )
     entry = {k: v for k, v in entry.items() if k != "finishedAt"} | {"run": run, "startedAt": rfc3339(around.now)}
     assert around.cluster_object is not None
     keyed = backup_store.with_archive(place, around.cluster) if archives else place
     try:
         name = _name(around, store.name, run)
-        wish = job_wish(
-            env, around, keyed, name=name, owner=around.cluster_object, purpose="tend", task=task, tls=None,
-            command=TENDING, deleting=True,
-        )  # fmt: skip
-        await env.kube.create(await drawn(env, wish))
-    except Conflict as e:
-        if not e.exists:
-            raise
-    except (Forbidden, Invalid, Refused) as e:  # a quota, an admission policy, no image
+        await create_job(env, job_template(env, around, keyed, task, name=name, owner=around.cluster_object))
+    except REFUSALS as e:
         return store_status.failed(entry, f"The Job could not be made: {e}", around.now)
     return entry
 

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Literal
 
+from matriarch.decide.cron import CLOCK_SLACK, CronFacts, CronPlan, plan_cron
 from matriarch.decide.jobs import JobFacts, JobState, Result
-from matriarch.decide.schedule import CLOCK_SLACK, LEAST_CATCH_UP, Fires
 from matriarch.decide.verdict import Verdict
 
 MADE_WITHIN = timedelta(hours=1)
@@ -55,21 +55,11 @@ class Last:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DrillFacts:
+class DrillFacts(CronFacts):
     """Everything the decision rests on, read at one time."""
 
-    now: datetime
     asked: bool
     """The schedule's spec wants drills."""
-    refusal: str | None
-    """Why the cron line cannot be read."""
-    fires: Fires
-    suspended: bool
-    since: datetime | None
-    """When drills were first seen to be wanted."""
-    resumed: datetime | None
-    """When a suspension ended."""
-    last_run: datetime | None
     request: str | None
     """The annotation's value."""
     handled: str | None
@@ -133,7 +123,9 @@ def plan_drill(facts: DrillFacts) -> DrillPlan:
     """Decide for the drills of one schedule at `facts.now`."""
     begin, ended = None, None
     last_run, handled = facts.last_run, facts.handled
-    due = _due(facts)
+    # Drills that were only just configured count from now.
+    cron = plan_cron(facts, after=[facts.since or facts.now]) if facts.asked else CronPlan()
+    due, next_run = cron.due, cron.next_run
     if facts.active is not None:
         ended = _ended(facts, facts.active)
     elif due is not None or _requested(facts):
@@ -145,8 +137,7 @@ def plan_drill(facts: DrillFacts) -> DrillPlan:
         else:
             assert facts.newest is not None
             begin = Begin(backup=facts.newest.name, scheduled=due)
-    next_run = facts.fires.next if facts.asked and not facts.suspended and not facts.refusal else None
-    overdue = facts.active is None and begin is None and ended is None and _missed(facts)
+    overdue = facts.active is None and begin is None and ended is None and cron.missed
     at_work = begin is not None or (facts.active is not None and ended is None)
     return DrillPlan(
         begin=begin,
@@ -159,34 +150,12 @@ def plan_drill(facts: DrillFacts) -> DrillPlan:
         handled=handled,
         overdue=overdue,
         restorable=_restorable(facts, ended, next_run, overdue=overdue, at_work=at_work),
-        requeue=_requeue(facts, begin, ended, next_run),
+        requeue=_requeue(facts, begin, ended, cron),
     )
 
 
 def _requested(facts: DrillFacts) -> bool:
     return bool(facts.request) and facts.request != facts.handled
-
-
-def _since(facts: DrillFacts) -> datetime:
-    # A remembered time in the future comes from a clock that was since put right: it must not silence the drills.
-    times = [facts.since or facts.now, facts.resumed, facts.last_run]
-    return max((t for t in times if t is not None and t <= facts.now), default=facts.now)
-
-
-def _missed(facts: DrillFacts) -> bool:
-    """A scheduled time has no drill, whether it may still be made up for or not."""
-    last = facts.fires.last
-    if not facts.asked or facts.refusal or facts.suspended or last is None:
-        return False
-    return last > _since(facts)
-
-
-def _due(facts: DrillFacts) -> datetime | None:
-    last, following = facts.fires.last, facts.fires.next
-    if not _missed(facts) or last is None:
-        return None
-    limit = max((following - last) / 2 if following else LEAST_CATCH_UP, LEAST_CATCH_UP)
-    return last if facts.now - last <= limit else None
 
 
 def _why_not(facts: DrillFacts) -> tuple[str, str] | None:
@@ -262,11 +231,7 @@ def _restorable(
     return None
 
 
-def _requeue(
-    facts: DrillFacts, begin: Begin | None, ended: Ended | None, next_run: datetime | None
-) -> timedelta | None:
+def _requeue(facts: DrillFacts, begin: Begin | None, ended: Ended | None, cron: CronPlan) -> timedelta | None:
     if begin is not None or ended is not None:  # its Job; or what was asked for meanwhile
         return CLOCK_SLACK
-    if facts.active is not None:
-        return LOOK_EVERY
-    return max(next_run - facts.now, CLOCK_SLACK) if next_run else None
+    return LOOK_EVERY if facts.active is not None else cron.requeue

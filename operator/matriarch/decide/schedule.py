@@ -1,25 +1,17 @@
 """When a schedule makes a backup, which of its records go, and when retention looks at the store.
 
-The cron line itself is read outside (`controller/schedule_cron.py`); here are only the times that it gave. Each run is
-a Backup whose name follows from its scheduled time, so making one twice is the same as making it once, and a controller
-that was away makes up for at most one missed run, never for all of them.
+`decide/cron.py` says which run is due. Each run is a Backup whose name follows from its scheduled time, so creating it
+twice is the same as creating it once.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
 
+from matriarch.decide.cron import CronFacts, plan_cron
 from matriarch.decide.verdict import Standing, Verdict
-
-LEAST_CATCH_UP = timedelta(minutes=10)
-"""A run this late is always made up for: a restart of the controller takes less, and a minute's schedule would
-otherwise lose runs to it."""
-
-CLOCK_SLACK = timedelta(seconds=1)
-"""Woken this much too early counts as too early; woken later than the time itself is normal."""
 
 CLUSTER_WITHIN = timedelta(minutes=5)
 """Who applies all of a folder at once, as tools for Git do, may bring the schedule before its cluster."""
@@ -52,14 +44,6 @@ class Run:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Fires:
-    """The cron line's times around `now`; both None when it never fires."""
-
-    last: datetime | None
-    next: datetime | None
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class RetentionRun:
     """The newest retention Job of this schedule, named by the Backup that caused it."""
 
@@ -72,7 +56,7 @@ class RetentionRun:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ScheduleFacts:
+class ScheduleFacts(CronFacts):
     """Everything a schedule's decision rests on, read at one time."""
 
     name: str
@@ -80,20 +64,9 @@ class ScheduleFacts:
     missing: timedelta | None
     """For how long there has been no DatabaseCluster of that name; None: there is one."""
     created: datetime
-    now: datetime
-    refusal: str | None
-    """Why the cron line or the time zone cannot be read, as a sentence."""
-    fires: Fires
-    since: datetime | None
-    """When it was given its present cron line, if it had another one."""
-    suspended: bool
-    resumed: datetime | None
-    """When it was last seen to be no longer suspended; runs missed before that are not made up for."""
-    last_run: datetime | None
-    """Newest scheduled time that status remembers."""
     runs: tuple[Run, ...]
     catch_up: timedelta | None
-    """How late a missed run may start; None: half the time between two runs, at least LEAST_CATCH_UP."""
+    """How late a missed run may start; None: the default of `plan_cron`."""
     overlap: bool
     """A run starts although an earlier one is still at work: it waits for its turn as a Backup of its own."""
     keep_complete: int
@@ -131,15 +104,14 @@ def plan_schedule(facts: ScheduleFacts) -> SchedulePlan:
     last_success = max((run.finished for run in runs if run.finished and run.phase is RunPhase.COMPLETE), default=None)
     prune = _prune(facts, runs)
     retention_after = _retention_after(facts, runs)
-    due = _due(facts, runs)
-    create = due if due is not None and (facts.overlap or not active) else None
     seen = [run.scheduled for run in runs]
+    cron = plan_cron(facts, after=(min(facts.created, facts.now), *seen), catch_up=facts.catch_up)
+    create = cron.due if facts.missing is None and (facts.overlap or not active) else None
     if facts.last_run is not None:
         seen.append(facts.last_run)
     if create is not None:
         seen.append(create)
-    next_run = None if facts.suspended or facts.refusal else facts.fires.next
-    requeue = max(next_run - facts.now, CLOCK_SLACK) if next_run else None
+    next_run, requeue = cron.next_run, cron.requeue
     if requeue is not None and facts.missing is not None:
         requeue = min(requeue, CLUSTER_LOOK)
     return SchedulePlan(
@@ -153,22 +125,6 @@ def plan_schedule(facts: ScheduleFacts) -> SchedulePlan:
         active=active,
         requeue=requeue,
     )
-
-
-def _due(facts: ScheduleFacts, runs: Iterable[Run]) -> datetime | None:
-    """The newest scheduled time that has no run yet and is not too late for one."""
-    last, following = facts.fires.last, facts.fires.next
-    if facts.refusal or facts.suspended or facts.missing is not None or last is None:
-        return None
-    # A remembered time in the future comes from a clock that was since put right: it must not silence the schedule.
-    times = [facts.created, facts.since, facts.resumed, facts.last_run, *(run.scheduled for run in runs)]
-    since = max(time for time in times if time is not None and (time <= facts.now or time == facts.created))
-    if last <= since:
-        return None
-    catch_up = facts.catch_up
-    if catch_up is None:
-        catch_up = max((following - last) / 2 if following else LEAST_CATCH_UP, LEAST_CATCH_UP)
-    return last if facts.now - last <= catch_up else None
 
 
 def _prune(facts: ScheduleFacts, runs: list[Run]) -> tuple[str, ...]:

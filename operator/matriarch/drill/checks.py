@@ -21,7 +21,6 @@ from matriarch.drill.server import Throwaway
 from matriarch.errors import Corrupt, Refused
 
 OURS = "matriarch"  # schema of records that restores leave in the database postgres
-_JOBS = 2
 _SHOWN = 100  # characters of a value in a message
 _AHEAD = 100  # rows of a query that are held at once
 _LET_GO = 10.0  # seconds beyond a query's own limit

@@ -155,7 +155,7 @@ async def _started(start: Callable[[], Awaitable[None]], said: list[Fetched]) ->
 def _fetcher(place: Throwaway, spec: JobSpec, keys: tuple[Kek, ...], stop: Stop, said: list[Fetched]) -> Fetcher:
     config = ArchiveConfig(
         cluster=spec.cluster,  # nothing is stored
-        store=spec.store,
+        store=spec.required_store,
         pgdata=str(place.data),
         socket=str(_socket(place)),
         spool=str(place.folder / "wal-ahead"),

@@ -246,7 +246,7 @@ async def _or_to_its_end(moment: Moment, way: Way, new: Path, run: Callable[[], 
 def _archive(request: Request, new: Path) -> ArchiveConfig:
     return ArchiveConfig(
         cluster=ClusterIdentity(namespace="", name="", uid=""),  # nothing is stored
-        store=request.spec.store,
+        store=request.spec.required_store,
         pgdata=str(new),
         keys=request.spec.keys,
         key_folder=request.key_folder,

@@ -17,7 +17,6 @@ from matriarch.resources.job import CONTAINER, FINAL_EXIT_CODES, JobWish, job, l
 Object = dict[str, Any]
 
 FOLDER = "/var/lib/matriarch-drill"
-COMMAND = ("python", "-m", "matriarch.drill.job")
 RETRIES = 2
 """Pods that may fail before the Job does."""
 START_WITHIN = 900
@@ -61,7 +60,6 @@ def drill_job(wish: JobWish, drill: DrillWish) -> Object:
     spec["podFailurePolicy"] = {"rules": [{"action": "FailJob", "onExitCodes": final}]}
     pod = spec["template"]["spec"]
     container = pod["containers"][0]
-    container["command"] = list(COMMAND)
     container["resources"] = _resources(drill, wish.memory)
     for mount in container["volumeMounts"]:
         mount["readOnly"] = mount["name"] != "tmp"

@@ -29,9 +29,6 @@ MEMBER_PATH = "/var/lib/matriarch"
 """Where the volume of the member that a physical backup reads is mounted, as in the member's own Pod."""
 PGDATA = f"{MEMBER_PATH}/pgdata"
 
-COMMAND = ("python", "-m", "matriarch.backup.job")
-TENDING = ("python", "-m", "matriarch.archive.tend")
-"""The engine with what only the archive's layer knows."""
 RETRIES = 3
 """Pods that may fail before the Job does; pods that a drain evicted do not count."""
 DEADLINE = 24 * 3600
@@ -49,8 +46,6 @@ NODE_GONE = 30
 GRACE = 60
 """Seconds for the engine to abort its upload."""
 MEMORY = "256Mi"
-TENDING_MEMORY = "1Gi"
-"""It holds the archive's listing, about half a KiB for each file: room for more than a million."""
 _PARTS = 7000
 """Of the 10,000 that S3 takes for one object; the rest is for what was not expected."""
 _NOT_MOVED = {"cluster-autoscaler.kubernetes.io/safe-to-evict": "false", "karpenter.sh/do-not-disrupt": "true"}
@@ -72,8 +67,9 @@ class JobWish:
     image: str
     task: str
     """JSON of a JobSpec."""
+    command: tuple[str, ...]
     purpose: str
-    """`backup`, `verify`, `restore`, `retain` or `tend`, as a label."""
+    """The value of the label `matriarch.dev/job`."""
     account: str | None = None
     """ServiceAccount that may report progress; None: no access to the API."""
     pull_secrets: tuple[str, ...] = ()
@@ -92,7 +88,6 @@ class JobWish:
     priority_class: str | None = None
     fills: str | None = None
     """Instance whose volume is mounted to be written; none of its Pods runs."""
-    command: tuple[str, ...] = COMMAND
     requests: Mapping[str, str] = field(default_factory=lambda: {"cpu": "100m", "memory": "128Mi"})
     memory: str = MEMORY
     """Limit of memory."""

@@ -14,7 +14,7 @@ from matriarch.backup.jobresult import Result
 from matriarch.backup.jobspec import JobSpec, RecoverTask
 from matriarch.backup.store import open_store
 from matriarch.backup.storespec import ClusterIdentity, LocalStore, StoreSpec
-from matriarch.recovery.job import RecoveryJob
+from matriarch.jobs.runner import Job
 from tests.postgres.archive.archivebed import CLUSTER
 from tests.postgres.backup.bed import KEY, Postgres
 from tests.postgres.backup.physbed import physical_backup
@@ -67,9 +67,9 @@ def recovered(
         replaced=replaced,
     )
     spec = JobSpec(task="recover", cluster=CLUSTER, store=store, keys=("k",), recover=task)
-    result = asyncio.run(RecoveryJob(spec, str(keys)).run())
+    result = asyncio.run(Job(spec, str(keys)).run())
     assert result.ok, result.message
-    assert asyncio.run(RecoveryJob(spec, str(keys)).run()) == result  # killed before its word was heard
+    assert asyncio.run(Job(spec, str(keys)).run()) == result  # killed before its word was heard
     (made,) = volume.glob("pgdata*")
     made.rename(volume / "data")
     with (volume / "data" / "postgresql.conf").open("a") as file:

@@ -26,9 +26,9 @@ from matriarch.backup.manifest import Opened
 from matriarch.backup.ownership import OWNER
 from matriarch.backup.reasons import Reason
 from matriarch.backup.storespec import LocalStore, StoreSpec
+from matriarch.jobs.runner import Job
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.postgres.restored import MARK, restored_by
-from matriarch.recovery.job import RecoveryJob
 from tests.postgres.archive.archivebed import CLUSTER, Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import amcheck, building_unlogged_index, physical_backup
@@ -58,9 +58,7 @@ class World:
         return JobSpec(cluster=CLUSTER, store=self.archiver.config.store, keys=("k",), **task)
 
     def run(self, moment: Moment, volume: Path | None, **more: Any) -> Result:
-        job = RecoveryJob(
-            JobSpec.from_json(self.spec(moment, volume, **more).to_json()), self.archiver.config.key_folder
-        )
+        job = Job(JobSpec.from_json(self.spec(moment, volume, **more).to_json()), self.archiver.config.key_folder)
         return asyncio.run(job.run())
 
     def until(self, moment: datetime) -> list[int]:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.archive import tend as tending
+from matriarch.archive import maintenance as tending
 from matriarch.archive.listing import read_listing
 from matriarch.archive.restorable import restorable
 from matriarch.backup import catalog, expire

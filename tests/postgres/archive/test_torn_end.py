@@ -11,7 +11,7 @@ from matriarch.backup.jobspec import Moment, WalPoint
 from matriarch.backup.reasons import Reason
 from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_start
-from matriarch.recovery import job, way
+from matriarch.recovery import job_handlers, way
 from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
 from tests.postgres.archive.test_recovery import World, looked_at, volume_in
 from tests.postgres.backup.bed import Postgres
@@ -68,7 +68,7 @@ def test_what_lies_before_the_hole_is_restored(place: Path, tmp_path: Path, monk
     for entry in list(store.list("wal")):
         if any(name in entry.key for name in files[4:]):
             store.delete(entry.key)
-    monkeypatch.setattr(job, "await_archived", lambda *_: False)  # five minutes
+    monkeypatch.setattr(job_handlers, "await_archived", lambda *_: False)  # five minutes
     late_source = world.run(Moment(kind="latest"), None, written=world.ended)
     assert late_source.reason is Reason.WAL_MISSING, "it has what the archive will get"
     assert "name a time" in late_source.message

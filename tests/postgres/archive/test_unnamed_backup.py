@@ -12,7 +12,7 @@ from matriarch.backup.jobresult import Result
 from matriarch.backup.jobspec import JobSpec, Moment, RecoverTask, VerifyTask
 from matriarch.backup.keys import Kek
 from matriarch.backup.storespec import LocalStore, StoreSpec
-from matriarch.recovery.job import RecoveryJob
+from matriarch.jobs.runner import Job
 from tests.postgres.archive.archivebed import CLUSTER, Archiver, archiving, ready, wait
 from tests.postgres.archive.test_recovery import UID, looked_at, volume_in
 from tests.postgres.backup import test_physical_cli
@@ -54,7 +54,7 @@ def test_to_what_is_older_than_the_newest_backup(
         archiver.stop()
 
     def run(spec: JobSpec) -> Result:
-        return asyncio.run(RecoveryJob(spec, archiver.config.key_folder).run())
+        return asyncio.run(Job(spec, archiver.config.key_folder).run())
 
     for moment, taken, marks in (
         (Moment(kind="xid", value=xids[3]), first, 4),

@@ -25,8 +25,8 @@ from matriarch.backup.stop import Stop
 from matriarch.backup.store import Store
 from matriarch.backup.storespec import LocalStore, Retention, StoreSpec
 from matriarch.errors import Corrupt, Refused
+from matriarch.jobs.runner import Job
 from matriarch.postgres.lsn import parse_lsn
-from matriarch.recovery.job import RecoveryJob
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, keys_in, local, s3
 from tests.postgres.backup.incrbed import (
     Workload,
@@ -231,7 +231,7 @@ def looked_at(store: Path, keys: Path, backup: Opened) -> Result:
     task = VerifyTask(backup=backup.body.file, method="physical", moment=Moment())
     where = StoreSpec(local=LocalStore(path=str(store)))
     spec = JobSpec(task="verify", cluster=CLUSTER, store=where, keys=("k",), verify=task)
-    return asyncio.run(RecoveryJob(spec, str(keys)).run())
+    return asyncio.run(Job(spec, str(keys)).run())
 
 
 def test_a_restore_of_an_increment_asks_for_the_room_of_the_whole(

@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 
 from matriarch.backup import catalog
-from matriarch.backup.job import Job
 from matriarch.backup.jobresult import exit_code
 from matriarch.backup.jobspec import BackupTask, Exit, JobSpec, ServerSpec, VerifyTask
 from matriarch.backup.physical import backup as engine
 from matriarch.backup.reasons import Reason
 from matriarch.backup.storespec import ClusterIdentity, LocalStore, StoreSpec
+from matriarch.jobs.runner import Job
 from tests.postgres.backup.bed import CLUSTER, KEY, keys_in, local
 from tests.postgres.backup.physbed import physical_restore
 from tests.postgres.pgbox import Box, Member

@@ -14,7 +14,7 @@ from matriarch.backup.jobspec import JobSpec
 from matriarch.backup.manifest import Opened
 from matriarch.backup.store import Store, open_store
 from matriarch.backup.storespec import StoreSpec
-from matriarch.drill.job import DrillJob
+from matriarch.jobs.runner import Job
 from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop, s3_spec
 from tests.postgres.backup.physbed import physical_backup
@@ -41,7 +41,7 @@ def drill(store: StoreSpec, folder: Path, backup: Opened, **more: Any) -> Result
     (keys / "k").write_bytes(KEY.secret)
     spec = JobSpec.from_json(spec_of(store, folder, backup, **more).to_json())
     before = everything(open_store(store))
-    result = in_loop(DrillJob(spec, str(keys)).run())
+    result = in_loop(Job(spec, str(keys)).run())
     assert everything(open_store(store)) == before, "a drill changed the store"
     assert left(folder) == [], "a drill left something"
     return Result.from_json(result.to_json())

@@ -1,4 +1,4 @@
-"""Looks at a Job and hears its last word: what `decide` knows of it comes from here."""
+"""Derive a Job's state and result from the Job and its Pods. Pure: `lifecycle.py` fetches them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 
 from matriarch.backup import jobresult
 from matriarch.decide.jobs import JobFacts, JobState, Result
-from matriarch.kube.client import Kube, Object
+from matriarch.kube.client import Object
 from matriarch.resources.job import CONTAINER
 
 log = logging.getLogger(__name__)
@@ -28,14 +28,19 @@ _STARTS_WITHIN = timedelta(minutes=2)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
-    """One Job as it stands; `report` is the newest result that any of its pods left."""
+class JobStatus:
+    """The observed state of one Job. `report` is the newest result that any of its Pods left."""
 
     job: JobFacts | None
+    manifest: Object | None = None
     suspended: bool = False
     stuck: tuple[Object, ...] = ()
     """Pods that wait for a kubelet to end them, and none does."""
     report: jobresult.Result | None = None
+
+    @property
+    def active(self) -> bool:
+        return self.job is not None and self.job.state is JobState.ACTIVE
 
     @property
     def result(self) -> Result | None:
@@ -52,7 +57,7 @@ class Seen:
         )
 
 
-ABSENT = Seen(job=None)
+ABSENT = JobStatus(job=None)
 
 
 def _least(made: jobresult.BackupResult) -> int:
@@ -64,32 +69,8 @@ def _least(made: jobresult.BackupResult) -> int:
     return min(made.size, sum(d.size for d in made.databases)) // 4
 
 
-async def look(kube: Kube, namespace: str, name: str, owner_uid: str, now: datetime) -> Seen:
-    """The Job of this name if it belongs to `owner_uid`; a stranger's counts as absent and will be a conflict.
-
-    Pods on a node that is gone are taken off the books: a Job starts its next pod only when the one before has ended,
-    and would wait until a person looks after the node. Should that node still run the pod, unheard, the two meet at the
-    store's conditional write or at the target's lock, and one of them gives way.
-    """
-    job = await kube.get("Job", namespace, name)
-    if job is None or not owned(job, owner_uid):
-        return ABSENT
-    pods = await kube.list("Pod", namespace, {"batch.kubernetes.io/job-name": name})
-    found = seen(job, pods, now)
-    await forget_stuck(kube, namespace, found.stuck)
-    return found
-
-
-async def forget_stuck(kube: Kube, namespace: str, pods: Iterable[Object]) -> None:
-    """Delete the records of Pods that no kubelet ends."""
-    for pod in pods:
-        metadata = pod["metadata"]
-        log.warning("pod %s/%s was never ended by its node: deleting its record", namespace, metadata["name"])
-        await kube.delete("Pod", namespace, metadata["name"], uid=metadata["uid"], grace=0)
-
-
-def seen(job: Object, pods: Iterable[Object], now: datetime) -> Seen:
-    """Pure: a Job and its pods, as facts."""
+def job_status(job: Object, pods: Iterable[Object], now: datetime) -> JobStatus:
+    """Summarize a Job and its Pods."""
     conditions = {c["type"]: c for c in (job.get("status") or {}).get("conditions") or () if c.get("status") == "True"}
     state, reason = JobState.ACTIVE, ""
     if "Complete" in conditions:
@@ -114,7 +95,8 @@ def seen(job: Object, pods: Iterable[Object], now: datetime) -> Seen:
     )
     report = next((found for pod in newest_first if (found := _report(pod)) is not None), None)
     suspended = bool((job.get("spec") or {}).get("suspend"))
-    return Seen(job=facts, suspended=suspended, stuck=tuple(p for p in newest_first if is_stuck(p, now)), report=report)
+    stuck = tuple(pod for pod in newest_first if is_stuck(pod, now))
+    return JobStatus(job=facts, manifest=job, suspended=suspended, stuck=stuck, report=report)
 
 
 def _pending(pod: Object, now: datetime) -> timedelta:
@@ -144,11 +126,6 @@ def is_stuck(pod: Object, now: datetime) -> bool:
     if not deadline or (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed"):
         return False
     return now - datetime.fromisoformat(deadline) > STUCK_AFTER
-
-
-def owned(job: Object, uid: str) -> bool:
-    """Whether it is the Job of the object with this uid, and no stranger's of its name."""
-    return any(ref.get("uid") == uid for ref in job["metadata"].get("ownerReferences") or ())
 
 
 def _end(pod: Object) -> Object:

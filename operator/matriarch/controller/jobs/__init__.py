@@ -1,0 +1,1 @@
+"""Build, create, observe and delete the Jobs of every kind."""

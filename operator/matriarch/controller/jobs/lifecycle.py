@@ -1,0 +1,94 @@
+"""Create, read, resume and delete Jobs of every kind.
+
+A reconciler calls `read_job`, decides, and then calls `clean_up` and, if its plan says so, `create_job`. Job names are
+derived from the owner's status, so a restarted or upgraded controller adopts the Jobs that are already running.
+
+Kubernetes retries a Job's failed Pods (`resources/job.py`). Whether a failed or missing Job gets a successor is the
+decision of its owner's plan.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from datetime import datetime
+
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.status import ABSENT, JobStatus, job_status
+from matriarch.errors import Refused
+from matriarch.kube.client import Object
+from matriarch.kube.errors import Conflict, Forbidden, Invalid, NotFound
+from matriarch.resources import names
+from matriarch.resources.job import FINISHED_KEPT, JobWish, job
+
+log = logging.getLogger(__name__)
+
+REFUSALS = (Forbidden, Invalid, Refused)
+"""Errors that keep a Job from being created until the user acts: a quota, an admission policy, a missing image."""
+
+
+async def create_job(env: Env, template: JobWish, build: Callable[[JobWish], Object] = job) -> None:
+    """Create the Job unless one of that name exists. Raises one of REFUSALS if it is rejected."""
+    if template.account is not None and not await _is_our_account(env, template.namespace, template.account):
+        # The Job must not run with someone else's permissions. Without an account it only cannot report progress.
+        template = replace(template, account=None)
+    await create_if_absent(env, build(template))
+
+
+async def create_if_absent(env: Env, manifest: Object) -> None:
+    """Create an object. If the name is taken, the next reconcile sees whether that object is ours."""
+    try:
+        await env.kube.create(manifest)
+    except Conflict as e:
+        if not e.exists:
+            raise
+
+
+async def _is_our_account(env: Env, namespace: str, name: str) -> bool:
+    account = await env.kube.get("ServiceAccount", namespace, name)
+    cluster = ((account or {}).get("metadata", {}).get("labels") or {}).get(names.CLUSTER_LABEL)
+    return cluster is not None and names.backup_account(cluster) == name
+
+
+async def read_job(env: Env, namespace: str, name: str, owner_uid: str, now: datetime) -> JobStatus:
+    """Read a Job and its Pods; writes nothing. A Job with another owner counts as absent."""
+    found = await env.kube.get("Job", namespace, name)
+    if found is None or all(ref.get("uid") != owner_uid for ref in found["metadata"].get("ownerReferences") or ()):
+        return ABSENT
+    return job_status(found, await env.kube.list("Pod", namespace, {"batch.kubernetes.io/job-name": name}), now)
+
+
+async def clean_up(env: Env, status: JobStatus, *, delete: bool = False) -> None:
+    """Remove the Job's stuck Pods and, with `delete`, the Job itself."""
+    if status.manifest is None:
+        return
+    metadata = status.manifest["metadata"]
+    await delete_stuck_pods(env, metadata["namespace"], status.stuck)
+    if delete:
+        await env.kube.delete("Job", metadata["namespace"], metadata["name"], uid=metadata.get("uid"))
+
+
+async def delete_stuck_pods(env: Env, namespace: str, pods: Iterable[Object]) -> None:
+    """Force-delete terminating Pods whose node is gone.
+
+    A Job starts its next Pod only after the previous one has ended, so it would wait for the node forever. If the node
+    still runs the Pod, the two meet at the store's conditional write or at the target's lock, and one of them stops.
+    """
+    for pod in pods:
+        metadata = pod["metadata"]
+        log.warning("pod %s/%s was never ended by its node: deleting its record", namespace, metadata["name"])
+        await env.kube.delete("Pod", namespace, metadata["name"], uid=metadata["uid"], grace=0)
+
+
+async def resume_job(env: Env, namespace: str, name: str) -> None:
+    """Start a Job that was created suspended."""
+    await env.kube.patch("Job", namespace, name, {"spec": {"suspend": False}})
+
+
+async def expire_soon(env: Env, manifest: Object) -> None:
+    """Shorten the time that a finished Job is kept to the usual one, once its result is in a status."""
+    metadata, change = manifest["metadata"], {"spec": {"ttlSecondsAfterFinished": FINISHED_KEPT}}
+    with contextlib.suppress(NotFound):
+        await env.kube.patch("Job", metadata["namespace"], metadata["name"], change)

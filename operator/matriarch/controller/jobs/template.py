@@ -1,0 +1,131 @@
+"""Build the template of a Job from its payload, the table of Job kinds and the cluster's spec."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from matriarch.api.database_cluster import DatabaseCluster
+from matriarch.api.quantities import quantity
+from matriarch.api.stores import BackupSettings
+from matriarch.backup import jobspec, storespec
+from matriarch.controller import backup_store, restore_access
+from matriarch.controller.backup_around import Around
+from matriarch.controller.backup_store import Place
+from matriarch.controller.env import Env
+from matriarch.errors import Refused
+from matriarch.jobs.kinds import JobKind, kind_of
+from matriarch.kube.client import Object
+from matriarch.resources import names
+from matriarch.resources.job import JobWish, deadline
+from matriarch.resources.storefiles import key_files
+
+
+def job_template(
+    env: Env,
+    around: Around,
+    place: Place | None,
+    payload: object,
+    *,
+    name: str,
+    owner: Object,
+    source: storespec.ClusterIdentity | None = None,
+    server: jobspec.ServerSpec | None = None,
+    max_rate: str | None = None,
+    version: str | None = None,
+    account: str | None = None,
+) -> JobWish:
+    """Describe a Job that runs `payload` in the cluster's image, on its nodes and under its backup account.
+
+    `place` is the store, and `source` the cluster whose backups it holds if that is another one. `max_rate` is a
+    quantity of bytes per second. `version` (PostgreSQL's major version) and `account` apply while the cluster does
+    not exist yet. Raises Refused if the operator has no image for the version.
+    """
+    kind, cluster = kind_of(payload), around.cluster
+    assert (place is None) == (kind.store is None), "the store does not fit the kind of Job"
+    member: dict[str, Any] = {kind.task: payload}
+    spec = jobspec.JobSpec(
+        task=kind.task,
+        cluster=source or identity(around),
+        store=backup_store.spec(place) if place else None,
+        keys=backup_store.key_names(place) if place else (),
+        max_rate=int(quantity(max_rate)) if max_rate is not None else None,
+        server=server,
+        report=_report_target(owner) if kind.reports_progress else None,
+        **member,
+    )
+    tls, password = _credentials(kind, around)
+    scheduling = cluster.spec.scheduling if cluster else None
+    return JobWish(
+        name=name,
+        namespace=around.namespace,
+        cluster=around.name,
+        owner=owner,
+        image=image(env, cluster, version),
+        task=spec.to_json(),
+        command=kind.command,
+        purpose=kind.label,
+        account=names.backup_account(around.name) if cluster is not None else account,
+        pull_secrets=tuple(s.name for s in (cluster.spec.image_pull_secrets if cluster else None) or ()),
+        tls=tls,
+        password=password,
+        keys=key_files(place.key, place.earlier) if place and place.key is not None else (),
+        store=backup_store.store_files(place, deleting=kind.store == "delete") if place else (),
+        claim=backup_store.claim(place) if place else None,
+        node_selector=dict((scheduling.node_selector if scheduling else None) or {}),
+        tolerations=tuple(
+            t.model_dump(by_alias=True, exclude_none=True)
+            for t in (scheduling.tolerations if scheduling else None) or ()
+        ),
+        priority_class=scheduling.priority_class_name if scheduling else None,
+        suspended=kind.starts_suspended,
+        keep=kind.starts_suspended,
+        memory=memory_limit(kind.memory, cluster.spec.backup if cluster else None),
+        deadline=deadline(kind.label, spec.max_rate),
+    )
+
+
+def _report_target(owner: Object) -> jobspec.Report:
+    metadata = owner["metadata"]
+    return jobspec.Report(
+        kind=owner["kind"], namespace=metadata["namespace"], name=metadata["name"], uid=metadata["uid"]
+    )
+
+
+def _credentials(kind: JobKind, around: Around) -> tuple[str | None, str | None]:
+    """Return the Secrets that hold the client certificate and the password."""
+    if kind.certificate == "superuser":
+        needs_password = around.defaults is not None and around.defaults.superuser_access
+        return restore_access.secret_name(around.name), names.superuser_secret(around.name) if needs_password else None
+    return names.backup_tls(around.name) if kind.certificate == "backup" else None, None
+
+
+def memory_limit(needed: str, settings: BackupSettings | None) -> str:
+    """`needed`, or what the settings ask for where that is more."""
+    asked = settings.job_memory if settings is not None else None
+    return max(needed, asked or needed, key=quantity)
+
+
+def identity(around: Around) -> storespec.ClusterIdentity:
+    """Whose backups these are."""
+    cluster = around.cluster
+    return storespec.ClusterIdentity(
+        namespace=around.namespace,
+        name=around.name,
+        uid=cluster.metadata.uid if cluster else "",
+        system_identifier=cluster.status.system_identifier if cluster else None,
+    )
+
+
+def image(env: Env, cluster: DatabaseCluster | None, version: str | None = None) -> str:
+    """The postgres image: the cluster's own choice, else the operator's for its major version.
+
+    Raises Refused when this operator has none for it.
+    """
+    if cluster is not None and cluster.spec.image:
+        return cluster.spec.image
+    images = env.settings.postgres_images
+    wanted = cluster.spec.version if cluster is not None else (version or max(images, key=int))
+    if wanted not in images:
+        known = ", ".join(sorted(images))
+        raise Refused(f"This operator runs PostgreSQL {known}, not {wanted}.", reason="UnsupportedVersion")
+    return images[wanted]

@@ -1,0 +1,1 @@
+"""The kinds of Job, and the process that runs one inside its Pod."""

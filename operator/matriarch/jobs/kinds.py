@@ -1,0 +1,125 @@
+"""The table of Job kinds.
+
+The controller reads it to build a Job, and the Job's process reads it to find the handler. Handlers are given by name
+and imported only inside the Job, so the controller never loads an engine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from matriarch.backup.drillspec import DrillTask
+from matriarch.backup.jobspec import BackupTask, RecoverTask, RestoreTask, Task, TendTask, VerifyTask
+from matriarch.backup.storespec import Retention
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobKind:
+    """What all Jobs of one kind have in common."""
+
+    task: Task
+    """`task` in MATRIARCH_JOB, and the key that holds the payload there."""
+    payload: type
+    matches: Callable[[Any], bool] = lambda _: True
+    """Tells two kinds apart that share a payload type. The first match in the table wins."""
+    handler: str
+    """`module:function`, called with the Job and the payload. Returns a Result. A plain function runs in a thread."""
+    entry_point: str
+    """The module for `python -m`. The image may be older than the operator, so a released name never changes."""
+    label: str
+    """The value of the label `matriarch.dev/job`."""
+    store: Literal["write", "delete"] | None = "write"
+    """Which of the store's credentials are mounted, together with its keys and volume. None: the Job has no store."""
+    certificate: Literal["backup", "superuser"] | None = None
+    """The PostgreSQL client certificate that is mounted."""
+    memory: str = "256Mi"
+    """The lowest memory limit. `spec.backup.jobMemory` can raise it."""
+    reports_progress: bool = False
+    """The Job writes `status.progress` of its owner."""
+    starts_suspended: bool = False
+    """The Job is resumed once its owner's status names it, and is kept as long as its owner: a missing Job must never
+    be mistaken for one that did not run."""
+
+    @property
+    def command(self) -> tuple[str, ...]:
+        return ("python", "-m", self.entry_point)
+
+
+KINDS = (
+    JobKind(
+        task="backup",
+        payload=BackupTask,
+        handler="matriarch.backup.job_handlers:run_backup",
+        entry_point="matriarch.backup.job",
+        label="backup",
+        certificate="backup",
+        reports_progress=True,
+    ),
+    JobKind(
+        task="verify",
+        payload=VerifyTask,
+        matches=lambda task: task.moment is not None,
+        handler="matriarch.recovery.job_handlers:check_recovery",
+        entry_point="matriarch.recovery.job",
+        label="verify",
+        reports_progress=True,
+    ),
+    JobKind(
+        task="verify",
+        payload=VerifyTask,
+        handler="matriarch.backup.job_handlers:verify_backup",
+        entry_point="matriarch.backup.job",
+        label="verify",
+        reports_progress=True,
+    ),
+    JobKind(
+        task="restore",
+        payload=RestoreTask,
+        handler="matriarch.backup.job_handlers:run_restore",
+        entry_point="matriarch.backup.job",
+        label="restore",
+        certificate="superuser",
+        reports_progress=True,
+        starts_suspended=True,
+    ),
+    JobKind(
+        task="recover",
+        payload=RecoverTask,
+        handler="matriarch.recovery.job_handlers:run_recovery",
+        entry_point="matriarch.recovery.job",
+        label="restore",
+        memory="1Gi",  # the engine's 256 MiB, four WAL segments in the archive reader, and PostgreSQL's replay
+        reports_progress=True,
+    ),
+    JobKind(
+        task="retain",
+        payload=Retention,
+        handler="matriarch.backup.job_handlers:apply_retention",
+        entry_point="matriarch.backup.job",
+        label="retain",
+        store="delete",
+    ),
+    JobKind(
+        task="drill",
+        payload=DrillTask,
+        handler="matriarch.drill.job_handlers:run_drill",
+        entry_point="matriarch.drill.job",
+        label="drill",
+    ),
+    JobKind(
+        task="tend",
+        payload=TendTask,
+        handler="matriarch.archive.maintenance:run_maintenance",
+        entry_point="matriarch.archive.tend",
+        label="tend",
+        store="delete",
+        memory="1Gi",  # the archive's listing takes about half a KiB per file: enough for over a million files
+    ),
+)
+
+
+def kind_of(payload: object) -> JobKind:
+    """Return the kind of Job that runs this payload."""
+    return next(kind for kind in KINDS if isinstance(payload, kind.payload) and kind.matches(payload))

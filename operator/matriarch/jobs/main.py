@@ -1,0 +1,60 @@
+"""The process of every Job.
+
+It reads its task from MATRIARCH_JOB, and leaves the result in the termination log and in its exit code.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import signal
+import sys
+from pathlib import Path
+from typing import NoReturn
+
+from matriarch.backup import (
+    jobresult,
+    jobspec,
+)
+from matriarch.backup.jobresult import Result, exit_code
+from matriarch.backup.jobspec import JobSpec
+from matriarch.backup.reasons import Reason
+from matriarch.jobs.runner import Job
+
+TO_END = 50  # seconds from SIGTERM to the result, whatever hangs: a Job's Pod is killed after 60
+
+
+async def _run(spec: JobSpec) -> NoReturn:
+    def count_down() -> None:
+        if not signal.getitimer(signal.ITIMER_REAL)[0]:
+            signal.alarm(TO_END)
+
+    message = "The Job was told to stop, and its store or server did not answer; a later Job removes what is left."
+    overdue = Result(ok=False, task=spec.task, reason=Reason.CANCELLED, message=message, retryable=True)
+    signal.signal(signal.SIGALRM, lambda *_: _leave(overdue))
+    result = await Job(spec, os.environ.get("MATRIARCH_KEY_FOLDER", jobspec.KEY_FOLDER)).run(count_down)
+    signal.alarm(0)
+    _leave(result)
+
+
+def _leave(result: Result) -> NoReturn:
+    """Say the result and go at once: a thread may still wait for a store that hangs, and the grace period is short."""
+    text = result.to_json()
+    print(text, flush=True)
+    path = Path(os.environ.get("MATRIARCH_TERMINATION_LOG", jobresult.TERMINATION_LOG))
+    with contextlib.suppress(OSError):  # by hand there is none
+        path.write_text(text)
+    os._exit(exit_code(result))
+
+
+def main() -> NoReturn:
+    logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s", stream=sys.stderr)
+    try:
+        spec = JobSpec.from_json(os.environ[jobspec.ENVIRONMENT])
+    except (KeyError, ValueError) as error:
+        message = f"The task in {jobspec.ENVIRONMENT} is not usable: {error}"
+        _leave(Result(ok=False, task=jobresult.UNKNOWN_TASK, reason=Reason.BAD_SPEC, message=message))
+    asyncio.run(_run(spec))
+    raise AssertionError("unreachable: _run ends the process")

@@ -1,0 +1,167 @@
+"""Run one Job: call the handler of its kind, report progress, and turn every outcome into a Result.
+
+SIGTERM cancels the handler, which kills its child processes and aborts its uploads. No partial work is left that
+could be taken for complete.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import logging
+import pkgutil
+import signal
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+from matriarch.backup import (
+    jobspec,
+)
+from matriarch.backup.jobresult import Result
+from matriarch.backup.jobspec import JobSpec
+from matriarch.backup.keys import Kek
+from matriarch.backup.names import timestamp
+from matriarch.backup.ownership import only_cluster
+from matriarch.backup.progress import Tracker
+from matriarch.backup.reasons import Reason
+from matriarch.backup.said import said
+from matriarch.backup.stop import Stop
+from matriarch.backup.store import Store, open_store
+from matriarch.backup.throttle import Throttle
+from matriarch.errors import Corrupt, MatriarchError, Refused
+from matriarch.jobs.kinds import kind_of
+
+log = logging.getLogger(__name__)
+
+EVERY = 2.0  # seconds between reports
+LAST_WORD = 3.0  # seconds for the one at the end
+
+
+@dataclass
+class Job:
+    """One run, and what its handler works with. `folder` is where the keys are mounted."""
+
+    spec: JobSpec
+    folder: str = jobspec.KEY_FOLDER
+    tracker: Tracker = field(default_factory=Tracker)
+    stop: Stop = field(default_factory=Stop)
+    keys: tuple[Kek, ...] = field(default=(), init=False, repr=False)
+    """Read from `folder` before the handler is called."""
+
+    @cached_property
+    def store(self) -> Store:
+        return open_store(self.spec.required_store, self.stop)
+
+    async def run(self, told_to_end: Callable[[], None] = lambda: None) -> Result:
+        """Do the task; every outcome is a Result. `told_to_end` is called by the signal's handler itself."""
+        spec = self.spec
+        if spec.max_rate is not None:
+            self.tracker.throttle = Throttle(spec.max_rate, self.stop.sleep)
+        work = asyncio.ensure_future(self._work())
+        loop = asyncio.get_running_loop()
+
+        def end() -> None:
+            self.stop.set()
+            work.cancel()
+
+        for number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(number, end)
+            # The loop still hears of it, by its descriptor; but the loop may be what waits for the store.
+            signal.signal(number, lambda *_: told_to_end())
+        reporter = asyncio.ensure_future(self._report())
+        try:
+            result = await work
+            if result.ok:
+                self.tracker.step("Done")
+            return result
+        except asyncio.CancelledError:
+            message = "The Job was told to stop; nothing of this attempt is left behind."
+            return Result(ok=False, task=spec.task, reason=Reason.CANCELLED, message=message, retryable=True)
+        except MatriarchError as error:
+            return failure(spec, error)
+        except Exception as error:
+            log.exception("unexpected")
+            message = f"{type(error).__name__}: {said(error)}"
+            return Result(ok=False, task=spec.task, reason=Reason.INTERNAL, message=message, retryable=True)
+        finally:
+            reporter.cancel()
+            await asyncio.gather(reporter, return_exceptions=True)
+            for number in (signal.SIGTERM, signal.SIGINT):
+                loop.remove_signal_handler(number)
+
+    async def _work(self) -> Result:
+        payload = self.spec.payload
+        handler = pkgutil.resolve_name(kind_of(payload).handler)
+        self.keys = await asyncio.to_thread(Kek.read_all, Path(self.folder), self.spec.keys)
+        is_async = inspect.iscoroutinefunction(handler)
+        result: Result = await (handler(self, payload) if is_async else asyncio.to_thread(handler, self, payload))
+        return result
+
+    def find_cluster(self) -> tuple[Store, str | None]:
+        """Return the cluster's part of the store, and its folder if the Restore named only the store's root.
+
+        The restore then reads below that folder, even if other clusters appear in the store in the meantime.
+        """
+        self.store.check()
+        folder = only_cluster(self.store)
+        return (open_store(self.spec.required_store.below(folder), self.stop), folder) if folder else (self.store, None)
+
+    async def _report(self) -> None:
+        """status.progress of the resource, as well as it can be done; never a reason to fail."""
+        target = self.spec.report
+        if target is None:
+            return
+        from matriarch.kube.client import Kube
+
+        last: Mapping[str, Any] = {}
+        kube: Kube | None = None
+
+        async def tell() -> None:
+            nonlocal last, kube
+            progress = self.tracker.read()
+            if (now := progress.to_status("")) == last:
+                return
+            last = now
+            try:
+                kube = kube or Kube.connect(timeout=5.0)
+                await kube.apply_status(
+                    {
+                        "apiVersion": "matriarch.dev/v1alpha1",
+                        "kind": target.kind,
+                        "metadata": {"namespace": target.namespace, "name": target.name, "uid": target.uid},
+                        "status": {"progress": progress.to_status(timestamp(datetime.now(UTC)))},
+                    },
+                    manager="matriarch-job",
+                )
+            except (MatriarchError, OSError, ValueError) as error:
+                log.warning("progress could not be reported: %s", error)
+
+        try:
+            while True:
+                await asyncio.sleep(EVERY)
+                await tell()
+        finally:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(LAST_WORD):
+                    if last:
+                        await tell()  # or the middle of the work would stand there for good
+            if kube is not None:
+                with contextlib.suppress(MatriarchError, OSError):
+                    await kube.close()
+
+
+def reason_of(error: MatriarchError) -> Reason:
+    try:
+        return Reason(getattr(error, "reason", ""))
+    except ValueError:
+        return Reason.INTERNAL
+
+
+def failure(spec: JobSpec, error: MatriarchError) -> Result:
+    retryable = not isinstance(error, Refused | Corrupt)
+    return Result(ok=False, task=spec.task, reason=reason_of(error), message=str(error), retryable=retryable)
