@@ -11,14 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.decide.cron import Fires
-from matriarch.decide.schedule import (
-    RetentionRun,
-    Run,
-    RunPhase,
-    ScheduleFacts,
-    plan_schedule,
-    run_name,
-)
+from matriarch.decide.schedule import RetentionRun, Run, RunPhase, ScheduleFacts, plan_schedule, run_name
 from matriarch.decide.verdict import Standing
 
 CREATED = datetime(2026, 3, 1, 12, tzinfo=UTC)

@@ -8,16 +8,7 @@ import logging
 from dataclasses import replace
 from pathlib import Path
 
-from matriarch.backup import (
-    backup,
-    catalog,
-    expire,
-    intact,
-    names,
-    restore,
-    subscriptions,
-    unsaved,
-)
+from matriarch.backup import backup, catalog, expire, intact, names, restore, subscriptions, unsaved
 from matriarch.backup.description import describe
 from matriarch.backup.jobresult import Going, Result
 from matriarch.backup.jobspec import BackupTask, RestoreTask, VerifyTask

@@ -18,12 +18,7 @@ from matriarch.controller.backup_status import backup_status, parse_time, rfc333
 from matriarch.controller.backup_store import Place
 from matriarch.controller.backup_task import RESTORE, SCHEDULE_LABEL, backup_job
 from matriarch.controller.env import MANAGER, Env
-from matriarch.controller.jobs.lifecycle import (
-    REFUSALS,
-    clean_up,
-    create_job,
-    read_job,
-)
+from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles

@@ -13,9 +13,7 @@ import logging
 from matriarch.controller import application
 from matriarch.controller.backup_around import over
 from matriarch.controller.env import Env
-from matriarch.controller.jobs.lifecycle import (
-    delete_stuck_pods,
-)
+from matriarch.controller.jobs.lifecycle import delete_stuck_pods
 from matriarch.controller.jobs.status import is_stuck
 from matriarch.decide.restore_application import keeps_out
 from matriarch.decide.restore_facts import Step, StepState

@@ -20,14 +20,7 @@ from matriarch.controller import (
 from matriarch.controller.backup_around import OF_CLUSTER, Around, gather, over
 from matriarch.controller.backup_task import RESTORE
 from matriarch.controller.env import MANAGER, Env
-from matriarch.controller.jobs.lifecycle import (
-    REFUSALS,
-    clean_up,
-    create_if_absent,
-    create_job,
-    read_job,
-    resume_job,
-)
+from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_absent, create_job, read_job, resume_job
 from matriarch.controller.jobs.status import ABSENT
 from matriarch.controller.jobs.template import job_template
 from matriarch.controller.queue import Key

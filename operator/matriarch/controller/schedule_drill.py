@@ -17,13 +17,7 @@ from matriarch.controller.backup_status import is_suspect, parse_time
 from matriarch.controller.backup_task import SCHEDULE_LABEL
 from matriarch.controller.drill_status import drill_status, latest
 from matriarch.controller.env import Env
-from matriarch.controller.jobs.lifecycle import (
-    REFUSALS,
-    clean_up,
-    create_job,
-    expire_soon,
-    read_job,
-)
+from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, expire_soon, read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus
 from matriarch.decide.conditions import Condition
 from matriarch.decide.cron import NEVER

@@ -31,14 +31,7 @@ from matriarch.decide.chain import MAX_INCREMENTS
 from matriarch.decide.conditions import Condition, conditions, standing
 from matriarch.decide.drill_doubt import DRILL_FAILED
 from matriarch.decide.jobs import Phase
-from matriarch.decide.schedule import (
-    Run,
-    RunPhase,
-    ScheduleFacts,
-    SchedulePlan,
-    plan_schedule,
-    run_name,
-)
+from matriarch.decide.schedule import Run, RunPhase, ScheduleFacts, SchedulePlan, plan_schedule, run_name
 from matriarch.decide.verdict import Standing
 from matriarch.errors import Refused
 from matriarch.kube.client import Object

@@ -21,11 +21,7 @@ from matriarch.controller.backup_around import Around, is_pinned
 from matriarch.controller.backup_status import rfc3339
 from matriarch.controller.backup_store import Place
 from matriarch.controller.env import Env
-from matriarch.controller.jobs.lifecycle import (
-    REFUSALS,
-    create_job,
-    read_job,
-)
+from matriarch.controller.jobs.lifecycle import REFUSALS, create_job, read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus
 from matriarch.controller.jobs.template import job_template
 from matriarch.decide.drill_doubt import DRILL_FAILED

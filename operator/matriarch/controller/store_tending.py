@@ -20,12 +20,7 @@ from matriarch.controller.backup_around import Around, beside_archive, cluster_p
 from matriarch.controller.backup_status import parse_time, rfc3339
 from matriarch.controller.backup_store import Place
 from matriarch.controller.env import Env
-from matriarch.controller.jobs.lifecycle import (
-    REFUSALS,
-    clean_up,
-    create_job,
-    read_job,
-)
+from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, read_job
 from matriarch.controller.jobs.template import identity, job_template
 from matriarch.controller.store_status import ACCEPT
 from matriarch.decide.backup_health import newest

@@ -14,10 +14,7 @@ import sys
 from pathlib import Path
 from typing import NoReturn
 
-from matriarch.backup import (
-    jobresult,
-    jobspec,
-)
+from matriarch.backup import jobresult, jobspec
 from matriarch.backup.jobresult import Result, exit_code
 from matriarch.backup.jobspec import JobSpec
 from matriarch.backup.reasons import Reason

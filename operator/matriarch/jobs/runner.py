@@ -19,9 +19,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from matriarch.backup import (
-    jobspec,
-)
+from matriarch.backup import jobspec
 from matriarch.backup.jobresult import Result
 from matriarch.backup.jobspec import JobSpec
 from matriarch.backup.keys import Kek

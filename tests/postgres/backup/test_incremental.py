@@ -28,13 +28,7 @@ from matriarch.errors import Corrupt, Refused
 from matriarch.jobs.runner import Job
 from matriarch.postgres.lsn import parse_lsn
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, keys_in, local, s3
-from tests.postgres.backup.incrbed import (
-    Workload,
-    checksums_are_right,
-    content,
-    incremental,
-    summarizing,
-)
+from tests.postgres.backup.incrbed import Workload, checksums_are_right, content, incremental, summarizing
 from tests.postgres.backup.physbed import amcheck, load, physical_restore, started
 
 

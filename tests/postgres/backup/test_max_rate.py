@@ -23,15 +23,7 @@ from matriarch.backup.stop import Stop
 from matriarch.backup.store import open_store
 from matriarch.backup.storespec import StoreSpec
 from matriarch.backup.throttle import Throttle
-from tests.postgres.backup.bed import (
-    CLUSTER,
-    Postgres,
-    job_environment,
-    keys_in,
-    local,
-    make_backup,
-    s3_spec,
-)
+from tests.postgres.backup.bed import CLUSTER, Postgres, job_environment, keys_in, local, make_backup, s3_spec
 from tests.postgres.backup.physbed import physical_restore, started
 
 pytestmark = pytest.mark.timeout(300)
