@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from matriarch.decide.transitions import EVENTS, Illegal, Line, Seen, lease_event, parse
+from matriarch.decide.transitions import EVENTS, IllegalTransition, LeaseSnapshot, LoggedTransition, lease_event, parse
 
 MARK = "matriarch.transition: "
 FIRST = "member="  # the same logger says in words what an agent could not explain to itself
@@ -29,7 +29,7 @@ FIRST = "member="  # the same logger says in words what an agent could not expla
 class Entry:
     """One line, and where it stands."""
 
-    line: Line
+    line: LoggedTransition
     source: str
     number: int
 
@@ -89,17 +89,17 @@ def _member(own: Sequence[Entry]) -> Iterator[Finding]:
             yield Finding(entry, f"what it logged after {before} is not here", missing=True)
 
 
-def _begins(line: Line) -> bool:
+def _begins(line: LoggedTransition) -> bool:
     """Whether it is the first of an agent's process: before it the last lines of another one may be lost."""
     return line.event == "start" or line.count == 1
 
 
-def _follows(before: Line, line: Line) -> bool:
+def _follows(before: LoggedTransition, line: LoggedTransition) -> bool:
     """Whether nothing was logged in between."""
     return not _begins(line) and line.count in (0, before.count + 1)
 
 
-def _back(before: Line, line: Line) -> Iterator[str]:
+def _back(before: LoggedTransition, line: LoggedTransition) -> Iterator[str]:
     """What never goes back, whatever happened in between."""
     if line.promised < before.promised:
         yield f"the promise goes back from {before.promised} to {line.promised} (I3)"
@@ -109,7 +109,7 @@ def _back(before: Line, line: Line) -> Iterator[str]:
         yield f"the Lease goes back from epoch {before.epoch} to {line.epoch} (I1)"
 
 
-def _next(before: Line, line: Line) -> Iterator[str]:
+def _next(before: LoggedTransition, line: LoggedTransition) -> Iterator[str]:
     if line.before != before.after:
         yield f"it was {before.after}, not {line.before}"
     if line.event == "promise" and line.promised == before.promised:
@@ -118,7 +118,7 @@ def _next(before: Line, line: Line) -> Iterator[str]:
         yield f"epoch {line.promised} was promised without a line"
 
 
-def _alone(line: Line) -> Iterator[str]:
+def _alone(line: LoggedTransition) -> Iterator[str]:
     event = EVENTS.get(line.event)
     if event is None:
         yield f"there is no event {line.event}"
@@ -176,7 +176,7 @@ def _lease(entries: Sequence[Entry], members: dict[str, list[Entry]]) -> Iterato
             continue
         try:
             event = lease_event(base, line.lease)
-        except Illegal as e:
+        except IllegalTransition as e:
             yield Finding(entry, f"after version {before.line.version} of the Lease: {e}")
             continue
         if event in ("take", "take-alone", "take-async"):
@@ -198,7 +198,7 @@ def _restored(members: dict[str, list[Entry]]) -> bool:
     return False
 
 
-def _promises(entry: Entry, base: Seen, members: dict[str, list[Entry]]) -> Iterator[Finding]:
+def _promises(entry: Entry, base: LeaseSnapshot, members: dict[str, list[Entry]]) -> Iterator[Finding]:
     """|S|-k+1 of the voters must have promised the epoch, and the winner itself."""
     line = entry.line
     need = 1 if base.mode == "async" else len(base.voters) - base.k + 1
@@ -214,7 +214,7 @@ def _promises(entry: Entry, base: Seen, members: dict[str, list[Entry]]) -> Iter
         yield Finding(entry, lost, missing=True)
 
 
-def _may_have_promised(own: Sequence[Entry], take: Line) -> bool:
+def _may_have_promised(own: Sequence[Entry], take: LoggedTransition) -> bool:
     """Whether a promise of the epoch that was taken may have stood where lines of a member are missing."""
     if not own or own[0].line.promised > take.epoch:
         return True

@@ -14,7 +14,7 @@ from pathlib import Path
 from bench.history.scene import Place, send
 from bench.processes import Process
 from dev.host import say
-from matriarch.decide.transitions import Line
+from matriarch.decide.transitions import LoggedTransition
 from model.replay import entry_of
 
 TIME = len("2026-12-01 12:00:00,000")
@@ -48,7 +48,7 @@ class Hunt:
                     return
         say("no election came so far that its coordinator could be killed")
 
-    def _leads(self, instance: str, line: Line) -> bool:
+    def _leads(self, instance: str, line: LoggedTransition) -> bool:
         if line.event != self._step:
             return False
         if self._step == "take":
@@ -63,7 +63,7 @@ class _Tail:
     def __init__(self, logs: Path, place: Place) -> None:
         self._files = {path: path.stat().st_size for path in logs.glob(f"*/podlogs/*_{place.uid}/*/*.log")}
 
-    def new(self) -> Iterator[tuple[str, Line]]:
+    def new(self) -> Iterator[tuple[str, LoggedTransition]]:
         for path, begin in self._files.items():
             with path.open("rb") as file:
                 file.seek(begin)

@@ -16,7 +16,7 @@ from dev.host import DevError
 from dev.product import Database
 from matriarch.backup import fingerprint
 from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import Opened, Whole
+from matriarch.backup.manifest import FullManifest, OpenedManifest
 from matriarch.backup.manifestbody import Table as Wanted
 from matriarch.backup.server import Server
 
@@ -42,7 +42,7 @@ class Compared:
         return f"{self.table} {found}; the manifest says {self.rows} rows, hash {self.hash}"
 
 
-def find_manifest(client: S3Client, bucket: str, status: Mapping[str, Any]) -> Whole:
+def find_manifest(client: S3Client, bucket: str, status: Mapping[str, Any]) -> FullManifest:
     """The manifest that a Backup's status names, by its own SHA-256."""
     seen = []
     for page in client.get_paginator("list_objects_v2").paginate(Bucket=bucket):
@@ -52,13 +52,13 @@ def find_manifest(client: S3Client, bucket: str, status: Mapping[str, Any]) -> W
             seen.append(entry["Key"])
             raw = client.get_object(Bucket=bucket, Key=entry["Key"])["Body"].read()
             if hashlib.sha256(raw).hexdigest() == status["manifestSha256"]:
-                return Whole.parse(raw, where=f"manifests/{entry['Key'].rpartition('/')[2]}")
+                return FullManifest.parse(raw, where=f"manifests/{entry['Key'].rpartition('/')[2]}")
     raise DevError(f"no manifest in bucket {bucket} has the SHA-256 that the Backup's status names; seen: {seen}")
 
 
 def compare(client: S3Client, bucket: str, status: Mapping[str, Any], key: str, restored: Database) -> list[Compared]:
     """Every table of the backup's only application database, in the manifest's order."""
-    opened: Opened = find_manifest(client, bucket, status).open(
+    opened: OpenedManifest = find_manifest(client, bucket, status).open(
         [Kek.parse(key.encode(), origin="the Secret with the backup's key")]
     )
     name = restored.uri.rpartition("/")[2]

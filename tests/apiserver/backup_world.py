@@ -19,7 +19,7 @@ from dev.kubectl import Kubectl
 from matriarch import pki
 from matriarch.backup import jobresult, jobspec, reasons
 from matriarch.controller import backup_reconcile, restore_reconcile, schedule_reconcile
-from matriarch.controller.agents import Agents
+from matriarch.controller.agents import AgentClient
 from matriarch.controller.env import Env
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.reconcile import RECONCILERS, run_one
@@ -280,7 +280,7 @@ async def world(api_server: ApiServer, kubectl: Kubectl, definitions: None) -> A
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     await mortal.create({"kind": "Namespace", "metadata": {"name": namespace, "labels": labels}})
     await mortal.create({"kind": "ServiceAccount", "metadata": {"name": "default", "namespace": namespace}})
-    agents = Agents()
+    agents = AgentClient()
     settings = Settings(postgres_images={"17": IMAGE})
     env = Clocked(mortal, agents, Recorder(mortal, "test"), WorkQueue(), settings)
     try:

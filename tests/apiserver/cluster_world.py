@@ -16,7 +16,7 @@ import pytest
 from dev.apiserver import ApiServer
 from dev.host import PROJECT
 from dev.kubectl import Kubectl, KubectlError
-from matriarch.controller.agents import Agents
+from matriarch.controller.agents import AgentClient
 from matriarch.controller.databasecluster import reconcile_cluster
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.gather import LISTED
@@ -168,7 +168,7 @@ async def cluster_world(
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     await kube.create({"kind": "Namespace", "metadata": {"name": namespace, "labels": labels}})
     settings = Settings(postgres_images={"17": IMAGE}, namespace=namespace, watch_namespace=namespace, probe_port=0)
-    agents = Agents()
+    agents = AgentClient()
     yield ClusterWorld(kube, Env(kube, agents, Recorder(kube, MANAGER), WorkQueue(), settings), namespace)
     await agents.close()
     await kube.close()

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from matriarch.controller.agents import Agents, Door
+from matriarch.controller.agents import AgentClient, AgentCredentials
 from matriarch.controller.databasecluster import reconcile_cluster
 from matriarch.controller.queue import Key
 from matriarch.decide import leasechanges, leasetext
@@ -34,7 +34,7 @@ RUNNING: Object = {
 }  # fmt: skip
 
 
-class Told(Agents):
+class Told(AgentClient):
     """Agents that answer what a test says, in the place of those in Pods."""
 
     def __init__(self) -> None:
@@ -45,17 +45,19 @@ class Told(Agents):
         self.segment: Object | None = None
         """What a primary says that ends its segment."""
 
-    async def status(self, door: Door, instance: str, ip: str, *, limit: float) -> dict[str, Any]:
+    async def status(self, door: AgentCredentials, instance: str, ip: str, *, limit: float) -> dict[str, Any]:
         if instance not in self.answers:
             raise Unavailable(f"{instance} did not answer")
         return self.answers[instance]
 
-    async def end_segment(self, door: Door, instance: str, ip: str, *, limit: float = 5.0) -> dict[str, Any]:
+    async def end_segment(
+        self, door: AgentCredentials, instance: str, ip: str, *, limit: float = 5.0
+    ) -> dict[str, Any]:
         if self.segment is None:
             raise Unavailable(f"{instance} did not answer")
         return self.segment
 
-    async def elect(self, door: Door, instance: str, ip: str, reason: str, *, limit: float = 1.0) -> None:
+    async def elect(self, door: AgentCredentials, instance: str, ip: str, reason: str, *, limit: float = 1.0) -> None:
         self.elections.append(instance)
 
 

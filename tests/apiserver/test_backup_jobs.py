@@ -10,7 +10,7 @@ import pytest
 
 from matriarch.backup.reasons import Reason
 from matriarch.kube.client import Object
-from matriarch.kube.errors import Initializing, Invalid, WebhookAway
+from matriarch.kube.errors import Initializing, Invalid, WebhookUnavailable
 from matriarch.kube.of_cluster import backups_of
 from tests.apiserver.backup_world import IMAGE, S3, SYSTEM, Dying, World, backup_result, begun, condition, failure
 from tests.apiserver.backup_world import task as task_of
@@ -334,7 +334,7 @@ async def test_so_is_one_that_a_webhook_keeps_from_being_made(world: World, monk
 
     async def refuse(manifest: Object, **more: Any) -> Object:
         if manifest["kind"] == "Job":
-            raise WebhookAway("the webhook jobs.example.com does not answer", status=500)
+            raise WebhookUnavailable("the webhook jobs.example.com does not answer", status=500)
         return await create(manifest, **more)
 
     monkeypatch.setattr(world.kube, "create", refuse)

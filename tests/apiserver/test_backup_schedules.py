@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from matriarch.backup.jobresult import Going, Result
+from matriarch.backup.jobresult import ExpiringBackup, Result
 from matriarch.backup.reasons import Reason
 from matriarch.controller.backup_status import parse_time
 from matriarch.controller.metrics import METRICS
@@ -148,7 +148,7 @@ async def test_every_rule_and_pin_reaches_retention_and_what_goes_next_is_shown(
     assert (told.days, told.count) == (None, None), "a rule was set, so the default is not"
     assert {name: getattr(told, name) for name in rules} == rules
     assert (told.grace_hours, told.dry_run, told.pinned) == (24, True, (backup["status"]["id"],))
-    going = (Going(name="backup-1", after="2026-01-15T02:00:00Z"),)
+    going = (ExpiringBackup(name="backup-1", after="2026-01-15T02:00:00Z"),)
     word = Result(ok=True, task="retain", reason=Reason.COMPLETED, message="ok", backups=9, going=going, going_count=3)
     await world.finish(job, word)
     for _ in range(2):  # and it stays there

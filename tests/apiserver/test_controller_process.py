@@ -18,7 +18,7 @@ import pytest
 from dev.host import PROJECT
 from dev.kubectl import Kubectl
 from dev.ports import free_port
-from matriarch.controller.agents import Agents
+from matriarch.controller.agents import AgentClient
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.health import Health
 from matriarch.controller.main import LOCK, run
@@ -48,7 +48,7 @@ async def controller(
     world: ClusterWorld, name: str, client: type[Kube] = Kube
 ) -> AsyncIterator[tuple[asyncio.Task[None], asyncio.Event, Health]]:
     """One controller in this process, with a client of its own."""
-    kube, agents, queue = client(world.kube._where, manager=MANAGER), Agents(), WorkQueue()
+    kube, agents, queue = client(world.kube._where, manager=MANAGER), AgentClient(), WorkQueue()
     settings = replace(world.env.settings, pod_name=name)
     health, stop = Health(queue), asyncio.Event()
     env = Env(kube, agents, Recorder(kube, MANAGER), queue, settings)

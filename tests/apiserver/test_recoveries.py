@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from matriarch.backup.jobspec import Moment
+from matriarch.backup.jobspec import RecoveryTarget
 from matriarch.backup.reasons import Reason
-from matriarch.decide.lease import Filling
+from matriarch.decide.lease import RestoreHold
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from tests.apiserver.backup_world import IMAGE, S3, SHA, Dying, World, condition, failure
@@ -43,7 +43,7 @@ async def test_to_a_moment_step_by_step(world: World) -> None:
     told = task_of(job).verify
     assert told is not None
     assert (told.backup, told.method, told.manifest_sha256) == (file_of(2), "physical", SHA)
-    assert told.moment == Moment(kind="time", value="2026-03-01T03:30:00.5Z")
+    assert told.moment == RecoveryTarget(kind="time", value="2026-03-01T03:30:00.5Z")
     assert job["spec"]["template"]["spec"]["containers"][0]["command"][-1] == "matriarch.recovery.job"
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None, "made before the check"
 
@@ -72,7 +72,7 @@ async def test_to_a_moment_step_by_step(world: World) -> None:
     await world.finish(job, recovered(file_of(2), "Subscriptions were disabled: shop.s."))
     restore = await world.look("Restore", "back")
     state = await lease_of(world, "again")
-    assert state.filling == Filling(uid, done=True)
+    assert state.filling == RestoreHold(uid, done=True)
     lease = await world.kube.get("Lease", world.namespace, "again")
     assert lease is not None
     assert lease["metadata"]["annotations"][names.DELETION_POLICY] == "Retain"

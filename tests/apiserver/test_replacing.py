@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from matriarch.backup.jobspec import Moment
+from matriarch.backup.jobspec import RecoveryTarget
 from matriarch.backup.reasons import Reason
 from matriarch.backup.storespec import ClusterIdentity
 from matriarch.controller.databasecluster import reconcile_cluster
@@ -20,7 +20,7 @@ from matriarch.controller.metrics import METRICS
 from matriarch.controller.queue import Key
 from matriarch.decide import leasechanges
 from matriarch.decide.doomed import FORGET_REPLACED
-from matriarch.decide.lease import Filling, LeaseState
+from matriarch.decide.lease import LeaseState, RestoreHold
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.config import KEY
@@ -126,7 +126,7 @@ async def test_step_by_step(world: World) -> None:
     (job,) = await world.jobs("verify")
     told = task_of(job).verify
     assert told is not None
-    assert (told.method, told.moment) == ("physical", Moment(kind="latest"))
+    assert (told.method, told.moment) == ("physical", RecoveryTarget(kind="latest"))
     backup = await world.kube.get("Backup", world.namespace, restore["status"]["safetyBackup"])
     assert backup is not None
     assert backup["spec"] == {"cluster": "orders", "method": "physical", "target": "primary"}
@@ -140,7 +140,7 @@ async def test_step_by_step(world: World) -> None:
 
     restore = await safe(world, restore)
     held = await orders.lease()
-    assert (held.filling, held.bootstrap) == (Filling(uid, epoch=held.epoch), "orders-1")
+    assert (held.filling, held.bootstrap) == (RestoreHold(uid, epoch=held.epoch), "orders-1")
     assert same_but_later(leasechanges.resumed(held, uid), before), "what goes on with the old data has to know it"
     assert condition(restore, "Ready") == ("False", "Stopping")
     await orders.reconcile()
@@ -176,7 +176,7 @@ async def test_step_by_step(world: World) -> None:
 
     await world.finish(job, recovered(file_of(2)))
     restore = await world.look("Restore", "back")
-    assert (await orders.lease()).filling == Filling(uid, done=True, epoch=1)
+    assert (await orders.lease()).filling == RestoreHold(uid, done=True, epoch=1)
     assert condition(restore, "Ready") == ("False", "WaitingForCluster")
     assert await orders.policies() == KEEP
     await orders.reconcile()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from matriarch.backup.jobresult import Result, TendResult
+from matriarch.backup.jobresult import MaintenanceResult, Result
 from matriarch.backup.reasons import Reason
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import KEY_TEXT, S3, World, backup_result, condition, task
@@ -112,7 +112,7 @@ async def test_another_key_later_is_for_later_backups(world: World) -> None:
             task="tend",
             reason=Reason.COMPLETED,
             message="Done.",
-            tend=TendResult(backups=1, head=None, other_keys=others),
+            tend=MaintenanceResult(backups=1, head=None, other_keys=others),
         )
         await world.finish(look, result)
     cluster = await cluster_of(world)

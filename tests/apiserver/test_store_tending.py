@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup.jobresult import GapResult, Result, TendResult, WalResult
+from matriarch.backup.jobresult import GapResult, MaintenanceResult, Result, WalResult
 from matriarch.backup.reasons import Reason
-from matriarch.backup.storespec import Seen
+from matriarch.backup.storespec import KnownManifest
 from matriarch.controller.backup_status import parse_time
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import S3, SHA, Dying, World, backup_result, condition, task
@@ -53,8 +53,8 @@ def wal(**more: Any) -> WalResult:
 
 
 def found(**more: Any) -> Result:
-    told: dict[str, Any] = {"backups": 1, "head": Seen(id="abc", sha256=SHA, sequence=1), "wal": wal(), **more}
-    return Result(ok=True, task="tend", reason=Reason.COMPLETED, message="Done.", tend=TendResult(**told))
+    told: dict[str, Any] = {"backups": 1, "head": KnownManifest(id="abc", sha256=SHA, sequence=1), "wal": wal(), **more}
+    return Result(ok=True, task="tend", reason=Reason.COMPLETED, message="Done.", tend=MaintenanceResult(**told))
 
 
 @pytest.mark.core
@@ -92,7 +92,7 @@ async def test_a_job_after_a_backup_that_alone_may_delete_and_comes_back_for_wha
     second = next(j for j in await world.jobs("tend") if j["metadata"]["name"] != job["metadata"]["name"])
     told = task(second)
     assert told.tend is not None
-    assert told.tend.expected.head == Seen(id="abc", sha256=SHA, sequence=1)
+    assert told.tend.expected.head == KnownManifest(id="abc", sha256=SHA, sequence=1)
     assert told.tend.expected.wal == SEGMENT
     await world.finish(second, found(wal=wal(step="Delete", going=0, deleted=7, deleted_bytes=700)))
     _, store = await look(world)

@@ -25,19 +25,19 @@ from matriarch.archive import listing as wal_listing
 from matriarch.archive import objects, rotation
 from matriarch.archive.keyring import Keyring
 from matriarch.archive.names import parse as wal_name
-from matriarch.archive.vault import Vault
+from matriarch.archive.vault import WalRepository
 from matriarch.backup import catalog, loading, manifest, names, opening
 from matriarch.backup.directory import objects as members
 from matriarch.backup.format import Header, Opener, canonical
 from matriarch.backup.jsonclass import decode
 from matriarch.backup.keys import Dek, Kek, open_slots
-from matriarch.backup.manifest import Whole
+from matriarch.backup.manifest import FullManifest
 from matriarch.backup.manifestbody import Details
 from matriarch.backup.physical import restore as physical
 from matriarch.backup.physical import unpacking
-from matriarch.backup.physical.contents import Contents
-from matriarch.backup.progress import Tracker
-from matriarch.backup.stop import Stop
+from matriarch.backup.physical.contents import FileMap
+from matriarch.backup.progress import ProgressTracker
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import Corrupt, Refused
 from matriarch.postgres.timeline import parse_history
@@ -134,7 +134,7 @@ def slots(data: bytes) -> None:
 @cache
 def _slots_of_the_world() -> tuple[str, bytes]:
     raw = next(r for k, r in made().sealed.items() if k.startswith("manifests/"))
-    encryption = Whole.parse(raw, where=_manifest_key(raw)).body.encryption
+    encryption = FullManifest.parse(raw, where=_manifest_key(raw)).body.encryption
     assert encryption is not None
     return encryption.dek, open_slots(encryption.dek, encryption.slots, [KEK], what="it").secret
 
@@ -151,7 +151,7 @@ def manifest_bytes(data: bytes) -> None:
     for key, raw in made().sealed.items():
         if key.startswith("manifests/"):
             with contextlib.suppress(*DECLARED):
-                Whole.parse(data, where=key).open([KEK])
+                FullManifest.parse(data, where=key).open([KEK])
                 must(data == raw, "a manifest that nobody wrote was trusted")
 
 
@@ -169,11 +169,11 @@ def body(data: bytes) -> None:
     key = next(k for k in store.content if k.startswith("manifests/"))
     store.content[key] = raw
     with contextlib.suppress(*DECLARED):
-        opened = Whole.parse(raw, where=key).open([KEK])
+        opened = FullManifest.parse(raw, where=key).open([KEK])
         if opened.body.kind == "physical":
-            unpacking.verify(store, opened, Tracker(), Stop(), workers=1)
+            unpacking.verify(store, opened, ProgressTracker(), StopFlag(), workers=1)
         else:
-            loading.check_object(store, opened, Tracker(), Stop())
+            loading.check_object(store, opened, ProgressTracker(), StopFlag())
     with contextlib.suppress(*DECLARED):
         catalog.find(store, "latest")
     bounded()
@@ -191,7 +191,7 @@ def details(data: bytes) -> None:
 def contents(data: bytes) -> None:
     """A map of any content: what is accepted leads nowhere but below its folder."""
     try:
-        found = Contents.from_json(data, backup="sphysicala")
+        found = FileMap.from_json(data, backup="sphysicala")
     except DECLARED:
         return
     for path in (*(d.path for d in found.directories), *(f.path for f in found.files)):
@@ -216,7 +216,7 @@ def _restore_physical(content: dict[str, bytes], data: bytes, keys: tuple[Kek, .
     try:
         (place / "beside").write_text("mine")
         directory = place / "a" / "data"
-        request = physical.Request(store=store, keys=keys, backup=backup, directory=directory, workers=1)
+        request = physical.PhysicalRestoreRequest(store=store, keys=keys, backup=backup, directory=directory, workers=1)
         try:
             physical.restore(request)
         except DECLARED:
@@ -255,7 +255,7 @@ def read_directory(data: bytes) -> None:
     store = Memory(edited(made().spread, data), piece=8192)
     with contextlib.suppress(*DECLARED):
         opened = opening.find_trusted(store, "dlogicalaa", (KEK,), False)
-        loading.check_object(store, opened, Tracker(), Stop())
+        loading.check_object(store, opened, ProgressTracker(), StopFlag())
         all_of_it = [opened.body.object, *(part.object for part in opened.details.parts)]
         text = b"".join(piece for one in all_of_it for piece in members.read(store, opened, one))
         must(text == made().texts["dlogicalaa"], "another text was restored")
@@ -295,7 +295,7 @@ def wal(data: bytes) -> None:
     wanted = [n for n in made().wal if n.kind == "history"] if data[:1] < b"\xa0" else list(made().wal)[:1]
     keys = {n.key(encrypted=True): made().sealed[n.key(encrypted=True)] for n in made().wal}
     store = Memory(edited(keys, data[1:]))
-    vault = Vault(store, Keyring((KEK,), lambda: 0.0), system=SYSTEM, cluster=_IDENTITY)
+    vault = WalRepository(store, Keyring((KEK,), lambda: 0.0), system=SYSTEM, cluster=_IDENTITY)
     for name in wanted:
         with contextlib.suppress(*DECLARED):
             found = vault.get(name)
@@ -314,7 +314,7 @@ def wal_frame(data: bytes) -> None:
     for text in ("000000010000000000000002", "00000002.history"):
         name = wal_name(text)
         assert name is not None
-        vault = Vault(
+        vault = WalRepository(
             Memory({name.key(encrypted=False): data}), Keyring((), lambda: 0.0), system=SYSTEM, cluster=_IDENTITY
         )
         with contextlib.suppress(*DECLARED):

@@ -28,14 +28,14 @@ from matriarch.backup import manifest, names, ownership
 from matriarch.backup.directory import objects as members
 from matriarch.backup.format import CHUNK_LOG2, SUITE, Header, Sealer, canonical
 from matriarch.backup.keys import Dek, Kek, PrivateKey
-from matriarch.backup.manifest import Whole
+from matriarch.backup.manifest import FullManifest
 from matriarch.backup.manifestbody import Body, DataObject, Details, Encryption, Origin, Part, Physical
 from matriarch.backup.names import BackupName
-from matriarch.backup.physical.contents import VERSION, Contents, Directory, File, Pack, Piece
+from matriarch.backup.physical.contents import VERSION, Directory, File, FileMap, Pack, Piece
 from matriarch.backup.physical.objects import ObjectWriter, Sealing
 from matriarch.backup.pipeline import Packer
 from matriarch.backup.reasons import Reason
-from matriarch.backup.store import Entry, Exists, Unfinished
+from matriarch.backup.store import Entry, ObjectExists, UnfinishedUpload
 from matriarch.errors import Corrupt
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE
 
@@ -68,7 +68,7 @@ class Memory:
 
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
         if if_absent and key in self.content:
-            raise Exists(key)
+            raise ObjectExists(key)
         self.content[key] = data
 
     def upload(self, key: str, *, estimate: int, part: int | None = None) -> MemoryUpload:
@@ -85,10 +85,10 @@ class Memory:
     def delete(self, key: str) -> None:
         self.content.pop(key, None)
 
-    def unfinished(self) -> Iterator[Unfinished]:
+    def unfinished(self) -> Iterator[UnfinishedUpload]:
         return iter(())
 
-    def discard(self, upload: Unfinished) -> None: ...
+    def discard(self, upload: UnfinishedUpload) -> None: ...
 
     def now(self) -> datetime:
         return THEN
@@ -240,7 +240,7 @@ def _physical(
                     at += len(content)
                 listed.append(File(path=file, size=len(content), mtime=1_700_000_000, mode=0o600, pieces=pieces))
             packs.append(writer.finish())
-    contents = Contents(
+    contents = FileMap(
         version=VERSION,
         backup=name,
         directories=tuple(Directory(path=p, mode=0o700) for p in ("base", "base/1", "global", "pg_wal")),
@@ -271,7 +271,7 @@ def _map_object(stored: Pack, text: bytes, dek: Dek | None) -> DataObject:
     )  # fmt: skip
 
 
-def _physical_part(packs: list[Pack], contents: Contents) -> Physical:
+def _physical_part(packs: list[Pack], contents: FileMap) -> Physical:
     return Physical(
         start_lsn="0/2000028", stop_lsn="0/2000100", timeline=1, wal=("000000010000000000000002",),
         wal_segment_size=SEGMENT_SIZE, files=len(contents.files), size=contents.size, packs=len(packs),
@@ -294,7 +294,7 @@ def _finish(store: Memory, body: Body, details: Details, dek: Dek | None, plain:
     store.put(made.key, made.raw)
     plain[f"body-{body.id}"] = canonical(json.loads(made.raw)["body"])
     if dek is not None:
-        opened = Whole.parse(made.raw, where=made.key).open([KEK])
+        opened = FullManifest.parse(made.raw, where=made.key).open([KEK])
         plain[f"details-{body.id}"] = canonical(manifest.encode(opened.details))
 
 

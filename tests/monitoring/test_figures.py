@@ -16,9 +16,9 @@ from dev.ports import free_port
 from matriarch.api.database_cluster import DatabaseCluster
 from matriarch.api.defaults import fill
 from matriarch.controller import backup_figures, cluster_figures, drill_status, objectives
-from matriarch.controller.backup_around import Around
+from matriarch.controller.backup_around import BackupContext
 from matriarch.controller.backup_status import rfc3339
-from matriarch.controller.feed import Feed
+from matriarch.controller.feed import EventHandlers
 from matriarch.controller.health import Health
 from matriarch.controller.metrics import FORMAT, HELP, METRICS
 from matriarch.controller.queue import Key, WorkQueue
@@ -67,7 +67,7 @@ async def exported(monkeypatch: pytest.MonkeyPatch) -> str:
     for name, well in (("orders", False), ("billing", True)):
         METRICS.clusters["prod", name] = _of_cluster(name, well=well)
         METRICS.schedules["prod", name, "nightly"] = _of_schedule(well=well)
-    feed = Feed(lambda key, seconds: None, ["DatabaseCluster"], ("", ""))
+    feed = EventHandlers(lambda key, seconds: None, ["DatabaseCluster"], ("", ""))
     for name, conditions in CONDITIONS.items():
         await feed._resource({"type": "MODIFIED"}, _shown(name, conditions))
     queue = WorkQueue()
@@ -220,11 +220,11 @@ def _resource() -> Object:
     return found
 
 
-def _around(name: str, status: Object, backup: Object, *, well: bool) -> Around:
+def _around(name: str, status: Object, backup: Object, *, well: bool) -> BackupContext:
     resource = _resource() | {"metadata": {"name": name, "namespace": "prod"}, "status": status}
     cluster = DatabaseCluster.model_validate(resource)
     schedule = {"metadata": {"name": "nightly"}, "spec": {"cluster": name}, "status": _drills(well=well)}
-    return Around(
+    return BackupContext(
         namespace="prod",
         name=name,
         now=NOW,

@@ -20,9 +20,9 @@ import pytest
 from matriarch.agent import follow, lead, settings
 from matriarch.agent import sites as sites_of_agents
 from matriarch.agent.api import Api as AgentApi
-from matriarch.agent.archiving import Archiving
+from matriarch.agent.archiving import ArchiverProcess
 from matriarch.agent.beat import HeartbeatState, HeartbeatView
-from matriarch.agent.config import ArchiveWish, ClusterConfig, Environment, ReplicaConfig
+from matriarch.agent.config import ArchiveSettings, ClusterConfig, Environment, ReplicaConfig
 from matriarch.agent.instance import Instance
 from matriarch.agent.leases import Leases
 from matriarch.agent.loop import Loop
@@ -147,7 +147,7 @@ class Site:
     ) -> None:
         self.member, self.api = member, api
         self.replica = replica
-        self.archive: ArchiveWish | None = None
+        self.archive: ArchiveSettings | None = None
         self.cluster = {} if cluster is None else cluster
         self.cluster[member.instance] = self
         self.files = MemberFiles(member.paths.volume / "member")
@@ -183,7 +183,7 @@ class Site:
         loop = Loop(self.instance)
         jobs = [self._watch(), keep_renewing(self.instance), sites_of_agents.keep_designated(self.instance)]
         jobs.append(loop.source_archive.keep())
-        archiving = Archiving(self.instance, str(self.member.paths.run / "archive.sock"))
+        archiving = ArchiverProcess(self.instance, str(self.member.paths.run / "archive.sock"))
         if self.archive is not None:
             jobs.append(archiving.keep())
         tasks = [asyncio.create_task(job) for job in jobs]

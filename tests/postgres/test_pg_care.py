@@ -18,9 +18,9 @@ import pytest
 
 from matriarch.agent import ranwith
 from matriarch.agent.clock import boottime
-from matriarch.agent.frozen import Knocks
+from matriarch.agent.frozen import ConnectionProbe
 from matriarch.agent.memberfiles import MemberFiles
-from matriarch.agent.reserve import Reserve
+from matriarch.agent.reserve import Ballast
 from matriarch.errors import Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from tests.postgres.pgbox import Box, Member, eventually, streaming
@@ -47,7 +47,7 @@ async def test_a_postmaster_that_stands_still_is_seen_and_woken(box: Box) -> Non
     """The agent's own session and the stream go on without it."""
     one = await box.primary()
     two = await box.standby(2, one, parameters={"shared_buffers": "16MB", "log_min_messages": "info"})
-    knocks = Knocks(SimpleNamespace(server=two.server, server_role="standby"))  # type: ignore[arg-type]  # all it needs
+    knocks = ConnectionProbe(SimpleNamespace(server=two.server, server_role="standby"))  # type: ignore[arg-type]  # all it needs
 
     async def frozen() -> bool:
         await asyncio.sleep(0.5)
@@ -222,7 +222,7 @@ def _fill(place: Path) -> None:
 
 
 def test_a_volume_that_became_read_only_is_known(small: Path) -> None:
-    reserve = Reserve(small)
+    reserve = Ballast(small)
     MemberFiles(small / "member", reserve)
     assert not reserve.is_read_only()
     subprocess.run(["mount", "-o", "remount,ro", small], check=True)
@@ -230,7 +230,7 @@ def test_a_volume_that_became_read_only_is_known(small: Path) -> None:
 
 
 def test_a_promise_fits_on_a_full_volume(small: Path) -> None:
-    reserve = Reserve(small)
+    reserve = Ballast(small)
     files = MemberFiles(small / "member", reserve)
     files.write_promise(1)
     reserve.make(32 << 20)

@@ -20,7 +20,7 @@ from matriarch.agent.config import Environment, ReplicaConfig
 from matriarch.agent.instance import Instance
 from matriarch.agent.leases import new_nonce
 from matriarch.agent.memberfiles import MemberFiles
-from matriarch.agent.streams import Places
+from matriarch.agent.streams import ReplicaAddresses
 from matriarch.agent.takeover import take_over
 from matriarch.decide import doctor, leasechanges, relay, takeover
 from matriarch.decide.lease import LeaseState
@@ -60,9 +60,9 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
     monkeypatch.setattr(relay, "PATIENCE", 2 * relay.SECOND)
     monkeypatch.setattr(takeover, "SILENCE", takeover.SECOND)
     monkeypatch.setattr(Environment, "hostname", lambda _, instance: instance)  # as in the certificates here
-    real, upstream, places = settings.server_settings, follow.Follower.upstream, Places
+    real, upstream, places = settings.server_settings, follow.Follower.upstream, ReplicaAddresses
 
-    def from_here(addresses: dict[str, str]) -> Places:
+    def from_here(addresses: dict[str, str]) -> ReplicaAddresses:
         return places(dict.fromkeys(addresses, "127.0.0.1"))  # from where all connect on one machine
 
     def here(instance: Instance, names: str, *, door: Door) -> ServerSettings:
@@ -78,7 +78,7 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
 
     async def reachable(address: str) -> None: ...
 
-    monkeypatch.setattr(lead, "Places", from_here)
+    monkeypatch.setattr(lead, "ReplicaAddresses", from_here)
     monkeypatch.setattr(settings, "server_settings", here)
     monkeypatch.setattr(follow.Follower, "upstream", of_this_box)
     monkeypatch.setattr(follow, "_reachable", reachable)

@@ -11,7 +11,7 @@ from typing import Any, cast
 
 import pytest
 
-from matriarch.agent.formerwal import FormerWal
+from matriarch.agent.formerwal import OldTimelineCleanup
 from matriarch.agent.postgres.facts import Promotion
 from matriarch.decide.space import Space
 from matriarch.errors import Refused
@@ -377,7 +377,7 @@ async def test_failovers_in_a_row_do_not_fill_a_small_volume(box: Box) -> None:
         archive=None,
         space=Space(64 * small, 32 * small),
     )
-    keeper = FormerWal(cast(Any, instance))
+    keeper = OldTimelineCleanup(cast(Any, instance))
     await keeper.look()
     assert await one.server.former_segments() >= 6, "on a large volume nothing is done for it"
     instance.space = Space(small, small // 2)
@@ -390,10 +390,10 @@ async def test_failovers_in_a_row_do_not_fill_a_small_volume(box: Box) -> None:
     assert await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())") == before, "a replica that is away needs it"
     await one.sql("SELECT pg_drop_replication_slot('away')")
     instance.archive = {"pending": 9}
-    await FormerWal(cast(Any, instance)).look()
+    await OldTimelineCleanup(cast(Any, instance)).look()
     assert await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())") == before, "the archive has not kept up"
     instance.archive = None
-    await FormerWal(cast(Any, instance)).look()
+    await OldTimelineCleanup(cast(Any, instance)).look()
     assert await one.server.former_segments() <= 3
     await one.sql("CREATE TABLE t ()")
     assert await one.server.stop("fast")

@@ -14,7 +14,7 @@ import asyncpg
 import pytest
 
 from matriarch.agent.postgres.facts import WalSender
-from matriarch.decide.lowered import Lowered, warnings
+from matriarch.decide.lowered import SyncCommitOverride, warnings
 from matriarch.errors import Refused, Unavailable
 from matriarch.postgres.standbynames import NOBODY, render_names
 from tests.postgres.pgbox import Box, Member, eventually, streaming
@@ -244,9 +244,9 @@ async def test_who_has_commits_not_wait_is_found(box: Box) -> None:
     ):
         await one.sql(statement)
     assert await one.server.lowered() == [
-        Lowered("", "template1", "local"),
-        Lowered('"Fast one"', "", "off"),
-        Lowered("plain", "postgres", "false"),
+        SyncCommitOverride("", "template1", "local"),
+        SyncCommitOverride('"Fast one"', "", "off"),
+        SyncCommitOverride("plain", "postgres", "false"),
     ]
     (first, *_) = warnings(await one.server.lowered())
     await one.sql(first.rpartition(": ")[2])
@@ -255,7 +255,7 @@ async def test_who_has_commits_not_wait_is_found(box: Box) -> None:
     assert len(await one.server.lowered()) == 2, "it is not enabled"
     await one.sql("ALTER SUBSCRIPTION orders ENABLE")
     (*_, last) = await one.server.lowered()
-    assert last == Lowered("", "app", "off", "orders")
+    assert last == SyncCommitOverride("", "app", "off", "orders")
     await one.sql(warnings([last])[0].rpartition(": ")[2])
     assert len(await one.server.lowered()) == 2
 

@@ -9,7 +9,7 @@ import asyncpg
 import pytest
 
 from matriarch.decide.lease import LeaseState
-from matriarch.decide.source import Source, verdict
+from matriarch.decide.source import SourceStatus, verdict
 from matriarch.errors import Unavailable
 from matriarch.postgres.conninfo import Upstream
 from matriarch.postgres.outside import SOURCE_ROLE
@@ -110,7 +110,7 @@ async def test_the_source_says_who_it_is_and_why_not(box: Box) -> None:
     says = await two.server.identify(outside(two, one))
     control = await one.server.status()
     assert control is not None
-    assert says == Source(control.system_identifier, 1)
+    assert says == SourceStatus(control.system_identifier, 1)
     with pytest.raises(Unavailable, match="rejects replication connection"):
         await two.server.identify(outside(two, one, role="nobody"))
     mount(two, Authority())  # of another cluster

@@ -17,7 +17,7 @@ import pytest
 from dev.host import PROJECT
 from dev.s3 import S3Server
 from matriarch.agent import archiving, sourcearchive
-from matriarch.agent.config import ArchiveWish, ReplicaConfig
+from matriarch.agent.config import ArchiveSettings, ReplicaConfig
 from matriarch.backup import ownership
 from matriarch.backup.physical import backup
 from matriarch.backup.server import Server
@@ -71,7 +71,7 @@ class Far:
         ownership.claim(self.store, identity, self.system, "2026-01-01T00:00:00Z")
         url = f"postgresql://postgres@/app?host={member.paths.socket_dir}&port={member.box.port}"
         await backup.backup(
-            backup.Request(
+            backup.PhysicalBackupRequest(
                 store=self.store, server=Server.from_url(url), pgdata=member.paths.pgdata, key=KEY, cluster=identity
             )
         )
@@ -116,7 +116,7 @@ async def far_sites(box: Box, monkeypatch: pytest.MonkeyPatch, server: S3Server,
     async with two_sites(box, monkeypatch) as (home, away):
         s3 = bucket.s3
         assert s3 is not None
-        wish = ArchiveWish(
+        wish = ArchiveSettings(
             bucket=s3.bucket, prefix=f"{s3.prefix}/home", region="us-east-1", endpoint=s3.endpoint, path_style=True,
             keys=("backup-key",), max_rate=None,
         )  # fmt: skip

@@ -12,10 +12,12 @@ from bench.history import coordinator
 from bench.history.coordinator import Hunt
 from bench.history.scene import Place
 from bench.processes import Process
-from matriarch.decide.transitions import Line, render
+from matriarch.decide.transitions import LoggedTransition, render
 from model.replay import MARK
 
-LINE = Line("b-2", "standby", "promise", "standby", 3, "a-1", "quorum", ("b-2", "c-3"), 1, 1, (), "", 4, 0, 30)
+LINE = LoggedTransition(
+    "b-2", "standby", "promise", "standby", 3, "a-1", "quorum", ("b-2", "c-3"), 1, 1, (), "", 4, 0, 30
+)
 TAKE = replace(LINE, event="take", epoch=4, holder="c-3")
 
 
@@ -30,7 +32,7 @@ def test_the_candidate_is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
         logs[name].write_text(f"{MARK}{render(replace(LINE, event=step, holder='b-2'))}\n")  # of a former election
         agents.append((Place(name, f"uid-{name}", "node1", None), [Process(pid, 1, 0, "python")]))
 
-    def write(name: str, line: Line) -> None:
+    def write(name: str, line: LoggedTransition) -> None:
         with logs[name].open("a") as file:
             file.write(f"{MARK}{render(line)}\n")
         time.sleep(0.03)

@@ -7,16 +7,18 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from bench.history.lawful import replayed
-from matriarch.decide.transitions import Line, render
+from matriarch.decide.transitions import LoggedTransition, render
 from model.replay import MARK
 
 BEGAN = datetime(2026, 12, 1, 12, 0, 10, tzinfo=UTC)
-FIRST = Line("a-1", "none", "start", "primary", 3, "a-1", "quorum", ("b-2", "c-3"), 1, 1, (), "", 3, 0, 30, "7", 8, 1)
+FIRST = LoggedTransition(
+    "a-1", "none", "start", "primary", 3, "a-1", "quorum", ("b-2", "c-3"), 1, 1, (), "", 3, 0, 30, "7", 8, 1
+)
 PROMISE = replace(FIRST, before="primary", event="promise", after="primary", promised=5, count=2)
 BACK = replace(PROMISE, promised=4, count=3)
 
 
-def write(folder: Path, name: str, *lines: tuple[int, Line]) -> None:
+def write(folder: Path, name: str, *lines: tuple[int, LoggedTransition]) -> None:
     """A log as containerd writes it: it leaves out zeros at the end of a fraction."""
     texts = [f"2026-12-01T12:00:{at:02}.5Z stderr F 12:00:{at} INFO {MARK}{render(line)}\n" for at, line in lines]
     (folder / name).write_text("".join(["2026-12-01T12:00:00.123456789Z stderr F something else\n", *texts]))

@@ -12,9 +12,9 @@ from pathlib import Path
 
 from matriarch.archive.keyring import Keyring
 from matriarch.archive.names import WalName, parse
-from matriarch.archive.vault import Vault
+from matriarch.archive.vault import WalRepository
 from matriarch.backup.keys import Kek
-from matriarch.backup.store import Entry, Exists
+from matriarch.backup.store import Entry, ObjectExists
 from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import Corrupt, Unavailable
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, segment_name
@@ -82,7 +82,7 @@ class MemoryStore:
         lost = self._fault()
         with self.lock:
             if if_absent and key in self.objects:
-                raise Exists(key)
+                raise ObjectExists(key)
             self.objects[key] = data
             self.order.append(key)
         if lost:
@@ -100,8 +100,8 @@ class MemoryStore:
         return datetime.now(UTC)
 
 
-def vault(store: MemoryStore, *, keys: tuple[Kek, ...] = (KEY,), system: int = SYSTEM, level: int = 1) -> Vault:
-    return Vault(store, Keyring(keys, lambda: 1e9), system=system, cluster=CLUSTER, level=level)  # type: ignore[arg-type]  # all it needs of one
+def vault(store: MemoryStore, *, keys: tuple[Kek, ...] = (KEY,), system: int = SYSTEM, level: int = 1) -> WalRepository:
+    return WalRepository(store, Keyring(keys, lambda: 1e9), system=system, cluster=CLUSTER, level=level)  # type: ignore[arg-type]  # all it needs of one
 
 
 class DataFolder:

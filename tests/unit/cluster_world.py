@@ -26,11 +26,11 @@ from matriarch.decide.actions import (
     Resume,
     SetLeaving,
 )
-from matriarch.decide.facts import Agent, Claim, Facts, Instance, Memory, Pod, Stream, Wish
+from matriarch.decide.facts import Agent, Claim, ClusterSnapshot, DesiredCluster, Instance, Pod, SavedState, Stream
 from matriarch.decide.lease import CleanStop, LeaseState
 from matriarch.decide.member import Member
 from matriarch.decide.topology import decide
-from matriarch.decide.verdict import Standing
+from matriarch.decide.verdict import Readiness
 from matriarch.postgres.timeline import WalPosition
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
@@ -45,14 +45,14 @@ def names(count: int) -> tuple[str, ...]:
 class World:
     """`image` is what the wanted Pods are hashed from; `old_parameters` are instances that wait for a restart."""
 
-    wish: Wish
+    wish: DesiredCluster
     image: str = "v1"
     pods: dict[str, Pod] = field(default_factory=dict)
     claims: dict[str, Claim] = field(default_factory=dict)
     members: dict[str, str] = field(default_factory=dict)  # instance → incarnation on its volume
     pending: dict[str, dict[str, tuple[str, str]]] = field(default_factory=dict)
     lease: LeaseState | None = None
-    memory: Memory = field(default_factory=Memory)
+    memory: SavedState = field(default_factory=SavedState)
     now: datetime = START
     serial: int = 0
     unready: set[str] = field(default_factory=set)  # instances whose database does not come up
@@ -109,9 +109,9 @@ class World:
             kept_data=("r1",) if name in self.kept else (),
         )
 
-    def facts(self) -> Facts:
+    def facts(self) -> ClusterSnapshot:
         known = sorted({*self.wish.instances, *self.pods, *self.claims})
-        return Facts(
+        return ClusterSnapshot(
             wish=self.wish,
             instances=tuple(
                 Instance(n, self.image, self.pods.get(n), self.claims.get(n), self.agent(n)) for n in known
@@ -272,12 +272,12 @@ class World:
 def world(count: int = 3, **wish: object) -> World:
     number = count // 2 if count > 1 else 0
     fields: dict[str, object] = {"number": max(1, number) if count > 1 else 0, "storage": SIZE, **wish}
-    return World(Wish("orders", names(count), **fields))  # type: ignore[arg-type]  # fields of Wish by name
+    return World(DesiredCluster("orders", names(count), **fields))  # type: ignore[arg-type]  # fields of Wish by name
 
 
 def ready(count: int = 3, **wish: object) -> World:
     w = world(count, **wish)
     plan = w.settle()
-    assert plan.verdict.standing is Standing.READY, plan.verdict
+    assert plan.verdict.standing is Readiness.READY, plan.verdict
     w.log.clear()
     return w

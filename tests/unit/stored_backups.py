@@ -13,7 +13,7 @@ from matriarch.archive.rotation import add_slot
 from matriarch.backup import catalog, names, ownership
 from matriarch.backup.format import SUITE
 from matriarch.backup.keys import Dek, Kek
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.manifest import Manifest, object_context, write
 from matriarch.backup.manifestbody import Body, Details, Encryption, Origin
 from matriarch.backup.names import BackupName
@@ -29,14 +29,16 @@ ORIGIN = Origin(
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> Local:
+def store(tmp_path: Path) -> LocalDirectory:
     (tmp_path / "store").mkdir()
-    found = Local(LocalStore(path=str(tmp_path / "store")))
+    found = LocalDirectory(LocalStore(path=str(tmp_path / "store")))
     ownership.claim(found, None, SYSTEM, "now")
     return found
 
 
-def add(store: Local, age_days: float, *, key: Kek | None = KEY, text: bytes = b"SELECT 1;\n", **more: Any) -> Manifest:
+def add(
+    store: LocalDirectory, age_days: float, *, key: Kek | None = KEY, text: bytes = b"SELECT 1;\n", **more: Any
+) -> Manifest:
     """A whole backup that a Job might have made so long ago."""
     finished = datetime.now(UTC) - timedelta(days=age_days)
     name = BackupName(finished, names.new_id())
@@ -61,15 +63,15 @@ def add(store: Local, age_days: float, *, key: Kek | None = KEY, text: bytes = b
     return manifest
 
 
-def ids(store: Local) -> list[str]:
+def ids(store: LocalDirectory) -> list[str]:
     return [m.body.id for m in catalog.read_catalog(store).manifests]
 
 
-def files(store: Local) -> set[str]:
+def files(store: LocalDirectory) -> set[str]:
     return {e.key for e in store.list("")}
 
 
-def let_open(store: Local, made: Manifest, old: Kek, new: Kek) -> None:
+def let_open(store: LocalDirectory, made: Manifest, old: Kek, new: Kek) -> None:
     """As a rotation does with one backup."""
     assert made.body.encryption is not None
     add_slot(store, made.body.name, made.body.encryption.dek, made.body.encryption.slots, (old,), new)

@@ -11,7 +11,7 @@ from matriarch.agent import ahead
 from matriarch.agent.clock import boottime
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
-from matriarch.decide.standby_door import AFTER_MOVE
+from matriarch.decide.standby_door import CLOSE_AFTER_MOVE
 from matriarch.errors import Refused, Unavailable
 
 A, B = Member("orders-1", "1" * 12), Member("orders-2", "2" * 12)
@@ -76,7 +76,7 @@ async def test_an_heir_closes_its_door_first_and_opens_it_by_itself(
     assert ahead.door_of_standby(heir) == "waits"  # type: ignore[arg-type]
     monkeypatch.setattr(ahead, "boottime", lambda: boottime() + ahead.EXPECTED)
     assert ahead.door_of_standby(heir) == "refuses"  # type: ignore[arg-type]  # who waits came for the primary
-    monkeypatch.setattr(ahead, "boottime", lambda: boottime() + ahead.EXPECTED + AFTER_MOVE)
+    monkeypatch.setattr(ahead, "boottime", lambda: boottime() + ahead.EXPECTED + CLOSE_AFTER_MOVE)
     assert ahead.door_of_standby(heir) == "open"  # type: ignore[arg-type]
 
 

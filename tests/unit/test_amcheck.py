@@ -9,7 +9,7 @@ import pytest
 
 from matriarch.backup import children
 from matriarch.backup.amcheck import amcheck
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 
 
 async def test_silence_is_no_fault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -18,4 +18,4 @@ async def test_silence_is_no_fault(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     tool.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     monkeypatch.setattr(children, "STALL", 0.1)
-    await amcheck([], os.environ, "app", Stop())
+    await amcheck([], os.environ, "app", StopFlag())

@@ -16,9 +16,9 @@ from matriarch.archive import archiver as module
 from matriarch.archive.archiver import Archiver
 from matriarch.archive.fetching import Fetcher
 from matriarch.archive.names import WalName
-from matriarch.archive.plan import Pause
-from matriarch.archive.vault import Vault
-from matriarch.archive.walfolder import WalFolder
+from matriarch.archive.plan import Backoff
+from matriarch.archive.vault import WalRepository
+from matriarch.archive.walfolder import WalDirectory
 from matriarch.backup.keys import Kek
 from matriarch.errors import Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
@@ -29,7 +29,7 @@ from tests.unit.archive_world import KEY, SYSTEM, DataFolder, MemoryStore, named
 def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "LOOK_EVERY", 0.05)
     monkeypatch.setattr(module, "RESCAN_AFTER", 0.01)
-    monkeypatch.setattr(Pause, "longer", lambda self, now, **_: Pause(self.failures + 1, now + 0.02))
+    monkeypatch.setattr(Backoff, "longer", lambda self, now, **_: Backoff(self.failures + 1, now + 0.02))
 
 
 @asynccontextmanager
@@ -42,7 +42,7 @@ async def running(
     keys: tuple[Kek, ...] = (KEY,),
 ) -> AsyncIterator[Archiver]:
     archiver = Archiver(
-        WalFolder(data.root), lambda _: vault(store, keys=keys, level=-5), leads=leads, patience=patience, parallel=3
+        WalDirectory(data.root), lambda _: vault(store, keys=keys, level=-5), leads=leads, patience=patience, parallel=3
     )
     task = asyncio.create_task(archiver.run())
     try:
@@ -127,17 +127,17 @@ async def test_what_waits_is_said_while_the_store_was_never_reached(tmp_path: Pa
     data.finish(1, 1)
     data.finish(1, 2)
 
-    def away(_: int) -> Vault:
+    def away(_: int) -> WalRepository:
         raise Unavailable("the store does not answer")
 
-    archiver = Archiver(WalFolder(data.root), away, leads=True)
+    archiver = Archiver(WalDirectory(data.root), away, leads=True)
     task = asyncio.create_task(archiver.run())
     try:
         async with asyncio.timeout(5):
             while not (archiver.report().error and archiver.report().pending == 2):  # noqa: ASYNC110 - as above
                 await asyncio.sleep(0.01)
         data.finish(1, 3)  # also what is finished while the store is left alone for a time
-        archiver._state.store = Pause(9, time.monotonic() + 3600)
+        archiver._state.store = Backoff(9, time.monotonic() + 3600)
         async with asyncio.timeout(5):
             while archiver.report().pending != 3:  # noqa: ASYNC110 - as above
                 await asyncio.sleep(0.01)
@@ -304,7 +304,7 @@ async def test_a_history_that_nobody_asks_for_any_more_is_stored_too(tmp_path: P
 
 
 async def test_a_refused_history_is_not_tried_without_a_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Pause, "longer", lambda self, now, **_: Pause(self.failures + 1, now + 60))
+    monkeypatch.setattr(Backoff, "longer", lambda self, now, **_: Backoff(self.failures + 1, now + 60))
     data, store = DataFolder(tmp_path / "d"), MemoryStore()
     (data.wal / "00000002.history").write_bytes(b"1\t0/1000000\tpromoted\n")
     vault(store).put(named("00000002.history"), b"1\t0/2000000\tanother\n")
@@ -344,7 +344,7 @@ async def test_files_of_data_that_took_the_place_are_not_stored_among_those_of_b
 async def test_nothing_is_fetched_for_data_that_took_the_place(tmp_path: Path) -> None:
     data, store = DataFolder(tmp_path / "d"), MemoryStore()
     vault(store).put(named("000000010000000000000001"), wal(1, 1))
-    folder = WalFolder(data.root)
+    folder = WalDirectory(data.root)
     fetcher = Fetcher(lambda: vault(store), folder.own_system, tmp_path / "spool", prefetch=0, patience=0.0)
     assert (await fetcher.fetch("000000010000000000000001")).word == "ok"
     data.root.rename(tmp_path / "before")

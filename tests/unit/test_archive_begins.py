@@ -13,15 +13,15 @@ from matriarch.api.database_cluster import DatabaseCluster
 from matriarch.api.database_cluster_status import WalArchiveStatus
 from matriarch.api.defaults import ClusterDefaults, fill
 from matriarch.controller.archive_begins import for_backups, settled, trouble
-from matriarch.decide.archive_begins import TRIAL, Begun, Look, step
+from matriarch.decide.archive_begins import TRIAL, AutoArchiveFacts, AutoArchiveState, step
 
 NOW = datetime(2026, 3, 1, 12, tzinfo=UTC)
 BEFORE, LONG_AGO = NOW - timedelta(minutes=1), NOW - 2 * TRIAL
-MAIN, NEW = Begun(store="main"), Begun(store="main", since=NOW)
+MAIN, NEW = AutoArchiveState(store="main"), AutoArchiveState(store="main", since=NOW)
 
 
-def look(**changes: Any) -> Look:
-    return Look(**{"now": NOW, "buckets": ("main", "far"), "default": "main", "backup": None, **changes})
+def look(**changes: Any) -> AutoArchiveFacts:
+    return AutoArchiveFacts(**{"now": NOW, "buckets": ("main", "far"), "default": "main", "backup": None, **changes})
 
 
 @pytest.mark.parametrize(
@@ -32,46 +32,48 @@ def look(**changes: Any) -> Look:
         pytest.param(None, look(backup=BEFORE, default=None), None, id="the first store is a volume"),
         pytest.param(None, look(backup=BEFORE, pressure=True), None, id="not onto a full volume"),
         pytest.param(MAIN, look(), MAIN, id="nothing to store yet"),
-        pytest.param(MAIN, look(failing=True), Begun(store="main", failing_since=NOW), id="on trial"),
+        pytest.param(MAIN, look(failing=True), AutoArchiveState(store="main", failing_since=NOW), id="on trial"),
         pytest.param(
-            Begun(store="main", failing_since=LONG_AGO), look(stored=True), Begun(store="main", proven=True),
+            AutoArchiveState(store="main", failing_since=LONG_AGO), look(stored=True), AutoArchiveState(store="main", proven=True),
             id="late, but it works",
         ),
-        pytest.param(Begun(store="main", failing_since=LONG_AGO), look(), MAIN, id="it fails no more"),
+        pytest.param(AutoArchiveState(store="main", failing_since=LONG_AGO), look(), MAIN, id="it fails no more"),
         pytest.param(
-            Begun(store="main", failing_since=LONG_AGO),
+            AutoArchiveState(store="main", failing_since=LONG_AGO),
             look(failing=True, problem="Access denied."),
-            Begun(store="main", failing_since=LONG_AGO, gave_up=NOW, why="Access denied."),
+            AutoArchiveState(store="main", failing_since=LONG_AGO, gave_up=NOW, why="Access denied."),
             id="it never worked",
         ),
         pytest.param(
             MAIN, look(failing=True, pressure=True, problem="No answer."),
-            Begun(store="main", failing_since=NOW, gave_up=NOW, why="No answer."),
+            AutoArchiveState(store="main", failing_since=NOW, gave_up=NOW, why="No answer."),
             id="a volume fills with what it can't store",
         ),
         pytest.param(
-            Begun(store="main", gave_up=BEFORE), look(backup=LONG_AGO), Begun(store="main", gave_up=BEFORE),
+            AutoArchiveState(store="main", gave_up=BEFORE), look(backup=LONG_AGO), AutoArchiveState(store="main", gave_up=BEFORE),
             id="the same backup does not try it again",
         ),
-        pytest.param(Begun(store="main", gave_up=LONG_AGO), look(backup=BEFORE), NEW, id="the next one does"),
+        pytest.param(AutoArchiveState(store="main", gave_up=LONG_AGO), look(backup=BEFORE), NEW, id="the next one does"),
         pytest.param(
-            Begun(store="far", proven=True), look(backup=BEFORE), Begun(store="far", proven=True),
+            AutoArchiveState(store="far", proven=True), look(backup=BEFORE), AutoArchiveState(store="far", proven=True),
             id="another store was put in front",
         ),
         pytest.param(
-            Begun(store="gone", proven=True), look(failing=True), Begun(store="gone", proven=True),
+            AutoArchiveState(store="gone", proven=True), look(failing=True), AutoArchiveState(store="gone", proven=True),
             id="its store was taken away, perhaps for a minute",
         ),
         pytest.param(
-            Begun(store="gone", proven=True), look(stored=True), Begun(store="main", proven=True),
+            AutoArchiveState(store="gone", proven=True), look(stored=True), AutoArchiveState(store="main", proven=True),
             id="and it works in another one",
         ),
-        pytest.param(Begun(store="gone"), look(), None, id="before it ever worked"),
-        pytest.param(Begun(store="gone"), look(backup=BEFORE), NEW, id="and there is a new one"),
-        pytest.param(Begun(store="main", proven=True), look(buckets=(), default=None), None, id="switched off"),
+        pytest.param(AutoArchiveState(store="gone"), look(), None, id="before it ever worked"),
+        pytest.param(AutoArchiveState(store="gone"), look(backup=BEFORE), NEW, id="and there is a new one"),
+        pytest.param(AutoArchiveState(store="main", proven=True), look(buckets=(), default=None), None, id="switched off"),
     ],
 )  # fmt: skip
-def test_what_is_remembered(begun: Begun | None, seen: Look, after: Begun | None) -> None:
+def test_what_is_remembered(
+    begun: AutoArchiveState | None, seen: AutoArchiveFacts, after: AutoArchiveState | None
+) -> None:
     assert step(begun, seen, can_begin=True) == after
 
 
@@ -91,7 +93,7 @@ def test_an_archive_that_worked_goes_on_while_its_store_is_there(
     looks: list[tuple[int, bool, bool, bool, Any]],
 ) -> None:
     """Whatever becomes of backups, archivers and the order of stores: where it stops there is a hole."""
-    begun, now = Begun(store="main", proven=True), NOW
+    begun, now = AutoArchiveState(store="main", proven=True), NOW
     for wait, failing, pressure, can, default in looks:
         now += timedelta(seconds=wait)
         seen = look(now=now, failing=failing, pressure=pressure, default=default, backup=now if can else None)

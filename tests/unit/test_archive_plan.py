@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.archive.plan import Pause, Seen, next_files, wanted_histories
+from matriarch.archive.plan import ArchiverState, Backoff, next_files, wanted_histories
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from tests.unit.archive_world import named
 
@@ -17,8 +17,8 @@ B3, B4 = (segment_name(2, n * SEGMENT_SIZE) for n in (3, 4))
 H2 = "00000002.history"
 
 
-def seen(ready: str, **how: object) -> Seen:
-    return Seen(tuple(named(n) for n in ready.split()), **how)  # type: ignore[arg-type]  # given by tests
+def seen(ready: str, **how: object) -> ArchiverState:
+    return ArchiverState(tuple(named(n) for n in ready.split()), **how)  # type: ignore[arg-type]  # given by tests
 
 
 @pytest.mark.parametrize(
@@ -34,15 +34,15 @@ def seen(ready: str, **how: object) -> Seen:
         ("older timelines go on meanwhile", seen(f"{A1} {B3} {H2}", running={H2}), A1),
         ("and its own afterwards", seen(f"{B3} {H2}", stored={H2}, histories={2}), B3),
         ("a timeline without a history waits", seen(f"{A1} {B3}"), A1),
-        ("one refused file does not hold up the others", seen(f"{A1} {A2}", pauses={A1: Pause(1, 99.0)}), A2),
-        ("its pause ends", seen(f"{A1} {A2}", pauses={A1: Pause(1, 9.0)}), f"{A1} {A2}"),
-        ("a refused history holds up its timeline", seen(f"{A2} {B3} {H2}", pauses={H2: Pause(1, 99.0)}), A2),
-        ("a store that fails is left alone", seen(f"{A1} {A2}", store=Pause(3, 11.0)), ""),
-        ("then one tries it", seen(f"{A1} {A2}", store=Pause(3, 9.0)), A1),
-        ("and only one", seen(f"{A1} {A2}", store=Pause(3, 9.0), running={A1}), ""),
+        ("one refused file does not hold up the others", seen(f"{A1} {A2}", pauses={A1: Backoff(1, 99.0)}), A2),
+        ("its pause ends", seen(f"{A1} {A2}", pauses={A1: Backoff(1, 9.0)}), f"{A1} {A2}"),
+        ("a refused history holds up its timeline", seen(f"{A2} {B3} {H2}", pauses={H2: Backoff(1, 99.0)}), A2),
+        ("a store that fails is left alone", seen(f"{A1} {A2}", store=Backoff(3, 11.0)), ""),
+        ("then one tries it", seen(f"{A1} {A2}", store=Backoff(3, 9.0)), A1),
+        ("and only one", seen(f"{A1} {A2}", store=Backoff(3, 9.0), running={A1}), ""),
     ],
 )
-def test_next_files(what: str, state: Seen, begun: str) -> None:
+def test_next_files(what: str, state: ArchiverState, begun: str) -> None:
     assert [n.text for n in next_files(state, parallel=4, now=10.0)] == begun.split(), what
 
 
@@ -61,7 +61,7 @@ def test_a_long_backlog_costs_no_more_for_each_file() -> None:
         __hash__ = str.__hash__
 
     names = tuple(replace(named(segment_name(1, n * SEGMENT_SIZE)), kind=Counted("segment")) for n in range(2000))
-    begun = next_files(Seen(names), parallel=4, now=10.0)
+    begun = next_files(ArchiverState(names), parallel=4, now=10.0)
     assert begun == names[:4]
     assert asked < 10 * len(names)
 
@@ -76,7 +76,7 @@ def test_a_long_backlog_costs_no_more_for_each_file() -> None:
         (seen(B3, stored={B3}), ()),
     ],
 )
-def test_histories_that_nobody_asked_for(state: Seen, wanted: tuple[int, ...]) -> None:
+def test_histories_that_nobody_asked_for(state: ArchiverState, wanted: tuple[int, ...]) -> None:
     assert wanted_histories(state) == wanted
 
 
@@ -85,14 +85,14 @@ names = st.sampled_from([A1, A2, A3, B3, B4, H2, f"{A3}.partial", f"{A1}.0000002
 
 @given(
     st.sets(names), st.sets(names), st.sets(names), st.sets(st.just(2)), st.integers(0, 3), st.floats(0, 20),
-    st.dictionaries(names, st.builds(Pause, st.integers(0, 3), st.floats(0, 20))),
+    st.dictionaries(names, st.builds(Backoff, st.integers(0, 3), st.floats(0, 20))),
 )  # fmt: skip
 def test_whatever_it_sees(
     ready: set[str], stored: set[str], running: set[str], histories: set[int], failures: int, until: float,
-    pauses: dict[str, Pause],
+    pauses: dict[str, Backoff],
 ) -> None:  # fmt: skip
-    store = Pause(failures, until if failures else 0.0)
-    state = Seen(tuple(named(n) for n in ready), stored, running, histories, pauses, store)
+    store = Backoff(failures, until if failures else 0.0)
+    state = ArchiverState(tuple(named(n) for n in ready), stored, running, histories, pauses, store)
     begun = [n.text for n in next_files(state, parallel=4, now=10.0)]
     assert len(begun) == len(set(begun))
     assert set(begun) <= ready - stored - running
@@ -105,6 +105,6 @@ def test_whatever_it_sees(
 
 @given(st.integers(0, 100))
 def test_pauses_grow_and_end(failures: int) -> None:
-    pause = Pause(failures).longer(100.0)
+    pause = Backoff(failures).longer(100.0)
     assert pause.failures == failures + 1
     assert 100.5 <= pause.until <= 130.0

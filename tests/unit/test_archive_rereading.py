@@ -10,10 +10,10 @@ import zstandard
 
 from matriarch.archive import objects
 from matriarch.archive.listing import read_listing
-from matriarch.archive.rereading import Reread, reread
+from matriarch.archive.rereading import ArchiveVerification, reread
 from matriarch.backup.keys import Kek
-from matriarch.backup.progress import Tracker
-from matriarch.backup.stop import Stop
+from matriarch.backup.progress import ProgressTracker
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store
 from matriarch.errors import Unavailable
 from tests.unit.archive_world import KEY, SYSTEM, MemoryStore, named, vault, wal
@@ -22,22 +22,22 @@ NAME = named("000000010000000000000005")
 DATA = wal(1, 5, fill=random.Random(5).randbytes(9000))  # which does not compress, so that no change shows by itself
 
 
-def read(store: MemoryStore, *keys: Kek, **how: bool) -> Reread:
+def read(store: MemoryStore, *keys: Kek, **how: bool) -> ArchiveVerification:
     there = cast(Store, store)
-    return reread(there, read_listing(there).files, keys, SYSTEM, Tracker(), Stop(), **how)
+    return reread(there, read_listing(there).files, keys, SYSTEM, ProgressTracker(), StopFlag(), **how)
 
 
 def test_a_changed_byte_of_an_archive_in_the_clear_is_found() -> None:
     store, key = MemoryStore(), NAME.key(encrypted=False)
     whole = store.objects[key] = objects.compress(DATA)
-    assert read(store) == Reread(1, {}, {}, 0)
+    assert read(store) == ArchiveVerification(1, {}, {}, 0)
     for at in (0, 5000, len(whole) - 1):
         changed = bytearray(whole)
         changed[at] ^= 1
         store.objects[key] = bytes(changed)
         assert read(store).damaged.keys() == {key}, at
     store.objects[key] = zstandard.compress(DATA)
-    assert read(store) == Reread(1, {}, {}, 1), "as it was written before there was a checksum"
+    assert read(store) == ArchiveVerification(1, {}, {}, 1), "as it was written before there was a checksum"
 
 
 class BadSector(MemoryStore):
@@ -77,7 +77,7 @@ def test_an_altered_key_slot_is_found_though_other_files_open(word: bytes) -> No
     other = named("000000010000000000000006")
     archive.put(NAME, DATA)
     archive.put(other, wal(1, 6))
-    assert read(store, KEY) == Reread(2, {}, {}, 0)
+    assert read(store, KEY) == ArchiveVerification(2, {}, {}, 0)
     key = NAME.key(encrypted=True)
     changed = bytearray(store.objects[key])
     changed[changed.index(word) + len(word)] ^= 1

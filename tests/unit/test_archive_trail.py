@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from matriarch.archive import trail as module
-from matriarch.archive.trail import Trail
+from matriarch.archive.trail import ArchiveFollower
 from matriarch.backup import ownership
-from matriarch.decide.trail import Rest, carries, rest
+from matriarch.decide.trail import FollowerProgress, carries, rest
 from matriarch.errors import Refused
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch
@@ -47,14 +47,14 @@ def source() -> Source:
 
 
 @pytest.fixture
-def trail(source: Source, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Trail:
+def trail(source: Source, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ArchiveFollower:
     """Whose pauses are over at once."""
     monkeypatch.setattr(module, "LINE_EVERY", 0.0)
     monkeypatch.setattr(module, "LONGEST_PAUSE", 0.0)
-    return Trail(lambda: source.vault, lambda: SYSTEM, tmp_path / "spool", prefetch=0)
+    return ArchiveFollower(lambda: source.vault, lambda: SYSTEM, tmp_path / "spool", prefetch=0)
 
 
-async def taken(trail: Trail, name: str) -> str | None:
+async def taken(trail: ArchiveFollower, name: str) -> str | None:
     """As PostgreSQL's restore_command asks, which moves the file away: the beginning of its content."""
     found = await trail.fetch(name)
     assert found.word in ("ok", "missing"), "anything else would end the standby"
@@ -67,11 +67,11 @@ def _take(path: Path) -> str:
     return text
 
 
-async def gives(trail: Trail, name: str) -> bool:
+async def gives(trail: ArchiveFollower, name: str) -> bool:
     return await taken(trail, name) is not None
 
 
-async def test_it_goes_on_where_the_source_goes_on(source: Source, trail: Trail) -> None:
+async def test_it_goes_on_where_the_source_goes_on(source: Source, trail: ArchiveFollower) -> None:
     source.stores(1, 5)
     assert await gives(trail, name_of(1, 5))
     assert (await trail.report()).ended is None
@@ -84,7 +84,9 @@ async def test_it_goes_on_where_the_source_goes_on(source: Source, trail: Trail)
     assert (await trail.report()).ended is None
 
 
-async def test_a_new_timeline_is_found_over_numbers_that_were_never_used(source: Source, trail: Trail) -> None:
+async def test_a_new_timeline_is_found_over_numbers_that_were_never_used(
+    source: Source, trail: ArchiveFollower
+) -> None:
     """PostgreSQL asks for 2, 3, 4 … until one is missing."""
     source.stores(1, 5)
     assert not await gives(trail, "00000002.history")
@@ -95,7 +97,7 @@ async def test_a_new_timeline_is_found_over_numbers_that_were_never_used(source:
     assert (told.timeline, told.line) == (4, ((4, 1, 5 * SEGMENT + 100),))
 
 
-async def test_what_was_given_up_with_a_timeline_is_never_replayed(source: Source, trail: Trail) -> None:
+async def test_what_was_given_up_with_a_timeline_is_never_replayed(source: Source, trail: ArchiveFollower) -> None:
     """The old primary had finished a segment that its heir began anew, and the heir's is not stored yet."""
     source.stores(1, 4, 5, 6)
     source.begins(2, (1, 5 * SEGMENT + 100))
@@ -106,7 +108,7 @@ async def test_what_was_given_up_with_a_timeline_is_never_replayed(source: Sourc
     assert await gives(trail, name_of(2, 5))
 
 
-async def test_of_the_last_segment_the_beginning_is_given_once(source: Source, trail: Trail) -> None:
+async def test_of_the_last_segment_the_beginning_is_given_once(source: Source, trail: ArchiveFollower) -> None:
     source.stores(1, 5)
     source.stores(1, 6, kind=".partial")
     assert await gives(trail, name_of(1, 6))
@@ -117,7 +119,7 @@ async def test_of_the_last_segment_the_beginning_is_given_once(source: Source, t
     assert not await gives(trail, name_of(1, 7))
 
 
-async def test_a_store_that_is_away_ends_nothing(source: Source, trail: Trail) -> None:
+async def test_a_store_that_is_away_ends_nothing(source: Source, trail: ArchiveFollower) -> None:
     source.stores(1, 5)
     source.store.faults = [True] * 3
     assert not await gives(trail, name_of(1, 5))
@@ -127,7 +129,7 @@ async def test_a_store_that_is_away_ends_nothing(source: Source, trail: Trail) -
     assert (await trail.report()).error == ""
 
 
-async def test_a_gap_is_named(source: Source, trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_gap_is_named(source: Source, trail: ArchiveFollower, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "GAP_AFTER", 0.0)
     source.stores(1, 5, 8)
     assert not await gives(trail, name_of(1, 6))
@@ -139,7 +141,7 @@ async def test_a_gap_is_named(source: Source, trail: Trail, monkeypatch: pytest.
 
 
 async def test_a_gap_before_a_new_timeline_is_named(
-    source: Source, trail: Trail, monkeypatch: pytest.MonkeyPatch
+    source: Source, trail: ArchiveFollower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "GAP_AFTER", 0.0)
     source.stores(1, 5)
@@ -150,7 +152,7 @@ async def test_a_gap_before_a_new_timeline_is_named(
     assert (await trail.report()).gap == name_of(1, 6)
 
 
-async def test_closed_it_gives_nothing(source: Source, trail: Trail) -> None:
+async def test_closed_it_gives_nothing(source: Source, trail: ArchiveFollower) -> None:
     source.stores(1, 5)
     trail.closed = True
     assert not await gives(trail, name_of(1, 5))
@@ -162,12 +164,14 @@ async def test_another_folder_gives_nothing_and_says_so(tmp_path: Path, system: 
     source.stores(1, 5)
     if system is None:
         del source.store.objects[ownership.OWNER]
-    trail = Trail(lambda: source.vault, lambda: system or SYSTEM, tmp_path / "spool", prefetch=0)
+    trail = ArchiveFollower(lambda: source.vault, lambda: system or SYSTEM, tmp_path / "spool", prefetch=0)
     assert not await gives(trail, name_of(1, 5))
     assert words in (await trail.report()).error
 
 
-async def test_a_refusal_is_told_from_an_outage(source: Source, trail: Trail, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_refusal_is_told_from_an_outage(
+    source: Source, trail: ArchiveFollower, monkeypatch: pytest.MonkeyPatch
+) -> None:
     source.stores(1, 5)
     monkeypatch.setattr(source.vault, "get", _refuse)
     assert not await gives(trail, name_of(1, 5))
@@ -190,7 +194,7 @@ def _refuse(_: object) -> None:
 async def test_where_a_new_timeline_took_over_it_is_not_at_its_end(source: Source, tmp_path: Path) -> None:
     """Which timelines there are is read every 10 s only."""
     source.stores(1, 5)
-    trail = Trail(lambda: source.vault, lambda: SYSTEM, tmp_path / "spool", prefetch=0)
+    trail = ArchiveFollower(lambda: source.vault, lambda: SYSTEM, tmp_path / "spool", prefetch=0)
     assert await gives(trail, name_of(1, 5))
     source.begins(2, (1, 6 * SEGMENT + 100))
     source.stores(2, 6)
@@ -204,7 +208,7 @@ async def test_a_key_that_was_corrected_is_read_again(source: Source, tmp_path: 
     monkeypatch.setattr(module, "LINE_EVERY", 0.0)
     source.stores(1, 5)
     given = [vault(source.store, keys=()), source.vault]
-    trail = Trail(lambda: given.pop(0), lambda: SYSTEM, tmp_path / "spool", prefetch=0)
+    trail = ArchiveFollower(lambda: given.pop(0), lambda: SYSTEM, tmp_path / "spool", prefetch=0)
     assert not await gives(trail, name_of(1, 5))
     assert "give its key" in (await trail.report()).error
     assert await gives(trail, name_of(1, 5))
@@ -237,25 +241,28 @@ def test_a_first_timeline_has_no_line() -> None:
 @pytest.mark.parametrize(
     ("facts", "waits"),
     [
-        (Rest(streams=True, asked=0.0), False),
-        (Rest(streams=False, asked=5.0), True),  # it still gives
-        (Rest(streams=False, asked=5.0, ended=6.0), True),  # by what it said before
-        (Rest(streams=False, asked=5.0, ended=4.0), False),
-        (Rest(streams=False, asked=50.0, failing=1e9), True),
-        (Rest(streams=False, asked=61.0, failing=1e9), False),  # it went with the source
-        (Rest(streams=False, asked=1e6, failing=1.0), True),  # it may come back
-        (Rest(streams=False, asked=1e6), True),  # much is left
-        (Rest(streams=False, asked=1e6, failing=1e6, refusal="wrong key"), True),  # what is refused did not go
-        (Rest(streams=True, asked=0.0, failing=1e6, refusal="wrong key"), False),
-        (Rest(streams=False, asked=1e6, left=True), True),
-        (Rest(streams=False, asked=1e6, failing=1e6, left=True), False),
+        (FollowerProgress(streams=True, asked=0.0), False),
+        (FollowerProgress(streams=False, asked=5.0), True),  # it still gives
+        (FollowerProgress(streams=False, asked=5.0, ended=6.0), True),  # by what it said before
+        (FollowerProgress(streams=False, asked=5.0, ended=4.0), False),
+        (FollowerProgress(streams=False, asked=50.0, failing=1e9), True),
+        (FollowerProgress(streams=False, asked=61.0, failing=1e9), False),  # it went with the source
+        (FollowerProgress(streams=False, asked=1e6, failing=1.0), True),  # it may come back
+        (FollowerProgress(streams=False, asked=1e6), True),  # much is left
+        (
+            FollowerProgress(streams=False, asked=1e6, failing=1e6, refusal="wrong key"),
+            True,
+        ),  # what is refused did not go
+        (FollowerProgress(streams=True, asked=0.0, failing=1e6, refusal="wrong key"), False),
+        (FollowerProgress(streams=False, asked=1e6, left=True), True),
+        (FollowerProgress(streams=False, asked=1e6, failing=1e6, left=True), False),
     ],
 )
-def test_a_forced_promotion_takes_what_the_archive_has(facts: Rest, *, waits: bool) -> None:
+def test_a_forced_promotion_takes_what_the_archive_has(facts: FollowerProgress, *, waits: bool) -> None:
     assert bool(rest(facts)) is waits
 
 
 def test_a_refusal_is_said_with_the_way_out() -> None:
-    said = rest(Rest(streams=False, asked=1.0, refusal="The key is wrong."))
+    said = rest(FollowerProgress(streams=False, asked=1.0, refusal="The key is wrong."))
     assert "it can't be read: The key is wrong. Correct that, or" in said
     assert said.endswith("take replica.source.archive out of the spec")

@@ -16,7 +16,7 @@ from matriarch.archive.config import ArchiveConfig
 from matriarch.archive.keyring import Keyring
 from matriarch.archive.main import make_vault
 from matriarch.backup.keys import Kek
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
@@ -224,7 +224,7 @@ def test_a_limit_is_for_what_its_process_is_for(
     """An instance sends no faster, and its own recovery waits for nothing; a Restore reads no faster."""
     waited: list[float] = []
 
-    class Counting(Stop):
+    class Counting(StopFlag):
         def sleep(self, seconds: float) -> None:
             waited.append(seconds)
 

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from matriarch.agent import archiving as module
-from matriarch.agent.archiving import Archiving, config_for
-from matriarch.agent.config import ArchiveWish, ClusterConfig
+from matriarch.agent.archiving import ArchiverProcess, config_for
+from matriarch.agent.config import ArchiveSettings, ClusterConfig
 from matriarch.api.database_cluster import DatabaseCluster
 from matriarch.api.defaults import fill
 from matriarch.api.stores import EncryptionKeyRef
@@ -23,13 +23,13 @@ from matriarch.archive import main as archive_main
 from matriarch.archive.config import ENVIRONMENT, ArchiveConfig
 from matriarch.backup.storespec import ClusterIdentity, GcsStore, LocalStore, ObjectLock, S3Store, StoreSpec
 from matriarch.controller import archive_key, backup_store
-from matriarch.controller.backup_store import Place
+from matriarch.controller.backup_store import StoreLocation
 from matriarch.controller.facts_of import agent
 from matriarch.controller.spec import wish_of
 from matriarch.decide.actions import Apply, CreatePod, Plan
 from matriarch.decide.archive import condition
-from matriarch.decide.facts import Archive, Memory, Ref
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.facts import Archive, Ref, SavedState
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.settings import Archive as Mode
 from matriarch.postgres.settings import ServerSettings, render_main
 from matriarch.resources.archive import keys
@@ -39,7 +39,7 @@ from matriarch.resources.pod import pod, pod_hash
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from cluster_world import world
+from tests.unit.cluster_world import world
 
 S3 = {"bucket": "backups", "prefix": "a/", "endpoint": "https://s3.example", "credentials": {"secretName": "s3"}}
 ARCHIVE = {"stores": [{"name": "main", "s3": S3}], "walArchive": {"store": "main", "maxRate": "20Mi"}}
@@ -102,7 +102,7 @@ def test_a_cluster_with_a_bucket_is_ready_to_archive_without_another_start() -> 
 
 def test_a_cluster_that_asks() -> None:
     b = blueprint(ARCHIVE)
-    assert read(b).archive == ArchiveWish(
+    assert read(b).archive == ArchiveSettings(
         bucket="backups",
         prefix="a",
         region="us-east-1",
@@ -154,7 +154,7 @@ def test_the_archive_has_the_key_of_its_store_and_keeps_those_that_it_had() -> N
 
 def test_while_the_key_is_refused_a_cluster_does_not_begin_to_archive() -> None:
     told = Ref("ConfigMap", "orders-config")
-    plan: Any = Plan((Apply(told), CreatePod("orders-2")), Verdict(Standing.WORKING, "Scaling", ""), Memory())
+    plan: Any = Plan((Apply(told), CreatePod("orders-2")), Verdict(Readiness.WORKING, "Scaling", ""), SavedState())
     for before, left in ((None, 1), (ARCHIVE, 2)):
         published = config(blueprint(before), "orders-1")
         assert published["metadata"]["name"] == told.name
@@ -168,7 +168,7 @@ def test_who_reads_the_archive_has_its_earlier_keys_and_who_reads_another_store_
     status = b.cluster.status.model_copy(update={"archive_keys": [new, old]})
     cluster = b.cluster.model_copy(update={"status": status})
     main, far = b.cluster.spec.backup.stores if b.cluster.spec.backup else ()
-    place = Place(store=main, folder="f", key=old, cluster="orders")
+    place = StoreLocation(store=main, folder="f", key=old, cluster="orders")
     assert backup_store.with_archive(place, cluster).earlier == (new,)
     assert backup_store.with_archive(replace(place, key=new), cluster).earlier == (old,)
     assert backup_store.with_archive(replace(place, key=None), cluster).earlier == ()
@@ -195,7 +195,7 @@ def test_a_bucket_at_google() -> None:
     assert told == StoreSpec(
         gcs=GcsStore(bucket="acme-backups", prefix="a", project="acme", credentials="/etc/matriarch/archive-store")
     )
-    place = Place(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")  # type: ignore[union-attr]
+    place = StoreLocation(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")  # type: ignore[union-attr]
     assert backup_store.spec(place) == StoreSpec(gcs=GcsStore(bucket="acme-backups", prefix="a/f", project="acme"))
     assert backup_store.address(place) == "gs://acme-backups/a/f"
     assert [(f.secret, dict(f.files)) for f in backup_store.store_files(place)] == [("gcs", {"key.json": "key.json"})]
@@ -216,7 +216,7 @@ def test_the_archiver_locks_what_it_stores_and_never_has_the_right_to_delete() -
     assert wish is not None
     assert wish.lock == ("COMPLIANCE", 45)
     assert "s3-delete" not in json.dumps(pod(b, "orders-1", "claim"))
-    place = Place(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")  # type: ignore[union-attr]
+    place = StoreLocation(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")  # type: ignore[union-attr]
     for_jobs = backup_store.spec(place).s3
     assert for_jobs is not None
     assert for_jobs.lock == ObjectLock(mode="COMPLIANCE", days=45)
@@ -273,7 +273,7 @@ def test_what_an_agent_says_of_its_archive() -> None:
     assert agent({}).archive is None
 
 
-def an_instance(tmp_path: Path, wish: ArchiveWish | None) -> Any:
+def an_instance(tmp_path: Path, wish: ArchiveSettings | None) -> Any:
     """As much of an Instance as the task looks at."""
     return SimpleNamespace(
         config=SimpleNamespace(archive=wish, uid="u"),
@@ -308,7 +308,7 @@ async def test_the_agent_keeps_an_archiver(tmp_path: Path, monkeypatch: pytest.M
     assert made.own_folder
     assert ENVIRONMENT.startswith("MATRIARCH_")
     instance = an_instance(tmp_path, wish)
-    archiving = Archiving(instance, str(tmp_path / "s"))
+    archiving = ArchiverProcess(instance, str(tmp_path / "s"))
     task = asyncio.create_task(archiving.keep())
     try:
         await until(lambda: instance.archive is not None and instance.archive["leads"])

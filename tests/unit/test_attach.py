@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from matriarch.decide.attach import Facts, verdict
+from matriarch.decide.attach import AttachFacts, verdict
 from matriarch.decide.lease import LeaseState, Promotion
 from matriarch.decide.member import Member
 from matriarch.postgres.timeline import Switch, WalPosition
@@ -17,8 +17,8 @@ LED = LeaseState(epoch=5, holder=B, bootstrap="orders-1", mode="quorum", voters=
 CLAIMED = replace(LED, epoch=6, promoting=Promotion(4, 3, 3000), claimed=4)
 
 
-def at(timeline: int, lsn: int, **more: object) -> Facts:
-    return replace(Facts(me=A, position=WalPosition(timeline, lsn), lease=LED, promised=5), **more)  # type: ignore[arg-type]
+def at(timeline: int, lsn: int, **more: object) -> AttachFacts:
+    return replace(AttachFacts(me=A, position=WalPosition(timeline, lsn), lease=LED, promised=5), **more)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
@@ -57,5 +57,5 @@ def at(timeline: int, lsn: int, **more: object) -> Facts:
         ),
     ],
 )
-def test_verdict(facts: Facts, kind: str) -> None:
+def test_verdict(facts: AttachFacts, kind: str) -> None:
     assert verdict(facts).kind == kind, verdict(facts)

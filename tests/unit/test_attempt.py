@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.agent.postgres.attempt import Attempt
+from matriarch.agent.postgres.attempt import BackgroundQuery
 
 LOGIN = b"R\0\0\0\x08\0\0\0\0" + b"Z\0\0\0\x05I"
 DONE = b"C\0\0\0\rSELECT 1\0"
@@ -42,7 +42,7 @@ def test_outcome(tmp_path: Path, said: bytes, hangs_up: bool, outcome: bool | No
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(path))
         server.listen()
-        with closing(Attempt(path, WORDS, "SELECT 1")) as attempt:
+        with closing(BackgroundQuery(path, WORDS, "SELECT 1")) as attempt:
             assert attempt.outcome() is None
             session, _ = server.accept()
             assert session.recv(4096) == (
@@ -71,10 +71,10 @@ def test_a_server_that_hangs_up_before_it_was_asked_is_heard(tmp_path: Path, mon
                 session.close()
 
         monkeypatch.setattr(socket, "socket", Slow)
-        with closing(Attempt(path, WORDS, "SELECT 1")) as attempt:
+        with closing(BackgroundQuery(path, WORDS, "SELECT 1")) as attempt:
             assert attempt.outcome() is True
 
 
 def test_nobody_listens(tmp_path: Path) -> None:
     with pytest.raises(OSError, match="No such file"):
-        Attempt(tmp_path / "s", WORDS, "SELECT 1")
+        BackgroundQuery(tmp_path / "s", WORDS, "SELECT 1")

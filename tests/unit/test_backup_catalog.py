@@ -17,22 +17,22 @@ import pytest
 from matriarch.archive.maintenance import tend
 from matriarch.backup import backup, catalog, expire, intact, names, opening, ownership
 from matriarch.backup.format import canonical
-from matriarch.backup.jobspec import BackupTask, TendTask
+from matriarch.backup.jobspec import BackupTask, MaintenanceTask
 from matriarch.backup.keys import Dek, Kek, PrivateKey
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.manifest import object_context, write
 from matriarch.backup.manifestbody import Details, Physical, Section
 from matriarch.backup.pipeline import unpack
 from matriarch.backup.reasons import Reason
-from matriarch.backup.store import Exists
-from matriarch.backup.storespec import ExpectedStore, LocalStore, Retention, Seen
+from matriarch.backup.store import ObjectExists
+from matriarch.backup.storespec import ExpectedStore, KnownManifest, LocalStore, Retention
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 from tests.unit.stored_backups import KEY, SYSTEM, add, files, ids, let_open, store
 
 __all__ = ["store"]
 
 
-def test_a_catalogue_does_not_hold_what_every_backup_says_of_its_tables(store: Local) -> None:
+def test_a_catalogue_does_not_hold_what_every_backup_says_of_its_tables(store: LocalDirectory) -> None:
     """Else a Job's memory would end with so many backups, and with it the deletions that make them fewer."""
     tables = tuple(Section(kind="database", database=f"tenant_{n}", offset=n, size=n) for n in range(2000))
     for age in range(20):
@@ -53,7 +53,7 @@ def test_a_catalogue_does_not_hold_what_every_backup_says_of_its_tables(store: L
         opening.open_manifest(store, known.manifests[0], [])
 
 
-def test_what_is_written_is_read(store: Local) -> None:
+def test_what_is_written_is_read(store: LocalDirectory) -> None:
     manifest = add(store, 1, text=b"-- text\n" * 500_000)
     again = catalog.find(store, "latest")
     assert again == manifest
@@ -64,7 +64,7 @@ def test_what_is_written_is_read(store: Local) -> None:
     assert b"roles" not in manifest.raw  # the details are sealed
 
 
-def test_manifests_are_a_chain(store: Local) -> None:
+def test_manifests_are_a_chain(store: LocalDirectory) -> None:
     first, second = add(store, 3), add(store, 2)
     catalog.delete_backup(store, second)
     third = add(store, 1)
@@ -72,20 +72,22 @@ def test_manifests_are_a_chain(store: Local) -> None:
     assert [m.body.previous for m in (first, second, third)] == [None, first.sha256, second.sha256]
 
 
-def test_the_data_of_manifests_that_are_gone_is_no_leftover(store: Local) -> None:
+def test_the_data_of_manifests_that_are_gone_is_no_leftover(store: LocalDirectory) -> None:
     """Somebody, or a rule of the bucket, emptied a folder: the data is what is left of the backups."""
     made = add(store, 60)
-    known = Seen(id=made.body.id, sha256=made.sha256, sequence=made.body.sequence)
+    known = KnownManifest(id=made.body.id, sha256=made.sha256, sequence=made.body.sequence)
     store.delete(made.key)
     os.utime(Path(store.address) / made.body.object.path, (0, 0))
     for expected in (None, ExpectedStore(), ExpectedStore(head=known)):
         assert catalog.sweep(store, intact.lacking(store, expected)) == []
     other = add(store, 1)
-    now = ExpectedStore(head=Seen(id=other.body.id, sha256=other.sha256, sequence=other.body.sequence), accepted=9)
+    now = ExpectedStore(
+        head=KnownManifest(id=other.body.id, sha256=other.sha256, sequence=other.body.sequence), accepted=9
+    )
     assert catalog.sweep(store, intact.lacking(store, now)) == [made.body.object.path]
 
 
-def test_a_key_slot_that_was_damaged_in_the_store_makes_no_backup_a_forgery(store: Local) -> None:
+def test_a_key_slot_that_was_damaged_in_the_store_makes_no_backup_a_forgery(store: LocalDirectory) -> None:
     made = add(store, 1)
     new = Kek.of(b"n" * 32)
     let_open(store, made, KEY, new)
@@ -98,12 +100,12 @@ def test_a_key_slot_that_was_damaged_in_the_store_makes_no_backup_a_forgery(stor
 
 
 def test_another_attempt_does_not_clear_the_name_of_a_backup_that_cannot_be_read(
-    store: Local, monkeypatch: pytest.MonkeyPatch
+    store: LocalDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     made = add(store, 1)
     name = names.parse(made.body.name)
     assert name is not None
-    request = backup.Request(store=store, servers=[], prefer="primary", key=KEY, task=BackupTask(name=str(name)))
+    request = backup.BackupRequest(store=store, servers=[], prefer="primary", key=KEY, task=BackupTask(name=str(name)))
     found = backup._finished(request, name)
     assert found is not None
     assert found.body == made.body
@@ -120,13 +122,13 @@ def test_another_attempt_does_not_clear_the_name_of_a_backup_that_cannot_be_read
     "owner",
     [b"", b"no", b"[]", b'"s"', b'{"cluster":"x","system_identifier":"8"}', b'{"system_identifier":[' + b"[" * 9999],
 )
-def test_an_owner_s_mark_that_says_nothing_stops_everything(store: Local, owner: bytes) -> None:
+def test_an_owner_s_mark_that_says_nothing_stops_everything(store: LocalDirectory, owner: bytes) -> None:
     store.put(ownership.OWNER, owner)
     with pytest.raises(Corrupt, match="damaged"):
         expire.retain(store, [KEY], Retention(days=1), SYSTEM)
 
 
-def forge(store: Local, key: str | None = None, **claims: Any) -> None:
+def forge(store: LocalDirectory, key: str | None = None, **claims: Any) -> None:
     """An old backup in the clear that somebody without a key made up: what it claims is in no object."""
     made = add(store, 400, key=None)
     store.delete(made.key)
@@ -140,13 +142,13 @@ PHYSICAL = Physical(
 )  # fmt: skip
 
 
-def test_the_look_at_a_store_counts_what_the_key_does_not_open(store: Local) -> None:
+def test_the_look_at_a_store_counts_what_the_key_does_not_open(store: LocalDirectory) -> None:
     old, new = Kek.of(b"o" * 32), PrivateKey(b"p" * 32)
     _, slotted, *_ = (add(store, age, key=key) for age, key in ((4, old), (3, old), (2, KEY), (1, None)))
     let_open(store, slotted, old, KEY)
 
     def others(*keys: Kek) -> dict[str, int]:
-        return tend(store, keys, TendTask(expected=ExpectedStore())).other_keys
+        return tend(store, keys, MaintenanceTask(expected=ExpectedStore())).other_keys
 
     assert others(KEY) == {old.id: 1}
     assert others(new.public) == {old.id: 2, KEY.id: 1}
@@ -155,7 +157,9 @@ def test_the_look_at_a_store_counts_what_the_key_does_not_open(store: Local) -> 
 
 @pytest.mark.parametrize("physical", [None, PHYSICAL])
 @pytest.mark.parametrize("path", ["x", "wal/x", "wal/00000001/x", "manifests/x", "keys/x", "owner.json", "logical/x"])
-def test_a_forged_manifest_deletes_nothing_of_others(store: Local, path: str, physical: Physical | None) -> None:
+def test_a_forged_manifest_deletes_nothing_of_others(
+    store: LocalDirectory, path: str, physical: Physical | None
+) -> None:
     """Who may only write to the store must not have the deleting identity do the rest."""
     add(store, 60)
     add(store, 1)
@@ -168,7 +172,7 @@ def test_a_forged_manifest_deletes_nothing_of_others(store: Local, path: str, ph
     assert files(store) == before
 
 
-def test_a_forged_manifest_of_another_s_id_or_data_key_deletes_neither_data_nor_slots(store: Local) -> None:
+def test_a_forged_manifest_of_another_s_id_or_data_key_deletes_neither_data_nor_slots(store: LocalDirectory) -> None:
     real, newest = add(store, 2), add(store, 1)
     let_open(store, real, KEY, Kek.of(b"n" * 32))
     before = files(store)
@@ -183,7 +187,7 @@ def test_a_forged_manifest_of_another_s_id_or_data_key_deletes_neither_data_nor_
     assert before <= files(store)
 
 
-def test_a_manifest_lies_where_its_number_and_id_say(store: Local) -> None:
+def test_a_manifest_lies_where_its_number_and_id_say(store: LocalDirectory) -> None:
     real = add(store, 1)
     store.put(f"manifests/x/{real.key}", real.raw)
     (broken,) = catalog.read_catalog(store).broken
@@ -191,13 +195,15 @@ def test_a_manifest_lies_where_its_number_and_id_say(store: Local) -> None:
 
 
 @pytest.mark.parametrize("finished", ["", "yesterday", "2026-01-01T00:00:00"])
-def test_a_manifest_that_says_no_moment_is_damaged(store: Local, finished: str) -> None:
+def test_a_manifest_that_says_no_moment_is_damaged(store: LocalDirectory, finished: str) -> None:
     forge(store, finished=finished)
     assert len(catalog.read_catalog(store).broken) == 1
 
 
 @pytest.mark.parametrize("body", ["s", 7, ["a"], None, True])
-def test_a_manifest_of_something_else_is_damaged_although_its_digest_is_right(store: Local, body: object) -> None:
+def test_a_manifest_of_something_else_is_damaged_although_its_digest_is_right(
+    store: LocalDirectory, body: object
+) -> None:
     """The digest needs no key: whoever may write to the store can write such a thing."""
     digest = hashlib.sha256(canonical(body)).hexdigest()
     store.put("manifests/0000000009-k3vq7m2xw4.json", canonical({"body": body, "hmac": None, "sha256": digest}))
@@ -205,7 +211,7 @@ def test_a_manifest_of_something_else_is_damaged_although_its_digest_is_right(st
     assert "damaged" in str(broken.error)
 
 
-def test_a_damaged_manifest_freezes(store: Local) -> None:
+def test_a_damaged_manifest_freezes(store: LocalDirectory) -> None:
     old, new = add(store, 60), add(store, 1)
     path = Path(store.address) / new.key
     path.write_bytes(path.read_bytes().replace(b'"rows":0', b'"rows":1'))
@@ -216,7 +222,7 @@ def test_a_damaged_manifest_freezes(store: Local) -> None:
     assert old.body.id in ids(store)
 
 
-def test_another_s_prefix_is_left_alone(store: Local) -> None:
+def test_another_s_prefix_is_left_alone(store: LocalDirectory) -> None:
     add(store, 60)
     add(store, 1)
     with pytest.raises(Refused) as error:
@@ -228,23 +234,23 @@ def test_another_s_prefix_is_left_alone(store: Local) -> None:
         ownership.claim(store, None, SYSTEM, "now")
 
 
-def test_an_upload_never_replaces(store: Local) -> None:
+def test_an_upload_never_replaces(store: LocalDirectory) -> None:
     manifest = add(store, 1)
     upload = store.upload(manifest.body.object.path, estimate=0)
     upload.write(b"other")
-    with pytest.raises(Exists):
+    with pytest.raises(ObjectExists):
         upload.finish()
     upload.abort()
     assert store.size(manifest.body.object.path) == manifest.body.object.stored_size
 
 
-def test_keys_of_a_store_stay_inside_it(store: Local) -> None:
+def test_keys_of_a_store_stay_inside_it(store: LocalDirectory) -> None:
     for key in ("../x", "a/../../x", "/etc/x", "a//b", ""):
         with pytest.raises(MatriarchError):
             store.get(key)
 
 
-def test_colons_where_a_file_system_has_none(store: Local, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_colons_where_a_file_system_has_none(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     """FAT and SMB: percent-encoded there, and read back under the real name."""
     import errno
 
@@ -256,14 +262,14 @@ def test_colons_where_a_file_system_has_none(store: Local, monkeypatch: pytest.M
         touch(self, *args, **more)
 
     monkeypatch.setattr(Path, "touch", fat)
-    there = Local(LocalStore(path=store.address))
+    there = LocalDirectory(LocalStore(path=store.address))
     manifest = add(there, 1)
     assert [p.name for p in (Path(store.address) / "logical").iterdir()] == [manifest.body.file.replace(":", "%3A")]
     assert [e.key for e in there.list("logical")] == [manifest.body.object.path]
     assert catalog.find(there, "latest") == manifest
 
 
-def test_a_full_volume_is_told_by_what_makes_room(store: Local, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_volume_is_told_by_what_makes_room(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorter rules do not: retention waits for a good backup, and there is no room for one."""
     import errno
 
@@ -278,7 +284,7 @@ def test_a_full_volume_is_told_by_what_makes_room(store: Local, monkeypatch: pyt
 
 
 @pytest.mark.parametrize("which", [(), ("--quick",)])
-def test_backups_are_read_at_the_rate_that_was_asked_for(store: Local, which: tuple[str, ...]) -> None:
+def test_backups_are_read_at_the_rate_that_was_asked_for(store: LocalDirectory, which: tuple[str, ...]) -> None:
     add(store, 1, text=b"-- text\n" * (4 << 17))
     command = [sys.executable, "-m", "matriarch.cli.main", "verify", "--store", store.address, "--max-rate", "1Mi"]
     environment = {**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": KEY.secret.hex()}

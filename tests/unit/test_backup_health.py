@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup.jobresult import Result, TendResult
+from matriarch.backup.jobresult import MaintenanceResult, Result
 from matriarch.backup.reasons import Reason
-from matriarch.backup.storespec import Seen
+from matriarch.backup.storespec import KnownManifest
 from matriarch.controller import backup_health, objectives, store_status, store_tending
 from matriarch.controller.backup_around import gather
 from matriarch.controller.backup_reconcile import reconcile_cluster_backups
@@ -87,7 +87,7 @@ async def tended(there: Namespace, day: int, *, gaps: tuple[int, ...], newest: i
             told = there.task().tend
             assert told is not None
             lost = tuple(f"{number} follows one that is gone." for number in gaps if number > told.expected.accepted)
-            found = TendResult(backups=3, head=Seen(id="abc", sha256="ab", sequence=newest), lost=lost)
+            found = MaintenanceResult(backups=3, head=KnownManifest(id="abc", sha256="ab", sequence=newest), lost=lost)
             there.end_job(Result(ok=True, task="tend", reason=Reason.COMPLETED, message="Done.", tend=found))
     del there.found["Job", next(name for kind, name in there.found if kind == "Job")]
     return entry

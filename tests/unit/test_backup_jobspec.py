@@ -22,7 +22,7 @@ SPEC = JobSpec(
     keys=("orders-backup-key",),
     server=jobspec.ServerSpec(hosts=("orders-ro", "orders-rw"), prefer="standby"),
     backup=jobspec.BackupTask(schedule="nightly"),
-    report=jobspec.Report(kind="Backup", namespace="prod", name="nightly", uid="u-2"),
+    report=jobspec.ProgressTarget(kind="Backup", namespace="prod", name="nightly", uid="u-2"),
 )
 
 

@@ -9,13 +9,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.backup import names
-from matriarch.backup.names import BackupName, Known, find
+from matriarch.backup.names import BackupCandidate, BackupName, find
 from matriarch.errors import Refused
 
 A = BackupName(datetime(2024, 1, 15, 2, 0, 0, tzinfo=UTC), "abc234defg")
 B = BackupName(datetime(2024, 1, 15, 12, 34, 56, 789000, tzinfo=UTC), "k3vq7m2xw4")
 C = BackupName(datetime(2024, 1, 16, 2, 0, 0, tzinfo=UTC), "zzzzzzzzzz")
-ALL = [Known(B, "nightly"), Known(A, None), Known(C, "by-hand")]
+ALL = [BackupCandidate(B, "nightly"), BackupCandidate(A, None), BackupCandidate(C, "by-hand")]
 
 
 def test_the_name_is_the_requirement_s() -> None:
@@ -64,7 +64,7 @@ def test_what_names_none(wanted: str, reason: str) -> None:
 def test_two_are_never_guessed_between() -> None:
     twin = BackupName(B.started, "k3vqqqqqqq")
     with pytest.raises(Refused, match="names 2 backups") as error:
-        find("backup-2024-01-15-k3v", [*ALL, Known(twin, None)])
+        find("backup-2024-01-15-k3v", [*ALL, BackupCandidate(twin, None)])
     assert error.value.reason == "BackupAmbiguous"
     with pytest.raises(Refused, match="no complete backup"):
         find("latest", [])
@@ -75,4 +75,4 @@ def test_a_name_says_what_it_was_made_of(moment: datetime, compressed: bool, enc
     started = moment.replace(tzinfo=UTC, microsecond=moment.microsecond // 1000 * 1000)
     name = BackupName(started, names.new_id())
     assert names.parse(name.file(compressed=compressed, encrypted=encrypted)) == name
-    assert find(name.id, [Known(name, None), *ALL]) == name
+    assert find(name.id, [BackupCandidate(name, None), *ALL]) == name

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from matriarch.backup.progress import Tracker, duration, size
+from matriarch.backup.progress import ProgressTracker, duration, size
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ def test_durations(seconds: float, text: str) -> None:
 def test_a_step_begins_at_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     now = [100.0]
     monkeypatch.setattr("matriarch.backup.progress.time.monotonic", lambda: now[0])
-    tracker = Tracker()
+    tracker = ProgressTracker()
     tracker.step("Dumping", bytes_total=100 << 20, tables_total=4)
     tracker.read()
     now[0] += 2

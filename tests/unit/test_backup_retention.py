@@ -15,9 +15,9 @@ import pytest
 
 from matriarch.backup import catalog, expire
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import JobSpec, TendTask
+from matriarch.backup.jobspec import JobSpec, MaintenanceTask
 from matriarch.backup.keys import Dek, Kek, PrivateKey
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.manifest import write
 from matriarch.backup.manifestbody import Details
 from matriarch.backup.reasons import Reason
@@ -30,7 +30,7 @@ from tests.unit.stored_backups import KEY, SYSTEM, add, files, ids, let_open, st
 __all__ = ["store"]
 
 
-def test_retention_keeps_what_the_rules_say_and_deletes_the_rest_whole(store: Local) -> None:
+def test_retention_keeps_what_the_rules_say_and_deletes_the_rest_whole(store: LocalDirectory) -> None:
     old, middle, new = add(store, 60), add(store, 20), add(store, 1)
     let_open(store, old, KEY, Kek.of(b"n" * 32))
     done = expire.retain(store, [KEY], Retention(days=2), SYSTEM)
@@ -40,20 +40,20 @@ def test_retention_keeps_what_the_rules_say_and_deletes_the_rest_whole(store: Lo
     assert expire.retain(store, [KEY], Retention(days=2), SYSTEM).deleted == ()
 
 
-def test_retention_freezes_by_a_clock_that_is_far_ahead_of_the_operator_s(store: Local) -> None:
+def test_retention_freezes_by_a_clock_that_is_far_ahead_of_the_operator_s(store: LocalDirectory) -> None:
     add(store, 60), add(store, 0)
     done = expire.retain(store, [KEY], Retention(count=1, asked="2020-01-01T00:00:00Z"), SYSTEM)
     assert done.deleted == ()
     assert "set the clocks" in (done.frozen or "")
 
 
-def announced_ago(store: Local, hours: float) -> None:
+def announced_ago(store: LocalDirectory, hours: float) -> None:
     """As if all that is announced had been so long ago."""
     for path in (Path(store.address) / expire.MARKS).rglob("*.json"):
         os.utime(path, (time := path.stat().st_mtime - hours * 3600, time))
 
 
-def test_what_goes_is_announced_first_and_stays_whole_while_it_waits(store: Local) -> None:
+def test_what_goes_is_announced_first_and_stays_whole_while_it_waits(store: LocalDirectory) -> None:
     old, _ = add(store, 60), add(store, 1)
     rules = Retention(days=1, grace_hours=24)
     for _ in range(2):
@@ -68,7 +68,7 @@ def test_what_goes_is_announced_first_and_stays_whole_while_it_waits(store: Loca
     assert not [f for f in files(store) if f.startswith(expire.MARKS)]
 
 
-def test_a_rule_or_a_pin_that_keeps_it_again_takes_the_announcement_back(store: Local) -> None:
+def test_a_rule_or_a_pin_that_keeps_it_again_takes_the_announcement_back(store: LocalDirectory) -> None:
     old, _ = add(store, 60), add(store, 1)
     rules = Retention(days=1, grace_hours=24)
     for kept in (replace(rules, days=90), replace(rules, pinned=(old.body.id,)), replace(rules, dry_run=True)):
@@ -81,13 +81,13 @@ def test_a_rule_or_a_pin_that_keeps_it_again_takes_the_announcement_back(store: 
         store.delete(f"{expire.MARKS}/-/{old.body.id}.json")
 
 
-def test_a_pin_by_the_record_s_name_holds(store: Local) -> None:
+def test_a_pin_by_the_record_s_name_holds(store: LocalDirectory) -> None:
     pinned, old, _ = add(store, 60, resource="nightly-1"), add(store, 50, resource="nightly-2"), add(store, 1)
     assert expire.retain(store, [KEY], Retention(days=1, pinned=("nightly-1",)), SYSTEM).deleted == (old.body.id,)
     assert pinned.body.id in ids(store)
 
 
-def test_each_schedule_announces_its_own(store: Local) -> None:
+def test_each_schedule_announces_its_own(store: LocalDirectory) -> None:
     nightly, weekly = (add(store, 60, schedule=name) for name in ("nightly", "weekly"))
     for name in ("nightly", "weekly"):
         add(store, 1, schedule=name)
@@ -99,7 +99,7 @@ def test_each_schedule_announces_its_own(store: Local) -> None:
     assert deleted == [(nightly.body.id,), (weekly.body.id,)]
 
 
-def test_nothing_goes_while_another_cluster_keeps_its_backups_here(store: Local) -> None:
+def test_nothing_goes_while_another_cluster_keeps_its_backups_here(store: LocalDirectory) -> None:
     """A replica cluster may have its source's name, namespace and store, and has its system identifier."""
     old, _ = add(store, 60, key=None), add(store, 1, key=None)
 
@@ -108,7 +108,7 @@ def test_nothing_goes_while_another_cluster_keeps_its_backups_here(store: Local)
         where = StoreSpec(local=LocalStore(path=store.address))
         return asyncio.run(Job(JobSpec(cluster=cluster, store=where, **task)).run())
 
-    assert job("uid-a", task="tend", tend=TendTask(expected=ExpectedStore())).ok
+    assert job("uid-a", task="tend", tend=MaintenanceTask(expected=ExpectedStore())).ok
     for uid, other in (("uid-b", "uid-a"), ("uid-a", "uid-b")):
         done = job(uid, task="retain", retain=Retention(days=1))
         assert (done.ok, done.deleted) == (True, ())
@@ -119,7 +119,7 @@ def test_nothing_goes_while_another_cluster_keeps_its_backups_here(store: Local)
     assert job("uid-b", task="retain", retain=Retention(days=1)).deleted == (old.body.id,)
 
 
-def test_a_dry_run_deletes_nothing_and_says_what_would_go(store: Local) -> None:
+def test_a_dry_run_deletes_nothing_and_says_what_would_go(store: LocalDirectory) -> None:
     old, _ = add(store, 60), add(store, 1)
     before = files(store)
     done = expire.retain(store, [KEY], Retention(days=1, dry_run=True), SYSTEM)
@@ -128,7 +128,7 @@ def test_a_dry_run_deletes_nothing_and_says_what_would_go(store: Local) -> None:
 
 
 @pytest.mark.parametrize("harm", ["cut", "gone", "forged"])
-def test_a_damaged_newest_backup_does_not_push_out_the_last_good_one(store: Local, harm: str) -> None:
+def test_a_damaged_newest_backup_does_not_push_out_the_last_good_one(store: LocalDirectory, harm: str) -> None:
     good, bad = add(store, 60), add(store, 40)
     path = Path(store.address) / bad.body.object.path
     if harm == "cut":
@@ -147,7 +147,7 @@ def test_a_damaged_newest_backup_does_not_push_out_the_last_good_one(store: Loca
 
 @pytest.mark.parametrize("reason", [Reason.CREDENTIALS_REFUSED, Reason.STORE_REFUSED])
 def test_a_store_that_refuses_one_request_does_not_have_the_newest_backup_deleted(
-    store: Local, monkeypatch: pytest.MonkeyPatch, reason: Reason
+    store: LocalDirectory, monkeypatch: pytest.MonkeyPatch, reason: Reason
 ) -> None:
     """Whichever request it is: what can't be read is not known to be bad."""
     older, newest = add(store, 60), add(store, 1)
@@ -169,7 +169,7 @@ def test_a_store_that_refuses_one_request_does_not_have_the_newest_backup_delete
     assert older.body.id not in ids(store)
 
 
-def test_only_the_schedule_s_own_are_counted(store: Local) -> None:
+def test_only_the_schedule_s_own_are_counted(store: LocalDirectory) -> None:
     nightly = [add(store, age, schedule="nightly") for age in (3, 2, 1)]
     hand = add(store, 400)
     done = expire.retain(store, [KEY], Retention(count=2, schedule="nightly"), SYSTEM)
@@ -177,14 +177,14 @@ def test_only_the_schedule_s_own_are_counted(store: Local) -> None:
     assert hand.body.id in ids(store)
 
 
-def test_pinned_and_proven_stay(store: Local) -> None:
+def test_pinned_and_proven_stay(store: LocalDirectory) -> None:
     pinned, proven, plain, _ = (add(store, age) for age in (90, 80, 70, 1))
     rules = Retention(days=1, pinned=(pinned.body.id,), verified=(proven.body.id,))
     assert expire.retain(store, [KEY], rules, SYSTEM).deleted == (plain.body.id,)
 
 
 @pytest.mark.parametrize("more", [{"key": None}, {"key": Kek.of(b"x" * 32)}, {"tables": 0}])
-def test_newer_backups_that_prove_nothing_push_no_good_one_out(store: Local, more: dict[str, Any]) -> None:
+def test_newer_backups_that_prove_nothing_push_no_good_one_out(store: LocalDirectory, more: dict[str, Any]) -> None:
     real = [add(store, age, tables=40) for age in (9, 8, 7)]
     newer = [add(store, age, **more) for age in (3, 2, 1)]
     catalog.delete_backup(store, newer[1])
@@ -192,28 +192,28 @@ def test_newer_backups_that_prove_nothing_push_no_good_one_out(store: Local, mor
     assert expire.retain(store, [KEY], Retention(count=2), SYSTEM).deleted == (real[0].body.id,)
 
 
-def test_with_a_key_that_only_writes_its_own_are_counted(store: Local) -> None:
+def test_with_a_key_that_only_writes_its_own_are_counted(store: LocalDirectory) -> None:
     pair = PrivateKey(b"p" * 32)
     old, _, _ = (add(store, age, key=pair.public) for age in (3, 2, 1))
     add(store, 0, key=None)
     assert expire.retain(store, [pair.public], Retention(count=2), SYSTEM).deleted == (old.body.id,)
 
 
-def test_one_that_no_key_opens_is_not_the_last_good_one(store: Local) -> None:
+def test_one_that_no_key_opens_is_not_the_last_good_one(store: LocalDirectory) -> None:
     real, _ = add(store, 2), add(store, 1, key=None)
     with pytest.raises(Refused) as error:
         expire.delete(store, [real.body.id], [KEY], allow_last_good=False)
     assert error.value.reason == "LastGoodBackup"
 
 
-def test_so_many_at_once_and_no_more(store: Local, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_so_many_at_once_and_no_more(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(expire, "AT_ONCE", 2)
     made = [add(store, age) for age in (90, 80, 70, 60, 1)]
     assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == tuple(m.body.id for m in made[:2])
     assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == tuple(m.body.id for m in made[2:4])
 
 
-def test_the_last_good_one_is_not_deleted_unasked(store: Local) -> None:
+def test_the_last_good_one_is_not_deleted_unasked(store: LocalDirectory) -> None:
     one, two = add(store, 2), add(store, 1)
     path = Path(store.address) / one.body.object.path
     path.write_bytes(b"")
@@ -225,13 +225,13 @@ def test_the_last_good_one_is_not_deleted_unasked(store: Local) -> None:
     assert expire.delete(store, ["latest"], [KEY], allow_last_good=True) == (two.body.id,)
 
 
-def test_a_backup_of_an_older_key_is_no_reason_to_delete_it(store: Local) -> None:
+def test_a_backup_of_an_older_key_is_no_reason_to_delete_it(store: LocalDirectory) -> None:
     old = add(store, 60, key=Kek.of(b"o" * 32))
     assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == ()
     assert ids(store) == [old.body.id]
 
 
-def test_a_deletion_that_died_is_taken_back_once_the_backup_is_kept(store: Local) -> None:
+def test_a_deletion_that_died_is_taken_back_once_the_backup_is_kept(store: LocalDirectory) -> None:
     """With its tombstone the backup's loss would pass for a deletion, and nothing could build on it."""
     pinned, begun, _ = add(store, 60), add(store, 2), add(store, 1)
     for manifest in (pinned, begun):

@@ -11,10 +11,10 @@ from matriarch.backup.reasons import Reason
 from matriarch.controller.backup_status import backup_status
 from matriarch.decide.backups import BackupPlan
 from matriarch.decide.jobs import Phase
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 
 NOW = datetime(2026, 3, 1, 2, 10, tzinfo=UTC)
-DONE = BackupPlan(phase=Phase.COMPLETE, verdict=Verdict(Standing.READY, "Completed", "It holds all."), finished=True)
+DONE = BackupPlan(phase=Phase.COMPLETE, verdict=Verdict(Readiness.READY, "Completed", "It holds all."), finished=True)
 MADE = BackupResult(
     id="k3vq7m2xw4", name="backup-2026-03-01T02:00:00.000Z-k3vq7m2xw4.sql.gz.enc", sequence=1,
     started="2026-03-01T02:00:00.000Z", finished="2026-03-01T02:09:00.000Z", size=1, stored_size=1, location="s3://b/x",

@@ -13,13 +13,13 @@ from hypothesis import strategies as st
 from matriarch.decide.backup_health import HealthFacts, backup_health
 from matriarch.decide.backups import BackupFacts, ClusterFacts, OtherBackup, plan_backup, refused
 from matriarch.decide.jobs import MAX_JOBS, JobFacts, JobState, Need, Phase, Result
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 
 NOW = datetime(2026, 3, 1, 2, tzinfo=UTC)
 MINUTE, HOUR, DAY = timedelta(minutes=1), timedelta(hours=1), timedelta(days=1)
 FILE = "backup-2026-03-01T02:00:00.000Z-abc123.sql.gz.enc"
 CLUSTER = ClusterFacts(uid="c1", deleting=False, ready_instances=3, refusal=None, restoring=None, safety_backup=None)
-NO_STORE = Verdict(Standing.STALLED, "NoStore", "The cluster has no store: set spec.backup.stores.")
+NO_STORE = Verdict(Readiness.STALLED, "NoStore", "The cluster has no store: set spec.backup.stores.")
 SECRET = Need(
     kind="Secret",
     name="s3",
@@ -108,7 +108,7 @@ def test_the_name_is_written_down_before_a_job_is_made() -> None:
 )
 def test_what_is_missing_is_said_before_a_job_exists_and_waited_for(given: Any, reason: str, says: str) -> None:
     plan = plan_backup(facts(**given))
-    assert (plan.phase, plan.verdict.standing, plan.verdict.reason) == (Phase.PENDING, Standing.WORKING, reason)
+    assert (plan.phase, plan.verdict.standing, plan.verdict.reason) == (Phase.PENDING, Readiness.WORKING, reason)
     assert says in plan.verdict.message
     assert plan.requeue
     assert not plan.begin
@@ -116,7 +116,7 @@ def test_what_is_missing_is_said_before_a_job_exists_and_waited_for(given: Any, 
     waits, patience = ("created", 24 * HOUR) if reason == "RestoreInProgress" else ("lacks_since", HOUR)
     assert plan_backup(facts(**given, **{waits: NOW - patience})).phase is Phase.PENDING
     late = plan_backup(facts(**given, **{waits: NOW - patience - MINUTE}))
-    assert (late.phase, late.verdict.standing, late.verdict.reason) == (Phase.FAILED, Standing.STALLED, reason)
+    assert (late.phase, late.verdict.standing, late.verdict.reason) == (Phase.FAILED, Readiness.STALLED, reason)
 
 
 @pytest.mark.parametrize(
@@ -129,7 +129,7 @@ def test_what_waiting_cannot_mend_fails_at_once(cluster: ClusterFacts, reason: s
 
 
 def test_what_was_done_before_is_not_done_again() -> None:
-    plan = plan_backup(facts(cluster=None, again=Verdict(Standing.STALLED, "Recreated", "It was made before.")))
+    plan = plan_backup(facts(cluster=None, again=Verdict(Readiness.STALLED, "Recreated", "It was made before.")))
     assert (plan.phase, plan.verdict.reason, plan.finished) == (Phase.FAILED, "Recreated", True)
 
 
@@ -262,7 +262,7 @@ def test_what_the_job_s_end_means(given: Any, phase: Phase, reason: str) -> None
     assert plan.verdict.message.endswith((".", "Unavailable"))
 
 
-NO_MEMBER = Verdict(Standing.WORKING, "NoMember", "None is ready to be read.")
+NO_MEMBER = Verdict(Readiness.WORKING, "NoMember", "None is ready to be read.")
 
 
 def test_a_job_that_nobody_takes_holds_up_others_for_an_hour() -> None:
@@ -274,7 +274,7 @@ def test_a_job_that_nobody_takes_holds_up_others_for_an_hour() -> None:
     gone = {"physical": True, "job_seen": False, "cluster": replace(CLUSTER, no_member=NO_MEMBER)}
     assert plan_backup(running(**gone)).lacks_since == NOW
     assert plan_backup(running(**gone, lacks_since=NOW - 2 * HOUR)).verdict == replace(
-        NO_MEMBER, standing=Standing.STALLED
+        NO_MEMBER, standing=Readiness.STALLED
     )
 
 

@@ -15,7 +15,7 @@ from matriarch.controller.backup_reconcile import reconcile_cluster_backups
 from matriarch.controller.queue import Key
 from matriarch.controller.schedule_reconcile import reconcile_schedule
 from matriarch.kube.client import Object
-from matriarch.resources.drilljob import DrillVolume, DrillWish, drill_job
+from matriarch.resources.drilljob import DrillJobTemplate, DrillVolume, drill_job
 from tests.unit.backups_namespace import NOW, OFTEN, Namespace, backup, cluster, make, schedule
 from tests.unit.test_job import WISH
 
@@ -201,7 +201,7 @@ async def test_a_retention_that_waits_learns_of_a_pin(phase: str, pinned: tuple[
 async def test_a_drill_s_volume_goes_soon_once_its_result_is_known(storage_class: str | None, stays: int) -> None:
     volume = DrillVolume(size="5Gi", needed=1, storage_class=storage_class)
     found = schedule(**OFTEN)
-    job = drill_job(replace(WISH, name="drill", owner=found), DrillWish(timeout=600, volume=volume))
+    job = drill_job(replace(WISH, name="drill", owner=found), DrillJobTemplate(timeout=600, volume=volume))
     found["status"]["drill"] = {"active": {"backup": "b0", "job": "drill", "startedAt": "2026-03-10T02:00:00Z"}}
     there = Namespace(cluster(), found, backup(0), job)
     await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), there.env())

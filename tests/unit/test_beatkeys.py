@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.agent.beatkeys import BeatKeys
+from matriarch.agent.beatkeys import HeartbeatKeys
 from matriarch.agent.clock import SECOND
 
 OLD, NEW = b"a" * 32, b"b" * 32
@@ -15,7 +15,7 @@ OLD, NEW = b"a" * 32, b"b" * 32
 def test_a_change_of_key(tmp_path: Path) -> None:
     file = tmp_path / "heartbeat.key"
     file.write_text(OLD.hex() + "\n")
-    keys = BeatKeys(str(file))
+    keys = HeartbeatKeys(str(file))
     assert keys.speaking(0) is None
     assert keys.accepted(0) == ()
     assert keys.read(0) == ""
@@ -34,7 +34,7 @@ def test_a_change_of_key(tmp_path: Path) -> None:
 def test_a_key_that_cannot_be_read_leaves_the_former_in_force(tmp_path: Path, text: str | None) -> None:
     file = tmp_path / "heartbeat.key"
     file.write_text(OLD.hex())
-    keys = BeatKeys(str(file))
+    keys = HeartbeatKeys(str(file))
     keys.read(0)
     if text is None:
         file.unlink()

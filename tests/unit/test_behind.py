@@ -7,12 +7,12 @@ import threading
 import pytest
 
 from matriarch.backup import behind
-from matriarch.backup.behind import Behind
+from matriarch.backup.behind import BackgroundWriter
 
 
 def test_all_in_order_and_done_at_the_end() -> None:
     seen: list[int] = []
-    work = Behind(seen.append, "test")
+    work = BackgroundWriter(seen.append, "test")
     for number in range(100):
         work.put(number)
     work.finish()
@@ -22,7 +22,7 @@ def test_all_in_order_and_done_at_the_end() -> None:
 
 def test_what_was_never_fed_has_no_thread() -> None:
     before = threading.active_count()
-    work = Behind(print, "test")
+    work = BackgroundWriter(print, "test")
     assert threading.active_count() == before
     work.finish()
 
@@ -36,7 +36,7 @@ def test_it_holds_no_more_than_its_bound() -> None:
         begun.set()
         assert go.wait(10)
 
-    work = Behind(slow, "test")
+    work = BackgroundWriter(slow, "test")
 
     def feed() -> None:
         for number in range(100):
@@ -61,7 +61,7 @@ def test_a_failure_reaches_whoever_feeds_and_holds_up_nobody(at: int) -> None:
         if number == at:
             raise OSError("no space")
 
-    work = Behind(fail, "test")
+    work = BackgroundWriter(fail, "test")
 
     def feed() -> None:
         for number in range(100):

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from matriarch.agent import candidate
-from matriarch.agent.candidate import NotNow
+from matriarch.agent.candidate import ElectionDeferred
 from matriarch.agent.instance import Instance
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
@@ -103,17 +103,17 @@ class Field(Herd):
         wait, failures = random.random() / 100, 0
         while not self.elected.done():
             await asyncio.sleep(wait)
-            answer = candidate.suspicion(one, others_answering=1)
+            answer = candidate.should_start_election(one, others_answering=1)
             wait = candidate.next_look(answer, leads=False)
             if not answer.yes:
                 one.asked_to_stand, failures = None, 0
                 continue
             pause = 0.3
             try:
-                if await candidate.stand(one) is not None:
+                if await candidate.run_election(one) is not None:
                     self._won(one.env.instance)
                     continue
-            except NotNow as e:
+            except ElectionDeferred as e:
                 pause = e.wait
             except MatriarchError:
                 pause = 0.2

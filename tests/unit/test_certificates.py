@@ -12,13 +12,13 @@ from hypothesis import strategies as st
 
 from matriarch import pki
 from matriarch.controller import certify
-from matriarch.controller.view import View
+from matriarch.controller.view import ClusterView
 from matriarch.decide.certificates import (
     AUTHORITY_LIFE,
     LEAF_LIFE,
     PUBLISHED,
-    Authority,
     Certificate,
+    CertificateAuthority,
     Leaf,
     Step,
     plan_certificates,
@@ -34,8 +34,8 @@ def certificate(name: str, issuer: str, made: datetime, life: timedelta) -> Cert
     return Certificate(name, name, issuer, HOSTS, made, made + life)
 
 
-def authority(made: datetime = NOW) -> Authority:
-    return Authority(certificate("ca1", "", made, AUTHORITY_LIFE), usable=True)
+def authority(made: datetime = NOW) -> CertificateAuthority:
+    return CertificateAuthority(certificate("ca1", "", made, AUTHORITY_LIFE), usable=True)
 
 
 def leaf(made: datetime = NOW, issuer: str = "ca1", **more: object) -> Leaf:
@@ -77,7 +77,7 @@ def test_a_new_authority_in_place_of_a_deleted_one_is_published_before_it_signs(
     lost = plan_certificates(None, [leaf(), Leaf("new", HOSTS)], NOW)
     assert (lost.authority, lost.issue, lost.refresh) == (Step.MAKE, ("new",), ("orders-1-tls",))
     former = authority(NOW - LEAF_LIFE).current
-    made = Authority(certificate("ca2", "", NOW, AUTHORITY_LIFE), usable=True, previous=former)
+    made = CertificateAuthority(certificate("ca2", "", NOW, AUTHORITY_LIFE), usable=True, previous=former)
     known = leaf(bundle=frozenset({"ca1", "ca2"}), made=NOW - timedelta(days=70))
     soon = plan_certificates(made, [known], NOW + PUBLISHED / 2)
     assert (soon.authority, soon.issue, soon.refresh) == (None, (), ())
@@ -86,7 +86,7 @@ def test_a_new_authority_in_place_of_a_deleted_one_is_published_before_it_signs(
 
 
 def test_an_authority_that_is_deleted_twice_in_a_day_leaves_what_certificates_rest_on() -> None:
-    view = View({}, NOW, blueprint(), None, {}, {})  # type: ignore[arg-type]  # no facts are asked for
+    view = ClusterView({}, NOW, blueprint(), None, {}, {})  # type: ignore[arg-type]  # no facts are asked for
     first, second = (pki.make_authority("orders", "prod", NOW) for _ in range(2))
     mine = pki.issue(first, "orders-1", ["orders-1"], NOW, server=True)
     data = {"tls.crt": mine.certificate, "ca.crt": second.certificate + first.certificate, "heartbeat.key": "h"}
@@ -109,7 +109,7 @@ class Rotation:
 
     now: datetime = NOW
     serial: int = 1
-    ca: Authority = field(default_factory=authority)
+    ca: CertificateAuthority = field(default_factory=authority)
     secrets: dict[str, Leaf] = field(default_factory=dict)
     seen: dict[str, Leaf] = field(default_factory=dict)
 

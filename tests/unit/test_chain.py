@@ -11,10 +11,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.decide.chain import (
-    Candidate,
-    Full,
-    Source,
-    Stretch,
+    FullBackup,
+    ParentCandidate,
+    SourceServer,
+    WalRange,
     chain_of,
     children_first,
     choose_parent,
@@ -26,8 +26,10 @@ from matriarch.decide.chain import (
 from matriarch.decide.retention import BackupFact, RetentionPolicy, plan_retention
 from matriarch.postgres.timeline import Switch
 
-PARENT = Candidate(id="p", system="7", timeline=1, start=1000, stop=1500, increments=0, encrypted=True, checksums=True)
-SOURCE = Source(system="7", timeline=1, line=(), start=3000, reached=3000, encrypted=True, checksums=True)
+PARENT = ParentCandidate(
+    id="p", system="7", timeline=1, start=1000, stop=1500, increments=0, encrypted=True, checksums=True
+)
+SOURCE = SourceServer(system="7", timeline=1, line=(), start=3000, reached=3000, encrypted=True, checksums=True)
 SECOND = replace(SOURCE, timeline=2, line=(Switch(2, 1, 2000),))
 
 
@@ -52,46 +54,46 @@ SECOND = replace(SOURCE, timeline=2, line=(Switch(2, 1, 2000),))
         pytest.param({"start": 3001, "stop": 3002}, replace(SOURCE, reached=4000), "older than it", id="checkpoint"),
     ],
 )
-def test_what_is_built_on(parent: dict[str, object], source: Source, why: str | None) -> None:
+def test_what_is_built_on(parent: dict[str, object], source: SourceServer, why: str | None) -> None:
     candidate = replace(PARENT, **parent)  # type: ignore[arg-type]
     found = choose_parent([candidate], source, 6)
     if why is None:
         assert found == candidate
     else:
-        assert isinstance(found, Full)
+        assert isinstance(found, FullBackup)
         assert why in found.because
 
 
 def test_an_older_one_that_fits_is_taken_and_none_at_all_is_said() -> None:
     stray = replace(PARENT, id="stray", timeline=9)
     assert choose_parent([stray, PARENT], SOURCE, 6) == PARENT
-    assert choose_parent([], SOURCE, 6) == Full("There is no physical backup in the store to build on.")
+    assert choose_parent([], SOURCE, 6) == FullBackup("There is no physical backup in the store to build on.")
 
 
 def test_the_wal_in_between_follows_the_line() -> None:
-    assert needed(PARENT, SOURCE) == (Stretch(1, 1000, 3000),)
-    assert needed(PARENT, SECOND) == (Stretch(1, 1000, 2000), Stretch(2, 2000, 3000))
+    assert needed(PARENT, SOURCE) == (WalRange(1, 1000, 3000),)
+    assert needed(PARENT, SECOND) == (WalRange(1, 1000, 2000), WalRange(2, 2000, 3000))
     third = replace(SOURCE, timeline=5, line=(Switch(2, 1, 2000), Switch(5, 2, 2500)))
-    assert needed(PARENT, third) == (Stretch(1, 1000, 2000), Stretch(2, 2000, 2500), Stretch(5, 2500, 3000))
+    assert needed(PARENT, third) == (WalRange(1, 1000, 2000), WalRange(2, 2000, 2500), WalRange(5, 2500, 3000))
     on_two = replace(PARENT, timeline=2, start=2100, stop=2200)
-    assert needed(on_two, third) == (Stretch(2, 2100, 2500), Stretch(5, 2500, 3000))
+    assert needed(on_two, third) == (WalRange(2, 2100, 2500), WalRange(5, 2500, 3000))
     assert needed(replace(PARENT, start=3000), SOURCE) == ()
 
 
 def test_summaries_have_to_cover_everything() -> None:
-    wanted = (Stretch(1, 1000, 2000), Stretch(2, 2000, 3000))
-    first, second = Stretch(1, 900, 1600), Stretch(1, 1600, 2000)
-    third = Stretch(2, 2000, 3000)
-    assert covering(wanted, [third, Stretch(1, 3, 900), second, first]) == (first, second, third)
-    assert covering(wanted, [first, third]) == Stretch(1, 1600, 2000)
-    assert covering(wanted, [first, second]) == Stretch(2, 2000, 3000)
-    assert covering(wanted, [first, Stretch(1, 1601, 2000), third]) == Stretch(1, 1600, 2000)
+    wanted = (WalRange(1, 1000, 2000), WalRange(2, 2000, 3000))
+    first, second = WalRange(1, 900, 1600), WalRange(1, 1600, 2000)
+    third = WalRange(2, 2000, 3000)
+    assert covering(wanted, [third, WalRange(1, 3, 900), second, first]) == (first, second, third)
+    assert covering(wanted, [first, third]) == WalRange(1, 1600, 2000)
+    assert covering(wanted, [first, second]) == WalRange(2, 2000, 3000)
+    assert covering(wanted, [first, WalRange(1, 1601, 2000), third]) == WalRange(1, 1600, 2000)
     assert covering((), []) == ()
 
 
-def told(*ends: int, digest: str = "a") -> dict[Stretch, str]:
+def told(*ends: int, digest: str = "a") -> dict[WalRange, str]:
     """Summaries that follow each other, with the digest of the last one."""
-    pieces = [Stretch(1, start, end) for start, end in pairwise(ends)]
+    pieces = [WalRange(1, start, end) for start, end in pairwise(ends)]
     return {piece: digest if piece == pieces[-1] else "a" for piece in pieces}
 
 
@@ -99,9 +101,9 @@ def told(*ends: int, digest: str = "a") -> dict[Stretch, str]:
     ("before", "now", "where"),
     [
         pytest.param(told(1, 5, 9), told(1, 5, 9), None, id="the same"),
-        pytest.param(told(1, 5, 9), told(1, 5, 9, digest="b"), Stretch(1, 5, 9), id="other pages"),
-        pytest.param(told(1, 5, 9), told(1, 6, 9), Stretch(1, 5, 9), id="another checkpoint"),
-        pytest.param(told(5, 9), told(5, 9, digest="b"), Stretch(1, 5, 9), id="the only one"),
+        pytest.param(told(1, 5, 9), told(1, 5, 9, digest="b"), WalRange(1, 5, 9), id="other pages"),
+        pytest.param(told(1, 5, 9), told(1, 6, 9), WalRange(1, 5, 9), id="another checkpoint"),
+        pytest.param(told(5, 9), told(5, 9, digest="b"), WalRange(1, 5, 9), id="the only one"),
         pytest.param(told(1, 5, 9), told(4, 9), None, id="a server that began in between"),
         pytest.param(told(4, 9), told(1, 5, 9), None, id="the other one did"),
         pytest.param(told(1, 5, 9), told(9, 12), None, id="too old to be there"),
@@ -109,19 +111,19 @@ def told(*ends: int, digest: str = "a") -> dict[Stretch, str]:
     ],
 )
 def test_a_history_is_known_by_its_summaries(
-    before: dict[Stretch, str], now: dict[Stretch, str], where: Stretch | None
+    before: dict[WalRange, str], now: dict[WalRange, str], where: WalRange | None
 ) -> None:
     assert parted(before, now) == where
 
 
 @given(st.lists(st.tuples(st.integers(0, 20), st.integers(1, 20)), max_size=8), st.integers(0, 20), st.integers(1, 20))
 def test_covering_is_all_or_names_a_hole(pieces: list[tuple[int, int]], start: int, length: int) -> None:
-    there = [Stretch(1, a, a + n) for a, n in pieces]
-    wanted = Stretch(1, start, start + length)
+    there = [WalRange(1, a, a + n) for a, n in pieces]
+    wanted = WalRange(1, start, start + length)
     found = covering([wanted], there)
     covered = {n for s in there for n in range(s.start, s.end)}
     inside = set(range(wanted.start, wanted.end))
-    if isinstance(found, Stretch):
+    if isinstance(found, WalRange):
         assert found.start in inside - covered
     else:
         assert inside <= {n for s in found for n in range(s.start, s.end)}

@@ -10,7 +10,7 @@ import pytest
 
 from matriarch.controller.cluster_figures import figures
 from matriarch.controller.env import Env
-from matriarch.controller.feed import Feed
+from matriarch.controller.feed import EventHandlers
 from matriarch.controller.metrics import METRICS, Metrics
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.reconcile import RECONCILERS, resync
@@ -42,7 +42,7 @@ def seen(monkeypatch: pytest.MonkeyPatch) -> dict[tuple[str, str], Any]:
 
 
 async def show(body: dict[str, Any], kind: str = "MODIFIED") -> None:
-    await Feed(lambda key, seconds: None, ["DatabaseCluster"], ("", ""))._resource({"type": kind}, body)
+    await EventHandlers(lambda key, seconds: None, ["DatabaseCluster"], ("", ""))._resource({"type": kind}, body)
 
 
 def test_conditions_and_figures_of_a_cluster() -> None:

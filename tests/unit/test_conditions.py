@@ -14,38 +14,38 @@ from hypothesis import strategies as st
 from matriarch.controller import facts_of
 from matriarch.decide.assessment import HOPELESS_AFTER, LOST_AFTER, assess
 from matriarch.decide.conditions import Condition, conditions, of_cluster, standing
-from matriarch.decide.facts import Facts, Illness, Memory, Pod
+from matriarch.decide.facts import ClusterSnapshot, Pod, ReplicaFault, SavedState
 from matriarch.decide.growth import not_grown, size_text
 from matriarch.decide.lease import Loss
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.timeline import WalPosition
 from matriarch.resources.names import RESTART
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from cluster_world import START, World, names, world
+from tests.unit.cluster_world import START, World, names, world
 
 
 def ready(count: int = 3, **wish: object) -> World:
     w = world(count, **wish)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     return w
 
 
 @pytest.mark.parametrize(
     ("stands", "expected"),
     [
-        (Standing.READY, {"Ready": "True"}),
-        (Standing.WORKING, {"Ready": "False", "Reconciling": "True"}),
-        (Standing.STALLED, {"Ready": "False", "Stalled": "True"}),
+        (Readiness.READY, {"Ready": "True"}),
+        (Readiness.WORKING, {"Ready": "False", "Reconciling": "True"}),
+        (Readiness.STALLED, {"Ready": "False", "Stalled": "True"}),
     ],
 )
-def test_reconciling_and_stalled_exclude_each_other(stands: Standing, expected: dict[str, str]) -> None:
+def test_reconciling_and_stalled_exclude_each_other(stands: Readiness, expected: dict[str, str]) -> None:
     assert {c.type: c.status for c in standing(Verdict(stands, "Why", "What."))} == expected
 
 
-@given(st.sampled_from(list(Standing)), st.sampled_from(list(Standing)))
-def test_the_time_moves_exactly_with_the_status(first: Standing, second: Standing) -> None:
+@given(st.sampled_from(list(Readiness)), st.sampled_from(list(Readiness)))
+def test_the_time_moves_exactly_with_the_status(first: Readiness, second: Readiness) -> None:
     before = conditions((), standing(Verdict(first, "A", "a")), 1, "2026-01-01T00:00:00Z")
     after = conditions(before, standing(Verdict(second, "B", "b")), 2, "2026-01-02T00:00:00Z")
     old = {c["type"]: c for c in before}
@@ -77,22 +77,22 @@ def test_a_replica_that_is_away_leaves_the_cluster_available_but_not_ready() -> 
     w.unready.add("orders-3")
     w.tick()
     verdict = assess(w.facts(), w.memory, None, w.now)
-    assert (verdict.standing, verdict.reason) == (Standing.WORKING, "InstancesNotReady")
+    assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "InstancesNotReady")
     assert "orders-3" in verdict.message
     assert {c.type: c.status for c in of_cluster(w.facts(), verdict, w.now)}["Available"] == "True"
 
 
 def test_an_agent_that_has_not_seen_the_configuration_is_waited_for() -> None:
     facts = replace(ready(3).facts(), config_generation=2)
-    verdict = assess(facts, Memory(), None, START)
-    assert (verdict.standing, verdict.reason) == (Standing.WORKING, "ApplyingConfiguration")
+    verdict = assess(facts, SavedState(), None, START)
+    assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "ApplyingConfiguration")
 
 
 def test_a_failover_under_way_is_no_reason_for_a_person() -> None:
     w = ready(3)
     del w.pods["orders-1"]
     verdict = assess(w.facts(), w.memory, None, w.now)
-    assert (verdict.standing, verdict.reason) == (Standing.WORKING, "FailingOver")
+    assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "FailingOver")
 
 
 def test_a_lost_quorum_needs_a_person_in_the_end() -> None:
@@ -102,8 +102,8 @@ def test_a_lost_quorum_needs_a_person_in_the_end() -> None:
     memory = replace(w.memory, down_since=now)
     soon = assess(w.facts(), memory, None, now + timedelta(minutes=2))
     late = assess(w.facts(), memory, None, now + HOPELESS_AFTER)
-    assert (soon.standing, soon.reason) == (Standing.WORKING, "QuorumLost")
-    assert (late.standing, late.reason) == (Standing.STALLED, "QuorumLost")
+    assert (soon.standing, soon.reason) == (Readiness.WORKING, "QuorumLost")
+    assert (late.standing, late.reason) == (Readiness.STALLED, "QuorumLost")
     assert "0 of 2 voters" in late.message
 
 
@@ -111,7 +111,7 @@ def test_a_door_that_waits_for_lost_instances_says_how_to_replace_them() -> None
     """After a forced takeover the claims of the others hold their new Pods to a node that is gone."""
     w = ready(3)
 
-    def seen(*, lost: set[str]) -> Facts:
+    def seen(*, lost: set[str]) -> ClusterSnapshot:
         facts = w.facts()
         there = []
         for i in facts.instances:
@@ -124,16 +124,16 @@ def test_a_door_that_waits_for_lost_instances_says_how_to_replace_them() -> None
         return assess(seen(lost=lost), replace(w.memory, down_since=w.now - age), None, w.now)
 
     soon = verdict({"orders-2", "orders-3"}, timedelta(minutes=1))
-    assert (soon.standing, soon.reason) == (Standing.WORKING, "DoorClosed")
+    assert (soon.standing, soon.reason) == (Readiness.WORKING, "DoorClosed")
     late = verdict({"orders-2", "orders-3"}, LOST_AFTER)
-    assert (late.standing, late.reason) == (Standing.STALLED, "DoorClosed")
+    assert (late.standing, late.reason) == (Readiness.STALLED, "DoorClosed")
     assert "`kubectl delete pvc/orders-2 pod/orders-2 pvc/orders-3 pod/orders-3`" in late.message
-    assert verdict({"orders-3"}, HOPELESS_AFTER).standing is Standing.WORKING, "the other one may be copied for hours"
+    assert verdict({"orders-3"}, HOPELESS_AFTER).standing is Readiness.WORKING, "the other one may be copied for hours"
     five = seen(lost={"orders-3"})  # alone after a forced takeover, until as many hold everything as the spec asks
     assert five.lease is not None
     alone = replace(five, lease=replace(five.lease, mode="alone", k=0, voters=()), wish=replace(five.wish, number=2))
     waits = assess(alone, replace(w.memory, down_since=w.now - LOST_AFTER), None, w.now)
-    assert (waits.standing, waits.reason) == (Standing.STALLED, "DoorClosed")
+    assert (waits.standing, waits.reason) == (Readiness.STALLED, "DoorClosed")
 
 
 @pytest.mark.parametrize("count", [1, 3])
@@ -142,7 +142,7 @@ def test_an_operator_that_reaches_nobody_does_not_call_the_primary_lost(count: i
     silent = replace(w.facts(), instances=tuple(replace(i, agent=None) for i in w.facts().instances))
     memory = replace(w.memory, not_ready_since=w.now)
     found = assess(silent, memory, None, w.now + HOPELESS_AFTER)
-    assert (found.standing, found.reason) == (Standing.WORKING, "AgentsUnreachable")
+    assert (found.standing, found.reason) == (Readiness.WORKING, "AgentsUnreachable")
     assert "7443" in found.message
     w.pods["orders-1"] = replace(w.pods["orders-1"], ready=False)
     lost = replace(silent, instances=tuple(replace(i, pod=w.pods[i.name]) for i in silent.instances))
@@ -211,7 +211,7 @@ def test_creation_names_what_it_waits_for() -> None:
     assert all(n in verdict.message for n in names(3))
 
 
-def _told(world_: World, name: str, **said: object) -> Facts:
+def _told(world_: World, name: str, **said: object) -> ClusterSnapshot:
     facts = world_.facts()
     return replace(
         facts,
@@ -226,14 +226,14 @@ def test_a_full_volume_needs_a_person_until_it_grows() -> None:
     w = ready(3)
     facts = _told(w, "orders-1", volume="full", writes_stopped=True, free_bytes=20 << 20, total_bytes=300 << 20)
     verdict = assess(facts, w.memory, None, w.now)
-    assert (verdict.standing, verdict.reason) == (Standing.STALLED, "VolumeFull")
+    assert (verdict.standing, verdict.reason) == (Readiness.STALLED, "VolumeFull")
     assert "spec.storage.size" in verdict.message
     assert "20 of 300 MiB" in verdict.message
     kinds = {c.type: c for c in of_cluster(facts, verdict, w.now)}
     assert (kinds["Available"].status, kinds["VolumePressure"].status) == ("False", "True")
     larger = replace(facts, wish=replace(facts.wish, storage=2 * facts.wish.storage))
     grows = assess(larger, w.memory, None, w.now)
-    assert (grows.standing, grows.reason) == (Standing.WORKING, "VolumeGrowing")
+    assert (grows.standing, grows.reason) == (Readiness.WORKING, "VolumeGrowing")
     # The claim has taken the new size, and the volume has yet to.
     claim = facts_of.claim(
         {
@@ -247,7 +247,7 @@ def test_a_full_volume_needs_a_person_until_it_grows() -> None:
     )  # fmt: skip
     asked = replace(larger, instances=tuple(replace(i, claim=claim) for i in larger.instances))
     still = assess(asked, w.memory, None, w.now)
-    assert (still.standing, still.reason) == (Standing.WORKING, "VolumeGrowing")
+    assert (still.standing, still.reason) == (Readiness.WORKING, "VolumeGrowing")
     assert "FileSystemResizePending: Waiting for a Pod" in still.message
 
 
@@ -267,7 +267,7 @@ def test_a_primary_that_commits_nothing_is_not_available() -> None:
     facts = _told(w, "orders-1", stuck=facts_of.agent({"stuck": "its disk hangs"}).stuck)
     assert facts.serving
     verdict = assess(facts, w.memory, None, w.now)
-    assert (verdict.standing, verdict.reason) == (Standing.WORKING, "NotCommitting")
+    assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "NotCommitting")
     available = {c.type: c for c in of_cluster(facts, verdict, w.now)}["Available"]
     assert (available.status, available.reason) == ("False", "NotCommitting")
     assert available.message == "orders-1 takes no writes: its disk hangs."
@@ -281,7 +281,7 @@ def test_a_volume_that_may_not_grow_is_told_with_the_way_back_and_hides_nothing(
     stands = assess(facts, w.memory, None, w.now)
     said = "only dynamically provisioned pvc can be resized and the storageclass ... must support resize"
     told = not_grown(facts, stands, "orders-1", "slow", said)
-    assert (told.standing, told.reason) == (Standing.STALLED, "VolumeNotGrown")
+    assert (told.standing, told.reason) == (Readiness.STALLED, "VolumeNotGrown")
     assert "class slow does not let volumes grow" in told.message
     assert f"Put {size_text(claimed)} back" in told.message
     assert {c.type: c.status for c in of_cluster(facts, told, w.now)}["Available"] == "True"
@@ -292,14 +292,14 @@ def test_a_volume_that_may_not_grow_is_told_with_the_way_back_and_hides_nothing(
     assert "back" not in told.message, "none can shrink"
     assert "Set allowVolumeExpansion: true" in told.message
     assert "because exceeded quota." in not_grown(facts, stands, "orders-1", "slow", "exceeded quota").message
-    moves = Verdict(Standing.WORKING, "RollingUpdate", "Restarting orders-2.")
+    moves = Verdict(Readiness.WORKING, "RollingUpdate", "Restarting orders-2.")
     assert not_grown(facts, moves, "orders-1", "slow", said).reason == "RollingUpdate"
 
     full = _told(w, "orders-1", volume="full", writes_stopped=True, free_bytes=20 << 20, total_bytes=300 << 20)
     full = replace(full, wish=facts.wish)
     told = not_grown(full, assess(full, w.memory, None, w.now), "orders-1", "slow", said)
-    assert (told.standing, told.reason) == (Standing.STALLED, "VolumeFull")
-    for verdict in (told, Verdict(Standing.WORKING, "Forbidden", "Something else was refused.")):
+    assert (told.standing, told.reason) == (Readiness.STALLED, "VolumeFull")
+    for verdict in (told, Verdict(Readiness.WORKING, "Forbidden", "Something else was refused.")):
         available = {c.type: c for c in of_cluster(full, verdict, w.now)}["Available"]
         assert available.status == "False"
         assert "is full" in available.message
@@ -309,13 +309,13 @@ def test_a_replica_that_is_repaired_is_told() -> None:
     w = ready(3)
     verdict = assess(w.facts(), w.memory, None, w.now)
     assert {c.type: c.status for c in of_cluster(w.facts(), verdict, w.now)}["ReplicasHealthy"] == "True"
-    facts = _told(w, "orders-2", illness=Illness("WalMissing", "its WAL is gone", "clone", "in turn"))
+    facts = _told(w, "orders-2", illness=ReplicaFault("WalMissing", "its WAL is gone", "clone", "in turn"))
     found = {c.type: c for c in of_cluster(facts, verdict, w.now)}["ReplicasHealthy"]
     assert (found.status, found.reason) == ("False", "WalMissing")
     assert found.message == "orders-2: its WAL is gone; remedy: clone (in turn)"
 
 
-def _cut_off(w: World, **said: object) -> Facts:
+def _cut_off(w: World, **said: object) -> ClusterSnapshot:
     """The primary serves and has no stream to orders-3."""
     facts = _told(w, "orders-3", streaming=False, **said)
     primary = facts.instances[0].agent
@@ -380,8 +380,8 @@ def test_one_that_is_replaced_late_in_a_long_update_needs_no_repair() -> None:
     assert _replicas_healthy(w.facts(), w) == "False"
 
 
-def _replicas_healthy(facts: Facts, w: World) -> str:
-    verdict = Verdict(Standing.READY, "AllInstancesReady", "")
+def _replicas_healthy(facts: ClusterSnapshot, w: World) -> str:
+    verdict = Verdict(Readiness.READY, "AllInstancesReady", "")
     return {c.type: c.status for c in of_cluster(facts, verdict, w.now)}["ReplicasHealthy"]
 
 
@@ -409,15 +409,15 @@ def test_a_possible_loss_stays_until_somebody_looked_at_it() -> None:
     assert w.lease.holder is not None
     loss = Loss(7, w.lease.holder, WalPosition(1, 3 << 20), WalPosition(1, 1 << 20))
     facts = replace(w.facts(), lease=replace(w.lease, mode="async", k=0, loss=loss))
-    found = {c.type: c for c in of_cluster(facts, Verdict(Standing.READY, "AllInstancesReady", ""), START)}
+    found = {c.type: c for c in of_cluster(facts, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
     assert found["PossibleLoss"].status == "True"
     assert "at least 2 MiB" in found["PossibleLoss"].message
     assert found["SyncDegraded"].status == "True", "the spec asks for quorum"
     seen = replace(facts, wish=replace(facts.wish, loss_seen="7", asynchronous=True))
-    after = {c.type: c for c in of_cluster(seen, Verdict(Standing.READY, "AllInstancesReady", ""), START)}
+    after = {c.type: c for c in of_cluster(seen, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
     assert "PossibleLoss" not in after
     alone = replace(seen, lease=replace(w.lease, mode="alone", voters=(), k=0))
-    told = {c.type: c for c in of_cluster(alone, Verdict(Standing.READY, "AllInstancesReady", ""), START)}
+    told = {c.type: c for c in of_cluster(alone, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
     assert (told["SyncDegraded"].status, told["SyncDegraded"].reason) == ("True", "Alone")
     assert after["SyncDegraded"].status == "False"
 
@@ -429,9 +429,9 @@ def test_a_primary_that_was_lost_after_it_went_on_alone_is_waited_for_and_it_is_
     w.pods = {name: replace(pod, ready=False) for name, pod in w.pods.items()}
     gone = replace(facts, instances=tuple(replace(i, agent=None, pod=w.pods[i.name]) for i in facts.instances))
     for age, stands, reason in (
-        (timedelta(0), Standing.WORKING, "Starting"),
-        (timedelta(minutes=2), Standing.WORKING, "PrimaryMissing"),
-        (HOPELESS_AFTER, Standing.STALLED, "PrimaryMissing"),
+        (timedelta(0), Readiness.WORKING, "Starting"),
+        (timedelta(minutes=2), Readiness.WORKING, "PrimaryMissing"),
+        (HOPELESS_AFTER, Readiness.STALLED, "PrimaryMissing"),
     ):
         verdict = assess(gone, replace(w.memory, down_since=w.now - age), None, w.now)
         assert (verdict.standing, verdict.reason) == (stands, reason)

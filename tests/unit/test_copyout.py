@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from matriarch.backup import copyout
 from matriarch.backup.native import NATIVE
-from matriarch.backup.rowsum import LONG, RowSum, plain
+from matriarch.backup.rowsum import LONG, RowChecksum, plain
 from matriarch.backup.server import Session
 from matriarch.errors import Unavailable
 
@@ -36,11 +36,11 @@ def answer(rows: Sequence[bytes]) -> bytes:  # TAG does not fit: what compares i
     return begin + b"".join(copied) + message(b"c") + message(b"C", TAG) + message(b"Z", READY)
 
 
-def read(raw: bytes, cuts: Sequence[int], take: Callable[[bytes], None], found: RowSum | None = None) -> str:
+def read(raw: bytes, cuts: Sequence[int], take: Callable[[bytes], None], found: RowChecksum | None = None) -> str:
     """Feed a reader with pieces that end at `cuts`; the tag. `found` gets the sum of the rows."""
 
     async def run() -> str:
-        reader = copyout._Reader(found or RowSum(), lambda text: take(bytes(text)))
+        reader = copyout._Reader(found or RowChecksum(), lambda text: take(bytes(text)))
         edges = sorted({*(c % (len(raw) + 1) for c in cuts), len(raw)})
         start = 0
         for edge in edges:
@@ -61,7 +61,7 @@ def awake(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(copyout, "_NAP", 0)
 
 
-def is_summed(found: RowSum, rows: Sequence[bytes]) -> bool:
+def is_summed(found: RowChecksum, rows: Sequence[bytes]) -> bool:
     return (found.rows, found.digest()) == (len(rows), plain([row[:-1] for row in rows]))
 
 
@@ -72,7 +72,7 @@ ROWS = st.lists(st.binary(max_size=300).map(lambda b: b.replace(b"\n", b"\\n") +
 @given(rows=ROWS, cuts=st.lists(st.integers(0, 10_000), max_size=40))
 def test_cut_anywhere(rows: list[bytes], cuts: list[int]) -> None:
     taken: list[bytes] = []
-    found = RowSum()
+    found = RowChecksum()
     assert read(answer(rows), cuts, taken.append, found) == "COPY 3"
     assert b"".join(taken) == b"".join(rows)
     assert is_summed(found, rows)
@@ -89,7 +89,7 @@ def test_every_single_cut() -> None:
 def test_a_row_may_be_longer_than_the_buffer() -> None:
     rows = [b"a\n", b"x" * (3 * copyout._BUFFER + 17) + b"\n", b"b\n"]
     taken: list[bytes] = []
-    found = RowSum()
+    found = RowChecksum()
     read(answer(rows), [], taken.append, found)
     assert b"".join(taken) == b"".join(rows)
     assert max(map(len, taken)) <= copyout._BUFFER
@@ -99,7 +99,7 @@ def test_a_row_may_be_longer_than_the_buffer() -> None:
 @pytest.mark.parametrize("size", [LONG - 1, LONG, LONG + 1, copyout._LARGE - 5, copyout._LARGE, copyout._BUFFER])
 def test_rows_of_every_size_are_summed_up(size: int) -> None:
     rows = [b"a\n", *[b"x" * (size - 1) + b"\n"] * 5, b"\n"]
-    found = RowSum()
+    found = RowChecksum()
     taken: list[bytes] = []
     read(answer(rows), [size, 3 * size + 7], taken.append, found)
     assert b"".join(taken) == b"".join(rows)
@@ -109,7 +109,7 @@ def test_rows_of_every_size_are_summed_up(size: int) -> None:
 def test_rows_are_rows_whatever_they_look_like() -> None:
     """The end of rows, the beginning of others."""
     rows = [b"\\.\n", b"COPY public.t (a, b) FROM stdin;\n", b"1\t2\n"]
-    found = RowSum()
+    found = RowChecksum()
     read(answer(rows), [20], lambda _: None, found)
     assert is_summed(found, rows)
 
@@ -138,7 +138,7 @@ def test_the_server_says_why_it_ends_the_connection() -> None:
     raw = message(b"H") + message(b"d", b"r\n") + message(b"E", b"SFATAL\0C57P01\0Mterminating connection\0\0")
 
     async def run() -> None:
-        reader = copyout._Reader(RowSum(), lambda _: None)
+        reader = copyout._Reader(RowChecksum(), lambda _: None)
         reader.get_buffer(-1)[: len(raw)] = raw
         reader.buffer_updated(len(raw))
         reader.eof_received()
@@ -175,7 +175,7 @@ def copied(wire: Wire) -> int:
     session = cast("Session", SimpleNamespace(transport=wire))
 
     async def run() -> int:
-        rows = RowSum()
+        rows = RowChecksum()
         await copyout.copy(session, "COPY t TO STDOUT", rows, lambda _: None, lambda: None)
         return rows.rows
 
@@ -216,7 +216,7 @@ def test_what_fails_where_the_rows_go_is_what_fails() -> None:
 @pytest.mark.parametrize("error", [None, ConnectionResetError("reset")])
 def test_a_connection_that_ends_is_no_end_of_rows(error: Exception | None) -> None:
     async def run() -> None:
-        reader = copyout._Reader(RowSum(), lambda _: None)
+        reader = copyout._Reader(RowChecksum(), lambda _: None)
         reader.connection_lost(error)
         await reader.tag
 

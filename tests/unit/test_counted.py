@@ -14,7 +14,7 @@ from matriarch.agent.config import ClusterConfig
 from matriarch.agent.status import is_counted, is_ready
 from matriarch.controller import facts_of
 from matriarch.decide import rollout
-from matriarch.decide.facts import Agent, Facts, Instance, Wish
+from matriarch.decide.facts import Agent, ClusterSnapshot, DesiredCluster, Instance
 from matriarch.decide.lease import LeaseState
 from tests.unit.herd import ASYNC, QUORUM, B, C
 
@@ -82,4 +82,4 @@ def test_the_operator_goes_by_what_its_agent_says() -> None:
     assert not facts_of.pod(pod("False", probe=True), agent).ready, "its node is lost"
     assert facts_of.pod(pod("False", probe=False), agent).ready_changed is None, "the hour is its copy's"
     found = Instance("orders-2", "new", facts_of.pod(pod("False", probe=False), agent), None, agent)
-    assert rollout.broken(Facts(Wish("orders", ("orders-1", "orders-2")), (found,)), NOW) == []
+    assert rollout.broken(ClusterSnapshot(DesiredCluster("orders", ("orders-1", "orders-2")), (found,)), NOW) == []

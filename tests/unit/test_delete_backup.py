@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from matriarch.backup import catalog, ownership
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.manifest import Manifest
 from matriarch.backup.storespec import LocalStore
 from matriarch.cli.terminal import Exit
@@ -18,23 +18,23 @@ from tests.unit.test_cli import matriarch
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> Local:
-    found = Local(LocalStore(path=str(tmp_path)))
+def store(tmp_path: Path) -> LocalDirectory:
+    found = LocalDirectory(LocalStore(path=str(tmp_path)))
     ownership.claim(found, None, SYSTEM, "now")
     return found
 
 
 @pytest.fixture
-def made(store: Local) -> list[Manifest]:
+def made(store: LocalDirectory) -> list[Manifest]:
     return [add(store, age) for age in (3, 2, 1)]
 
 
-def delete(store: Local, *words: str) -> subprocess.CompletedProcess[str]:
+def delete(store: LocalDirectory, *words: str) -> subprocess.CompletedProcess[str]:
     key = {"BACKUP_ENCRYPTION_KEY": KEY.secret.hex()}
     return matriarch("delete-backup", "--store", store.address, *words, **key)
 
 
-def test_the_named_one_goes_and_leaves_a_tombstone(store: Local, made: list[Manifest]) -> None:
+def test_the_named_one_goes_and_leaves_a_tombstone(store: LocalDirectory, made: list[Manifest]) -> None:
     done = delete(store, made[0].body.name, "--yes")
     assert (done.returncode, done.stdout) == (0, f"{made[0].body.file} is deleted.\n")
     assert sorted(ids(store)) == sorted(m.body.id for m in made[1:])
@@ -44,14 +44,14 @@ def test_the_named_one_goes_and_leaves_a_tombstone(store: Local, made: list[Mani
     assert (done.returncode, "Traceback" in done.stderr) == (Exit.NOT_FOUND, False)
 
 
-def test_it_asks_first(store: Local, made: list[Manifest]) -> None:
+def test_it_asks_first(store: LocalDirectory, made: list[Manifest]) -> None:
     done = delete(store, made[0].body.id)
     assert (done.returncode, "add --yes" in done.stderr) == (Exit.USAGE, True)  # nobody is there to answer
     assert made[0].body.file in done.stderr
     assert len(ids(store)) == 3
 
 
-def test_the_last_good_one_stays_unless_it_is_said(store: Local, made: list[Manifest]) -> None:
+def test_the_last_good_one_stays_unless_it_is_said(store: LocalDirectory, made: list[Manifest]) -> None:
     names = [m.body.name for m in made]
     done = delete(store, *names, "--yes")
     assert (done.returncode, "[LastGoodBackup]" in done.stderr) == (Exit.DEGRADED, True)

@@ -15,7 +15,7 @@ from matriarch.agent import main
 from matriarch.agent.clock import boottime
 from matriarch.agent.main import Agent
 from matriarch.decide import departure
-from matriarch.decide.departure import AFTER_MOVE, LONGEST, SECOND, Facts, stays
+from matriarch.decide.departure import AFTER_MOVE, LONGEST, SECOND, ShutdownFacts, stays
 
 T = 1000 * SECOND
 
@@ -23,24 +23,27 @@ T = 1000 * SECOND
 @pytest.mark.parametrize(
     ("facts", "wanted"),
     [
-        (Facts(now=T, ended=T, led_here=T, others=2), True),  # clients are still led here
-        (Facts(now=T + SECOND, ended=T, led_here=T + SECOND, others=2), True),
-        (Facts(now=T + AFTER_MOVE - 1, ended=T, led_here=T, others=2), True),  # no more, but some kube-proxy may
-        (Facts(now=T + AFTER_MOVE, ended=T, led_here=T, others=2), False),
-        (Facts(now=T, ended=T, led_here=0, others=2), False),  # it never led
-        (Facts(now=T, ended=T, led_here=T - AFTER_MOVE, others=2), False),
-        (Facts(now=T + LONGEST, ended=T, led_here=T + LONGEST, others=2), False),  # nobody took over
-        (Facts(now=T, ended=T, led_here=T, others=1), False),  # the successor waits for this pod's next start
-        (Facts(now=T, ended=T, led_here=T, others=0), False),
+        (ShutdownFacts(now=T, ended=T, led_here=T, others=2), True),  # clients are still led here
+        (ShutdownFacts(now=T + SECOND, ended=T, led_here=T + SECOND, others=2), True),
+        (
+            ShutdownFacts(now=T + AFTER_MOVE - 1, ended=T, led_here=T, others=2),
+            True,
+        ),  # no more, but some kube-proxy may
+        (ShutdownFacts(now=T + AFTER_MOVE, ended=T, led_here=T, others=2), False),
+        (ShutdownFacts(now=T, ended=T, led_here=0, others=2), False),  # it never led
+        (ShutdownFacts(now=T, ended=T, led_here=T - AFTER_MOVE, others=2), False),
+        (ShutdownFacts(now=T + LONGEST, ended=T, led_here=T + LONGEST, others=2), False),  # nobody took over
+        (ShutdownFacts(now=T, ended=T, led_here=T, others=1), False),  # the successor waits for this pod's next start
+        (ShutdownFacts(now=T, ended=T, led_here=T, others=0), False),
     ],
 )
-def test_it_stays(facts: Facts, wanted: bool) -> None:
+def test_it_stays(facts: ShutdownFacts, wanted: bool) -> None:
     assert stays(facts) is wanted
 
 
 @given(st.integers(0, 20 * SECOND), st.integers(0, 20 * SECOND), st.integers(0, 5))
 def test_staying_has_an_end(since: int, led: int, others: int) -> None:
-    if stays(Facts(now=T + since, ended=T, led_here=T + led, others=others)):
+    if stays(ShutdownFacts(now=T + since, ended=T, led_here=T + led, others=others)):
         assert since < LONGEST
 
 

@@ -13,8 +13,8 @@ import pytest
 from matriarch.backup import catalog, expire, names, ownership
 from matriarch.backup.completing import discard
 from matriarch.backup.directory import objects
-from matriarch.backup.local import Local
-from matriarch.backup.manifest import Whole, object_context, write
+from matriarch.backup.local import LocalDirectory
+from matriarch.backup.manifest import FullManifest, object_context, write
 from matriarch.backup.manifestbody import Details, Part
 from matriarch.backup.names import BackupName
 from matriarch.backup.pipeline import Packer
@@ -23,14 +23,14 @@ from tests.unit.stored_backups import ORIGIN, SYSTEM, add
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> Local:
+def store(tmp_path: Path) -> LocalDirectory:
     (tmp_path / "store").mkdir()
-    found = Local(LocalStore(path=str(tmp_path / "store")))
+    found = LocalDirectory(LocalStore(path=str(tmp_path / "store")))
     ownership.claim(found, None, SYSTEM, "now")
     return found
 
 
-def spread(store: Local, age_days: float) -> Whole:
+def spread(store: LocalDirectory, age_days: float) -> FullManifest:
     """In the clear: three objects that a Job might have made so long ago."""
     finished = datetime.now(UTC) - timedelta(days=age_days)
     name = BackupName(finished, names.new_id())
@@ -55,11 +55,11 @@ def spread(store: Local, age_days: float) -> Whole:
     return made
 
 
-def files(store: Local) -> list[str]:
+def files(store: LocalDirectory) -> list[str]:
     return [e.key for e in store.list("logical")]
 
 
-def test_its_sizes_are_those_of_all_objects(store: Local) -> None:
+def test_its_sizes_are_those_of_all_objects(store: LocalDirectory) -> None:
     made = spread(store, 1)
     (found,) = catalog.read_catalog(store).manifests
     assert found == made.light
@@ -70,20 +70,20 @@ def test_its_sizes_are_those_of_all_objects(store: Local) -> None:
 
 
 @pytest.mark.parametrize("number", range(3))
-def test_it_is_incomplete_without_any_of_them(store: Local, number: int) -> None:
+def test_it_is_incomplete_without_any_of_them(store: LocalDirectory, number: int) -> None:
     made = spread(store, 1)
     store.delete(files(store)[number])
     assert not catalog.is_complete(store, made)
 
 
-def test_retention_takes_all_of_it_and_counts_it_as_good(store: Local) -> None:
+def test_retention_takes_all_of_it_and_counts_it_as_good(store: LocalDirectory) -> None:
     old, new = spread(store, 60), spread(store, 1)
     done = expire.retain(store, [], Retention(days=1), SYSTEM)
     assert (done.deleted, done.kept) == ((old.body.id,), 1)
     assert {key.split("/")[1] for key in files(store)} == {new.body.name}
 
 
-def test_what_a_killed_one_left_is_swept_and_a_whole_one_is_not(store: Local) -> None:
+def test_what_a_killed_one_left_is_swept_and_a_whole_one_is_not(store: LocalDirectory) -> None:
     whole, half = spread(store, 1), spread(store, 1)
     store.delete(half.key)
     upload = store.upload(f"logical/{half.body.name}/000009.copy.gz", estimate=0)  # and one on its way
@@ -101,7 +101,7 @@ def test_what_a_killed_one_left_is_swept_and_a_whole_one_is_not(store: Local) ->
     upload.abort()
 
 
-def test_a_marker_that_was_being_written_when_its_backup_was_killed_is_swept(store: Local) -> None:
+def test_a_marker_that_was_being_written_when_its_backup_was_killed_is_swept(store: LocalDirectory) -> None:
     marker = store.upload(catalog.marker_key("abc"), estimate=0)
     marker.write(b"{")
     assert catalog.sweep(store) == []
@@ -113,7 +113,7 @@ def test_a_marker_that_was_being_written_when_its_backup_was_killed_is_swept(sto
     marker.abort()
 
 
-def test_an_attempt_that_failed_takes_its_own_away_and_nothing_that_counts(store: Local) -> None:
+def test_an_attempt_that_failed_takes_its_own_away_and_nothing_that_counts(store: LocalDirectory) -> None:
     whole, half = spread(store, 1), spread(store, 1)
     store.delete(half.key)
     for made in (whole, half):

@@ -10,12 +10,22 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.decide import doctor
-from matriarch.decide.doctor import LADDERS, SECOND, TIMES, Case, Diagnosis, Signs, Source, diagnose, treat
+from matriarch.decide.doctor import (
+    LADDERS,
+    SECOND,
+    TIMES,
+    Diagnosis,
+    PrimaryReport,
+    RepairHistory,
+    StandbyObservation,
+    diagnose,
+    treat,
+)
 from matriarch.decide.space import Space
 
 NOW = 1000 * SECOND
-SOURCE = Source("there", oldest_lsn=0x3000000, flushed_lsn=0x9000000, others=1)
-WELL = Signs(NOW, "standby", received_lsn=0x8000000, source=SOURCE, voter=True, k=1)
+SOURCE = PrimaryReport("there", oldest_lsn=0x3000000, flushed_lsn=0x9000000, others=1)
+WELL = StandbyObservation(NOW, "standby", received_lsn=0x8000000, source=SOURCE, voter=True, k=1)
 FULL = Space(300 << 20, 1 << 20, 0, "full")
 
 
@@ -23,7 +33,7 @@ def _ago(seconds: float) -> int:
     return NOW - int(seconds * SECOND)
 
 
-ROWS: list[tuple[str, Signs, str | None]] = [
+ROWS: list[tuple[str, StandbyObservation, str | None]] = [
     ("well", WELL, None),
     ("an election: nobody to stream from", replace(WELL, no_stream_since=_ago(300), source=None), None),
     ("must stay as it is (S3)", replace(WELL, no_stream_since=_ago(300), waits=True), None),
@@ -95,7 +105,7 @@ ROWS: list[tuple[str, Signs, str | None]] = [
 
 
 @pytest.mark.parametrize(("what", "signs", "ailment"), ROWS, ids=[r[0] for r in ROWS])
-def test_diagnosis(what: str, signs: Signs, ailment: str | None) -> None:
+def test_diagnosis(what: str, signs: StandbyObservation, ailment: str | None) -> None:
     found = diagnose(signs)
     assert (found.ailment if found else None) == ailment
     assert found is None or len(found.why) > 10
@@ -103,7 +113,7 @@ def test_diagnosis(what: str, signs: Signs, ailment: str | None) -> None:
 
 @pytest.mark.parametrize("ailment", LADDERS)
 def test_remedies_go_from_light_to_heavy_each_once_and_get_their_time(ailment: doctor.Ailment) -> None:
-    found, case, now, begun = Diagnosis(ailment, "why"), Case(), 1e9, []
+    found, case, now, begun = Diagnosis(ailment, "why"), RepairHistory(), 1e9, []
     for _ in range(40):
         treatment = treat(found, case, replace(WELL, frozen_since=_ago(20)), now)
         if treatment.remedy != "wait":
@@ -129,7 +139,7 @@ def test_each_raise_on_the_primary_is_answered_with_a_restart() -> None:
     found = diagnose(signs)
     assert found is not None
     assert found.why == "its replay is paused, for the primary has more max_connections"
-    case, now = Case(), 1e9
+    case, now = RepairHistory(), 1e9
     for _ in range(4):
         assert treat(found, case, signs, now).remedy == "restart"
         case = doctor.noted(case, found, "restart", now)
@@ -152,7 +162,7 @@ def test_a_standby_that_crashes_is_started_with_growing_pauses_until_it_is_a_loo
 
 
 def test_one_that_takes_no_connections_gets_a_moment_and_each_time_the_same() -> None:
-    found, case = Diagnosis("NoConnections", ""), Case()
+    found, case = Diagnosis("NoConnections", ""), RepairHistory()
     assert treat(found, case, replace(WELL, frozen_since=_ago(19)), 1e9).remedy == "wait"
     for _ in range(2):
         assert treat(found, case, replace(WELL, frozen_since=_ago(20)), 1e9).remedy == "carry-on"
@@ -162,20 +172,20 @@ def test_one_that_takes_no_connections_gets_a_moment_and_each_time_the_same() ->
 
 
 def test_another_ailment_begins_at_the_light_end() -> None:
-    case = doctor.noted(Case(), Diagnosis("NoStream", ""), "restart", 1e9)
+    case = doctor.noted(RepairHistory(), Diagnosis("NoStream", ""), "restart", 1e9)
     assert treat(Diagnosis("ReplayStuck", ""), case, WELL, 1e9 + 1).remedy == "end-readers"
 
 
 def test_who_was_well_for_long_begins_anew_but_copies_are_remembered() -> None:
-    case = doctor.clone_finished(doctor.noted(Case(), Diagnosis("NoStream", ""), "attach", 1e9), 1e9)
+    case = doctor.clone_finished(doctor.noted(RepairHistory(), Diagnosis("NoStream", ""), "attach", 1e9), 1e9)
     case = doctor.well(case, 1e9 + 10)
     assert case.tried == ("attach",)
     assert doctor.well(case, 1e9 + 11) == case
-    assert doctor.well(case, 1e9 + 10 + doctor.CLOSED_AFTER) == Case(clones=(1e9,))
+    assert doctor.well(case, 1e9 + 10 + doctor.CLOSED_AFTER) == RepairHistory(clones=(1e9,))
 
 
 def test_copies_have_pauses_and_a_limit_a_day() -> None:
-    case, now, made = Case(), 1e9, []
+    case, now, made = RepairHistory(), 1e9, []
     while now < 1e9 + 3 * doctor.DAY:
         if doctor.clone_pause(case, now) == 0:
             made.append(now - 1e9)
@@ -190,7 +200,7 @@ def test_a_clock_that_was_ahead_holds_nothing_up() -> None:
     """What was written by it lies in the future once the clock is right."""
     year = 365 * doctor.DAY
     found = Diagnosis("NoStream", "")
-    case = doctor.clone_begun(doctor.noted(Case(), found, "attach", 1e9 + year), 1e9 + year)
+    case = doctor.clone_begun(doctor.noted(RepairHistory(), found, "attach", 1e9 + year), 1e9 + year)
     assert treat(found, case, WELL, 1e9 + 15).remedy == "wait"
     case = doctor.by_now(case, 1e9)
     assert treat(found, case, WELL, 1e9 + 15).remedy == "restart-receiver"
@@ -201,7 +211,7 @@ def test_a_clock_that_was_ahead_holds_nothing_up() -> None:
 
 
 def test_copies_that_fail_are_tried_with_growing_pauses_and_do_not_count_as_made() -> None:
-    case, now, tries = Case(), 1e9, []
+    case, now, tries = RepairHistory(), 1e9, []
     for _ in range(9):
         now += doctor.clone_pause(case, now)
         tries.append(now)
@@ -213,7 +223,7 @@ def test_copies_that_fail_are_tried_with_growing_pauses_and_do_not_count_as_made
 
 def test_the_only_voter_that_streams_is_not_taken_away() -> None:
     alone = replace(WELL, source=replace(SOURCE, others=0), replay_still_since=_ago(400))
-    case = Case("ReplayStuck", ("end-readers", "restart"), 1.0)
+    case = RepairHistory("ReplayStuck", ("end-readers", "restart"), 1.0)
     found = Diagnosis("ReplayStuck", "")
     assert treat(found, case, alone, 1e9).remedy == "wait"
     assert treat(found, case, replace(alone, no_stream_since=_ago(1)), 1e9).remedy == "clone"
@@ -232,7 +242,7 @@ def test_the_only_voter_that_streams_is_not_taken_away() -> None:
 )
 def test_nor_is_it_restarted_while_it_acknowledges(ailment: doctor.Ailment, remedy: str) -> None:
     """It would have to replay all that is here before it acknowledges again."""
-    case = Case(ailment, LADDERS[ailment][:1], 1.0)
+    case = RepairHistory(ailment, LADDERS[ailment][:1], 1.0)
     ill = replace(WELL, frozen_since=_ago(60))
     alone = replace(ill, source=replace(SOURCE, others=0))
     assert treat(Diagnosis(ailment, ""), case, alone, 1e9).remedy == remedy
@@ -242,17 +252,17 @@ def test_nor_is_it_restarted_while_it_acknowledges(ailment: doctor.Ailment, reme
 def test_a_voter_that_the_primary_cannot_give_up_is_not_stopped_for_a_copy() -> None:
     """It would stand still for a minute, again and again, while commits wait."""
     case, ill = (
-        Case("NoStream", ("attach", "restart-receiver", "restart"), 1.0),
+        RepairHistory("NoStream", ("attach", "restart-receiver", "restart"), 1.0),
         replace(WELL, no_stream_since=_ago(300)),
     )
     alone = replace(ill, rest=1, source=replace(SOURCE, others=0))
     assert treat(Diagnosis("NoStream", ""), case, alone, 1e9).remedy == "wait"
     assert treat(Diagnosis("NoStream", ""), case, replace(alone, source=SOURCE), 1e9).remedy == "clone"
-    assert treat(Diagnosis("RewindFailed", ""), Case(), alone, 1e9).remedy == "clone", "it can't vote as it is"
+    assert treat(Diagnosis("RewindFailed", ""), RepairHistory(), alone, 1e9).remedy == "clone", "it can't vote as it is"
 
 
 def test_no_copy_from_a_primary_that_does_not_answer() -> None:
-    treatment = treat(Diagnosis("CrashLoop", ""), Case(), replace(WELL, server="stopped", source=None), 1e9)
+    treatment = treat(Diagnosis("CrashLoop", ""), RepairHistory(), replace(WELL, server="stopped", source=None), 1e9)
     assert treatment.remedy == "wait"
     assert "does not answer" in treatment.why
 
@@ -271,7 +281,7 @@ _INSTANT = st.one_of(st.just(0), st.integers(1, NOW))
 
 @given(
     st.builds(
-        Signs,
+        StandbyObservation,
         now=st.just(NOW),
         server=st.sampled_from(["stopped", "starting", "standby"]),
         ends=st.lists(_INSTANT, max_size=8).map(tuple),
@@ -288,7 +298,7 @@ _INSTANT = st.one_of(st.just(0), st.integers(1, NOW))
         source=st.one_of(
             st.none(),
             st.builds(
-                Source,
+                PrimaryReport,
                 st.sampled_from(["there", "missing", "lost"]),
                 st.integers(0, 1 << 40),
                 st.integers(0, 1 << 40),
@@ -299,11 +309,13 @@ _INSTANT = st.one_of(st.just(0), st.integers(1, NOW))
     ),
     st.floats(1e9, 2e9),
 )
-def test_a_voter_that_commits_wait_for_is_never_copied_and_nobody_without_a_primary(signs: Signs, now: float) -> None:
+def test_a_voter_that_commits_wait_for_is_never_copied_and_nobody_without_a_primary(
+    signs: StandbyObservation, now: float
+) -> None:
     found = diagnose(signs)
     if found is None:
         return
-    case = Case(found.ailment, LADDERS[found.ailment], now - 1e6)
+    case = RepairHistory(found.ailment, LADDERS[found.ailment], now - 1e6)
     if treat(found, case, signs, now).remedy == "clone":
         assert not signs.needed
         assert signs.source is not None

@@ -13,14 +13,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.agent.doctor import Doctor, _parse
+from matriarch.agent.doctor import ReplicaRepair, _parse
 from matriarch.agent.memberfiles import DOCTOR, MemberFiles
 from matriarch.agent.postgres import processes, walfiles
-from matriarch.decide.doctor import LADDERS, Case
+from matriarch.decide.doctor import LADDERS, RepairHistory
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name, segment_start
 
 CASES = st.builds(
-    Case,
+    RepairHistory,
     ailment=st.one_of(st.none(), st.sampled_from(sorted(LADDERS))),
     tried=st.lists(st.sampled_from(["attach", "restart", "clone"]), max_size=4).map(tuple),
     tried_at=st.floats(0, 4e9),
@@ -32,32 +32,32 @@ CASES = st.builds(
 
 
 @given(CASES)
-def test_a_case_survives_its_file(case: Case) -> None:
+def test_a_case_survives_its_file(case: RepairHistory) -> None:
     assert _parse(json.loads(json.dumps(asdict(case)))) == case
 
 
 @pytest.mark.parametrize("doc", [None, {}, {"something": "else"}, {"tried": 5}])
 def test_anything_else_is_a_standby_that_nothing_was_tried_on(doc: dict[str, object] | None) -> None:
-    assert _parse(doc) == Case()
+    assert _parse(doc) == RepairHistory()
 
 
 def test_a_damaged_file_holds_up_no_repair(tmp_path: Path) -> None:
     files = MemberFiles(tmp_path / "member")
     assert files.doctor() is None
-    files.write_doctor(asdict(Case(failed=2)))
-    assert _parse(files.doctor()) == Case(failed=2)
+    files.write_doctor(asdict(RepairHistory(failed=2)))
+    assert _parse(files.doctor()) == RepairHistory(failed=2)
     (tmp_path / "member" / DOCTOR).write_text("{")
     assert files.doctor() is None
-    files.write_doctor(asdict(Case(failed=3)))
-    assert _parse(files.doctor()) == Case(failed=3)
+    files.write_doctor(asdict(RepairHistory(failed=3)))
+    assert _parse(files.doctor()) == RepairHistory(failed=3)
 
 
 async def test_what_a_clock_that_was_ahead_has_written_is_of_now(tmp_path: Path) -> None:
     files = MemberFiles(tmp_path / "member")
-    files.write_doctor(asdict(Case("NoStream", ("attach",), tried_at=time.time() + 1e6)))
+    files.write_doctor(asdict(RepairHistory("NoStream", ("attach",), tried_at=time.time() + 1e6)))
     instance: Any = SimpleNamespace(files=files, kube=None, env=SimpleNamespace(node="n", instance="orders-2"))
     nothing: Any = None
-    case = await Doctor(instance, again=nothing, stop=nothing, clone=nothing)._known_case()
+    case = await ReplicaRepair(instance, again=nothing, stop=nothing, clone=nothing)._known_case()
     assert case.tried == ("attach",)
     assert case.tried_at <= time.time()
 

@@ -9,9 +9,9 @@ import pytest
 
 from matriarch.agent import doctor as module
 from matriarch.agent.clock import SECOND
-from matriarch.agent.doctor import Doctor
-from matriarch.agent.postgres.care import Replay
-from matriarch.decide.doctor import Case, Source, diagnose, treat
+from matriarch.agent.doctor import ReplicaRepair
+from matriarch.agent.postgres.care import ReplayStatus
+from matriarch.decide.doctor import PrimaryReport, RepairHistory, diagnose, treat
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
 from matriarch.decide.space import Space
@@ -29,8 +29,8 @@ class Standby:
         self.now = 1000 * SECOND
         monkeypatch.setattr(module, "boottime", lambda: self.now)
 
-        async def replay() -> Replay:
-            return Replay(paused=self.paused, patience_ms=30_000, works=self.works, at_end=self.at_end)
+        async def replay() -> ReplayStatus:
+            return ReplayStatus(paused=self.paused, patience_ms=30_000, works=self.works, at_end=self.at_end)
 
         async def lacking() -> tuple[str, ...]:
             return self.lacks
@@ -43,8 +43,8 @@ class Standby:
             server=SimpleNamespace(replay=replay, lacking=lacking), kube=None,
             env=SimpleNamespace(node="n", instance="orders-2"),
         )  # fmt: skip
-        self.doctor = Doctor(instance, again=replay, stop=replay, clone=replay)
-        self.doctor._source = Source("there", oldest_lsn=900 * MIB, flushed_lsn=1000 * MIB, others=1)
+        self.doctor = ReplicaRepair(instance, again=replay, stop=replay, clone=replay)
+        self.doctor._source = PrimaryReport("there", oldest_lsn=900 * MIB, flushed_lsn=1000 * MIB, others=1)
 
     async def looks(self, seconds: int, replayed: int, received: int | None, *, pace: int) -> str | None:
         """What is found after so many looks, one a second."""
@@ -106,6 +106,6 @@ async def test_a_delayed_replica_that_somebody_paused_stays_so(monkeypatch: pyte
         assert await late.looks(30, received, received, pace=0) == ailment
         found = diagnose(late.doctor._signs)
         assert found is not None
-        assert treat(found, Case(), late.doctor._signs, 1e9).remedy == "wait", "a restart would resume"
+        assert treat(found, RepairHistory(), late.doctor._signs, 1e9).remedy == "wait", "a restart would resume"
     late.lacks = ("max_connections",)
     assert await late.looks(62, 100, 950, pace=0) == "ReplayPaused", "PostgreSQL itself paused it, until a restart"

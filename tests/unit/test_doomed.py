@@ -14,17 +14,17 @@ from matriarch.decide.conditions import of_cluster
 from matriarch.decide.doomed import needed
 from matriarch.decide.leasechanges import suspended, voters_set
 from matriarch.decide.topology import decide
-from matriarch.decide.verdict import Standing
+from matriarch.decide.verdict import Readiness
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from cluster_world import World, names, world
+from tests.unit.cluster_world import World, names, world
 
 
 def ready(count: int, *doomed: str, **wish: object) -> World:
     """A cluster that is well, and then the claims of `doomed` are deleted."""
     w = world(count, **wish)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     w.log.clear()
     for name in doomed:
         w.claims[name] = replace(w.claims[name], terminating=True)
@@ -43,7 +43,7 @@ def test_a_single_instance_says_so_although_all_is_well() -> None:
     w = ready(1, "orders-1")
     plan = w.reconcile()
     assert plan.actions == ()
-    assert (plan.verdict.standing, plan.verdict.reason) == (Standing.STALLED, "VolumeBeingDeleted")
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "VolumeBeingDeleted")
     assert "raise spec.instances to 2 (one more with durability: required)" in plan.verdict.message
     stands = {c.type: c.status for c in of_cluster(w.facts(), plan.verdict, w.now)}
     assert (stands["Ready"], stands["Available"]) == ("False", "True")
@@ -72,7 +72,7 @@ def test_the_only_copy_is_never_deleted(why: str, delayed: tuple[str, ...]) -> N
         plan = w.reconcile()
         w.tick()
     assert "orders-1" not in ended(w.log)
-    assert (plan.verdict.standing, plan.verdict.reason) == (Standing.STALLED, "VolumeBeingDeleted")
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "VolumeBeingDeleted")
 
 
 def test_a_claim_whose_finalizer_was_taken_away_leaves_its_volume_to_the_pod() -> None:
@@ -96,11 +96,11 @@ def test_one_instance_more_is_the_way_out_and_the_number_may_go_back(count: int)
     assert w.settle(rounds=10).verdict.reason == "VolumeBeingDeleted"
     assert ended(w.log) == []
     scale(w, max(3, count + 1))
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert not any(c.terminating for c in w.claims.values())
     assert sorted(ended(w.log)) == list(names(count)), "each once"
     scale(w, count)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert set(w.claims) == set(names(count))
 
 
@@ -116,7 +116,7 @@ def test_a_number_that_goes_back_too_early_takes_no_copy_away() -> None:
     assert "orders-2" in w.claims
     assert "orders-1" not in ended(w.log)
     scale(w, 3)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
 
 
 def test_a_primary_on_the_last_volume_that_stays_does_not_leave() -> None:
@@ -133,7 +133,7 @@ def test_a_replica_is_built_anew_by_itself() -> None:
     w = ready(3, "orders-2")
     before = w.claims["orders-2"].uid
     assert "get new volumes by that: orders-2" in decide(w.facts(), w.now).verdict.message
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert ended(w.log) == ["orders-2"]
     assert w.claims["orders-2"].uid != before
 
@@ -144,7 +144,7 @@ def test_a_replica_keeps_what_a_restore_replaced_until_somebody_says_that_nobody
     w.settle(rounds=20)
     assert ended(w.log) == []
     w.kept.clear()
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert ended(w.log) == ["orders-2"]
 
 
@@ -176,7 +176,7 @@ def test_writes_that_wait_for_replicas_do_not_wait_for_a_copy() -> None:
     assert ended(w.log) == []
     assert "Raise spec.instances" in plan.verdict.message
     scale(w, 3)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert ended(w.log) == ["orders-2"]
 
 
@@ -194,7 +194,7 @@ def test_the_lead_goes_to_a_volume_that_stays() -> None:
     w.claims["orders-1"] = replace(w.claims["orders-1"], terminating=True)
     w.log.clear()
     scale(w, 2)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert [a.to for a in w.log if isinstance(a, BeginSwitchover)] == ["orders-2"]
 
 
@@ -218,7 +218,7 @@ def test_a_primary_that_went_alone_before_it_leaves_takes_voters_again(outdated:
 
 def test_a_primary_hands_over_first() -> None:
     w = ready(3, "orders-1")
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert [type(a) for a in w.log if isinstance(a, BeginSwitchover | DeletePod)] == [BeginSwitchover, DeletePod]
     assert ended(w.log) == ["orders-1"]
 
@@ -230,12 +230,12 @@ def test_a_primary_that_leads_alone_waits_for_a_replica_that_has_caught_up() -> 
     w.image = "v2"
     plan = decide(w.facts(), w.now)
     assert ended(plan.actions) == []
-    assert plan.verdict.standing is Standing.WORKING
-    assert w.settle().verdict.standing is Standing.READY
+    assert plan.verdict.standing is Readiness.WORKING
+    assert w.settle().verdict.standing is Readiness.READY
 
 
 def test_what_leaves_may_have_lost_its_claim() -> None:
     w = ready(3, "orders-3")
     scale(w, 2)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert set(w.claims) == set(names(2))

@@ -11,25 +11,34 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.controller import objectives
-from matriarch.controller.backup_around import Around, gather
+from matriarch.controller.backup_around import BackupContext, gather
 from matriarch.controller.drill_status import KEPT, drill_status, figures
 from matriarch.controller.metrics import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.schedule_reconcile import reconcile_schedule
 from matriarch.decide.cron import Fires
-from matriarch.decide.drill import MADE_WITHIN, Active, DrillFacts, DrillPlan, Ended, Good, Last, plan_drill
+from matriarch.decide.drill import (
+    MADE_WITHIN,
+    ActiveDrill,
+    DrillCandidate,
+    DrillFacts,
+    DrillPlan,
+    FinishedDrill,
+    LastDrill,
+    plan_drill,
+)
 from matriarch.decide.jobs import JobFacts, JobState, Result
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 from tests.unit.backups_namespace import SYSTEM, Namespace, backup, cluster, schedule
 
 DAY, HOUR, MINUTE = timedelta(days=1), timedelta(hours=1), timedelta(minutes=1)
 FIVE = datetime(2026, 3, 10, 5, tzinfo=UTC)
 """A morning on which a daily drill is due."""
 SINCE = FIVE - 3 * DAY
-GOOD = Good(name="nightly-1", finished=FIVE - 3 * HOUR)
-ACTIVE = Active(backup="nightly-1", started=FIVE, scheduled=FIVE, seen=True)
-PASSED = Last(passed=True, backup="nightly-1", reason="Passed", message="Came back in 12 s.")
-FAILED = Last(passed=False, backup="nightly-1", reason="ObjectCorrupt", message="The object x is damaged.")
+GOOD = DrillCandidate(name="nightly-1", finished=FIVE - 3 * HOUR)
+ACTIVE = ActiveDrill(backup="nightly-1", started=FIVE, scheduled=FIVE, seen=True)
+PASSED = LastDrill(passed=True, backup="nightly-1", reason="Passed", message="Came back in 12 s.")
+FAILED = LastDrill(passed=False, backup="nightly-1", reason="ObjectCorrupt", message="The object x is damaged.")
 
 
 def daily(now: datetime) -> Fires:
@@ -110,7 +119,7 @@ def test_what_cannot_be_drilled_has_failed_there_and_then() -> None:
     assert (plan.ended.passed, plan.ended.reason, plan.last_run) == (False, "NoBackup", FIVE)
     assert plan.restorable is not None
     assert (plan.restorable.status, plan.restorable.reason) == ("False", "NoBackup")
-    lost = Verdict(Standing.STALLED, "MissingSecret", "There is no Secret orders-backup-key.")
+    lost = Verdict(Readiness.STALLED, "MissingSecret", "There is no Secret orders-backup-key.")
     plan = plan_drill(facts(FIVE, blocked=lost))
     assert plan.ended is not None
     assert (plan.ended.reason, plan.ended.message) == ("MissingSecret", lost.message)
@@ -230,7 +239,7 @@ def test_over_a_life_there_is_one_drill_for_a_time_and_one_at_work(
             jobs.append(active.scheduled)
             active = replace(active, seen=True)
         if plan.begin is not None:
-            active = Active(backup="nightly-1", started=now, scheduled=plan.begin.scheduled, seen=False)
+            active = ActiveDrill(backup="nightly-1", started=now, scheduled=plan.begin.scheduled, seen=False)
         state = replace(state, active=active, last_run=plan.last_run, since=plan.since, job=None)
     assert len(set(times)) == len(times), "two drills for one time"
     assert len(set(jobs)) == len(jobs), "two Jobs for one drill"
@@ -239,7 +248,7 @@ def test_over_a_life_there_is_one_drill_for_a_time_and_one_at_work(
 
 def test_the_newest_drill_that_passed_is_remembered_through_any_number_of_failures() -> None:
     """Retention keeps its backup, and the metric of the last success is read from it."""
-    around = Around(
+    around = BackupContext(
         namespace="prod", name="orders", now=FIVE, cluster_object=None, cluster=None, defaults=None, backups=(),
         restores=(), schedules=(), proven=(),
     )  # fmt: skip
@@ -251,7 +260,7 @@ def test_the_newest_drill_that_passed_is_remembered_through_any_number_of_failur
         "status": {},
     }
     for n in range(2 * KEPT + 2):
-        ended = Ended(passed=n < 2, backup=f"b{n}", reason="x", message="", started=FIVE, scheduled=None)
+        ended = FinishedDrill(passed=n < 2, backup=f"b{n}", reason="x", message="", started=FIVE, scheduled=None)
         backup = {"status": {"id": f"id{n}"}}
         schedule["status"] |= drill_status(schedule, DrillPlan(ended=ended), around, None, backup)
         if n:
@@ -264,13 +273,15 @@ def test_the_newest_drill_that_passed_is_remembered_through_any_number_of_failur
 
 
 def test_a_damaged_backup_is_remembered_through_any_number_of_drills_that_could_not_run() -> None:
-    around = Around(
+    around = BackupContext(
         namespace="prod", name="orders", now=FIVE, cluster_object=None, cluster=None, defaults=None, backups=(),
         restores=(), schedules=(), proven=(),
     )  # fmt: skip
     found = schedule(drill={"cron": "0 5 * * *"})
     for reason in ("Passed", "EmptyBackup", *["TimedOut"] * 2 * KEPT):
-        ended = Ended(passed=reason == "Passed", backup="b", reason=reason, message="", started=FIVE, scheduled=FIVE)
+        ended = FinishedDrill(
+            passed=reason == "Passed", backup="b", reason=reason, message="", started=FIVE, scheduled=FIVE
+        )
         found["status"] |= drill_status(found, DrillPlan(ended=ended), around, None, None)
     assert [d["reason"] for d in found["status"]["drills"]] == ["TimedOut"] * (KEPT - 2) + ["EmptyBackup", "Passed"]
 

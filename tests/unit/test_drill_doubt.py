@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from matriarch.archive.fetching import Fetched
+from matriarch.archive.fetching import FetchResult
 from matriarch.backup.reasons import Reason
 from matriarch.controller.queue import Key
 from matriarch.controller.schedule_reconcile import reconcile_schedule
-from matriarch.decide.drill import Last
+from matriarch.decide.drill import LastDrill
 from matriarch.decide.drill_doubt import doubted, frozen_by
 from matriarch.drill import physical
 from matriarch.errors import Corrupt, Unavailable
@@ -22,8 +22,8 @@ AT = "2026-03-09T12:00:00Z"
 BY_HAND = {"matriarch.dev/drill": "1"}
 
 
-def last(reason: str, message: str = "It is so.") -> Last:
-    return Last(passed=reason == "Passed", backup="b1", reason=reason, message=message)
+def last(reason: str, message: str = "It is so.") -> LastDrill:
+    return LastDrill(passed=reason == "Passed", backup="b1", reason=reason, message=message)
 
 
 @pytest.mark.parametrize(
@@ -146,6 +146,6 @@ async def test_a_store_that_was_away_while_wal_was_replayed_is_no_damage(reason:
         raise Corrupt("PostgreSQL did not start")
 
     with pytest.raises(kind, match="no answer") as raised:
-        await physical._started(start, [Fetched("no", "00000001: no answer", reason)])
+        await physical._started(start, [FetchResult("no", "00000001: no answer", reason)])
     failed = last(str(raised.value.reason))
     assert (doubted([failed]) is None) is (kind is Unavailable)

@@ -10,7 +10,7 @@ from typing import Any, cast
 
 import pytest
 
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.drill import drill as module
 
 
@@ -35,7 +35,7 @@ async def test_told_to_stop_while_it_is_thrown_away_it_still_is(
     monkeypatch.setattr(module, "_drill", done)
     task = cast("Any", SimpleNamespace(folder=str(tmp_path), timeout=60.0))
     nothing = cast("Any", None)
-    running = asyncio.ensure_future(module.drill(nothing, task, nothing, (), module.Clock(), Stop()))
+    running = asyncio.ensure_future(module.drill(nothing, task, nothing, (), module.Clock(), StopFlag()))
     await begun.wait()
     running.cancel()
     with pytest.raises(asyncio.CancelledError):

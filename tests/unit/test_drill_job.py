@@ -16,24 +16,24 @@ from matriarch.backup.drillspec import DrillQuery, DrillResult, DrillTask
 from matriarch.backup.jobresult import Result
 from matriarch.backup.jobspec import JobSpec
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.storespec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.cli.drill import record_of
 from matriarch.controller.drill_status import figures
 from matriarch.controller.metrics import Metrics
 from matriarch.drill.physical import _fetcher
-from matriarch.drill.server import Throwaway
+from matriarch.drill.server import TemporaryServer
 from matriarch.drill.settings import last_word, settings
 from matriarch.errors import Refused
 from matriarch.postgres.catalogue_17 import PARAMETERS
-from matriarch.resources.drilljob import FOLDER, DrillVolume, DrillWish, drill_job
+from matriarch.resources.drilljob import FOLDER, DrillJobTemplate, DrillVolume, drill_job
 from tests.metric_samples import samples
 from tests.unit.test_job import WISH
 
-DRILL = DrillWish(timeout=600, volume=DrillVolume(size="5Gi", needed=1 << 30))
+DRILL = DrillJobTemplate(timeout=600, volume=DrillVolume(size="5Gi", needed=1 << 30))
 
 
-def pod(drill: DrillWish = DRILL, **wish: Any) -> dict[str, Any]:
+def pod(drill: DrillJobTemplate = DRILL, **wish: Any) -> dict[str, Any]:
     from dataclasses import replace
 
     found: dict[str, Any] = drill_job(replace(WISH, tls=None, **wish), drill)["spec"]["template"]["spec"]
@@ -64,7 +64,7 @@ def test_the_volume_goes_with_the_pod() -> None:
     (volume,) = [v for v in pod()["volumes"] if v["name"] == "drill"]
     assert volume["emptyDir"] == {"sizeLimit": "5Gi"}
     assert pod()["containers"][0]["resources"]["requests"]["ephemeral-storage"] == str(1 << 30)
-    made = pod(DrillWish(timeout=1, volume=DrillVolume(size="5Gi", needed=1, storage_class="fast")))
+    made = pod(DrillJobTemplate(timeout=1, volume=DrillVolume(size="5Gi", needed=1, storage_class="fast")))
     (volume,) = [v for v in made["volumes"] if v["name"] == "drill"]
     spec = volume["ephemeral"]["volumeClaimTemplate"]["spec"]
     assert (spec["storageClassName"], spec["resources"]["requests"]["storage"]) == ("fast", "5Gi")
@@ -83,7 +83,7 @@ def test_the_volume_goes_with_the_pod() -> None:
 def test_defaults_never_contradict_what_is_given(
     requests: dict[str, str], limits: dict[str, str], memory: tuple[str | None, str | None]
 ) -> None:
-    found = pod(DrillWish(timeout=1, volume=DRILL.volume, requests=requests, limits=limits))["containers"][0][
+    found = pod(DrillJobTemplate(timeout=1, volume=DRILL.volume, requests=requests, limits=limits))["containers"][0][
         "resources"
     ]
     assert (found["requests"].get("memory"), found["limits"].get("memory")) == memory
@@ -91,7 +91,7 @@ def test_defaults_never_contradict_what_is_given(
 
 def test_its_default_limit_follows_the_other_jobs() -> None:
     """A row that needs much of theirs needs more here, where its server is in the same container."""
-    own = DrillWish(timeout=1, volume=DRILL.volume, limits={"memory": "2Gi"})
+    own = DrillJobTemplate(timeout=1, volume=DRILL.volume, limits={"memory": "2Gi"})
     found = [pod(drill, memory=memory) for drill, memory in ((DRILL, "512Mi"), (DRILL, "4Gi"), (own, "4Gi"))]
     assert [p["containers"][0]["resources"]["limits"]["memory"] for p in found] == ["1Gi", "4Gi", "2Gi"]
 
@@ -114,7 +114,7 @@ def test_wal_is_fetched_at_the_rate_of_the_job(tmp_path: Path, monkeypatch: pyte
         raise Refused("that is all", reason=Reason.BAD_SPEC)
 
     monkeypatch.setattr("matriarch.drill.physical.make_vault", make_vault)
-    place = Throwaway(tmp_path, tmp_path)
+    place = TemporaryServer(tmp_path, tmp_path)
     (place.data / "global").mkdir(parents=True)
     (place.data / "global" / "pg_control").write_bytes(struct.pack("=Q", 7))
     spec = JobSpec(
@@ -124,7 +124,7 @@ def test_wal_is_fetched_at_the_rate_of_the_job(tmp_path: Path, monkeypatch: pyte
         drill=DrillTask(backup="b", method="physical", folder="/d"),
         max_rate=5 << 20,
     )
-    asyncio.run(_fetcher(place, spec, (), Stop(), []).fetch("000000010000000000000005"))
+    asyncio.run(_fetcher(place, spec, (), StopFlag(), []).fetch("000000010000000000000005"))
     assert [(config.mode, config.max_rate) for config in told] == [("fetch", 5 << 20)]
 
 
@@ -212,7 +212,7 @@ def test_a_tool_that_a_stopped_drill_was_about_to_start_does_not_start(
         return str(program)
 
     monkeypatch.setattr("matriarch.drill.server.find_tool", find)
-    place = Throwaway(tmp_path / "drill", tmp_path / "sockets")
+    place = TemporaryServer(tmp_path / "drill", tmp_path / "sockets")
 
     async def run() -> None:
         work = asyncio.ensure_future(place.create())

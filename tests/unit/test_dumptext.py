@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from matriarch.backup import dumptext
-from matriarch.backup.bigtables import Apart
-from matriarch.backup.fingerprint import Found
+from matriarch.backup.bigtables import LargeTable
+from matriarch.backup.fingerprint import DumpedTable
 from matriarch.errors import Refused, Unavailable
 
 
-def apart(schema: str, name: str) -> Apart:
-    return Apart(Found(schema, name, ("i",), unlogged=False), ("i",))
+def apart(schema: str, name: str) -> LargeTable:
+    return LargeTable(DumpedTable(schema, name, ("i",), unlogged=False), ("i",))
 
 
 def test_one_writes_all_where_no_table_is_apart() -> None:

@@ -17,8 +17,8 @@ from matriarch.decide.election import (
     SUSPECT,
     T_FENCE,
     Candidate,
-    Reply,
-    Sight,
+    LeaderLiveness,
+    PreVoteReply,
     Voter,
     best,
     door_waits_until,
@@ -35,13 +35,13 @@ from matriarch.postgres.timeline import Switch, WalPosition
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 LEASED = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1)
 NOW = 1000 * SECOND
-FRESH = Sight(now=NOW, started=0, granted_until=NOW + T_FENCE - SECOND // 5)
-SILENT = Sight(now=NOW, started=0, granted_until=NOW - 1)
-OLD = Sight(now=NOW, started=0, granted_until=NOW - SECOND)
-HALF = Sight(now=NOW, started=0, granted_until=NOW + T_FENCE - SUSPECT)  # suspect, but its lease still counts
+FRESH = LeaderLiveness(now=NOW, started=0, granted_until=NOW + T_FENCE - SECOND // 5)
+SILENT = LeaderLiveness(now=NOW, started=0, granted_until=NOW - 1)
+OLD = LeaderLiveness(now=NOW, started=0, granted_until=NOW - SECOND)
+HALF = LeaderLiveness(now=NOW, started=0, granted_until=NOW + T_FENCE - SUSPECT)  # suspect, but its lease still counts
 
 
-def voter(sight: Sight = SILENT, **facts: object) -> Voter:
+def voter(sight: LeaderLiveness = SILENT, **facts: object) -> Voter:
     return replace(Voter(me=B, lease=LEASED, promised=5, sight=sight), **facts)  # type: ignore[arg-type]
 
 
@@ -60,8 +60,10 @@ def voter(sight: Sight = SILENT, **facts: object) -> Voter:
         pytest.param(voter(unable="cloning"), 6, False, id="a clone that is not complete is not counted"),
         pytest.param(voter(me=Member("orders-2", "other")), 6, False, id="another incarnation is nobody"),
         pytest.param(voter(lease=replace(LEASED, mode="alone", voters=(), k=0)), 6, False, id="nobody follows alone"),
-        pytest.param(voter(Sight(now=NOW, started=NOW - SECOND)), 6, False, id="a young heartbeat may have forgotten"),
-        pytest.param(voter(Sight(now=NOW, started=NOW - T_FENCE)), 6, True, id="an old one has not"),
+        pytest.param(
+            voter(LeaderLiveness(now=NOW, started=NOW - SECOND)), 6, False, id="a young heartbeat may have forgotten"
+        ),
+        pytest.param(voter(LeaderLiveness(now=NOW, started=NOW - T_FENCE)), 6, True, id="an old one has not"),
     ],
 )
 def test_would_promise(who: Voter, epoch: int, yes: bool) -> None:
@@ -71,7 +73,7 @@ def test_would_promise(who: Voter, epoch: int, yes: bool) -> None:
 ONE = replace(LEASED, voters=(B,))
 
 
-def standing(sight: Sight, lease: LeaseState = LEASED, *, renewed: int = 0, others: int = 0) -> Candidate:
+def standing(sight: LeaderLiveness, lease: LeaseState = LEASED, *, renewed: int = 0, others: int = 0) -> Candidate:
     return Candidate(voter(sight, lease=lease, renewal_seen=renewed), others)
 
 
@@ -116,7 +118,7 @@ FENCED = replace(FRESH, fenced=5)
         pytest.param(FENCED, CLEAN, ASYNC_LEASE, True, id="and nobody took what it handed over"),
     ],
 )
-def test_in_mode_async_the_lease_decides_alone(sight: Sight, lease: LeaseState, age: int, yes: bool) -> None:
+def test_in_mode_async_the_lease_decides_alone(sight: LeaderLiveness, lease: LeaseState, age: int, yes: bool) -> None:
     who = voter(sight, lease=lease, renewal_seen=NOW - age)
     assert would_promise(who, 6).yes is yes
     assert may_stand(Candidate(who)).yes is yes
@@ -168,31 +170,31 @@ def test_mode_async_gives_up_only_so_much(lease: LeaseState, position: WalPositi
     [
         pytest.param(
             2,
-            [Reply("api-2", age=12 * SECOND), Reply("api-3", yes=True)],
+            [PreVoteReply("api-2", age=12 * SECOND), PreVoteReply("api-3", yes=True)],
             "no quorum: 1 of 2 voters answered; api-2 last seen 12 s ago",
             id="one is silent",
         ),
         pytest.param(
             2,
-            [Reply("api-2", why="PostgreSQL of api-2 is stopped"), Reply("api-3", yes=True)],
+            [PreVoteReply("api-2", why="PostgreSQL of api-2 is stopped"), PreVoteReply("api-3", yes=True)],
             "no quorum: 1 of 2 voters would promise; api-2: PostgreSQL of api-2 is stopped",
             id="one says no",
         ),
         pytest.param(
             2,
-            [Reply("api-2", age=47 * SECOND), Reply("api-3", age=None), Reply("api-4", yes=True)],
+            [PreVoteReply("api-2", age=47 * SECOND), PreVoteReply("api-3", age=None), PreVoteReply("api-4", yes=True)],
             "no quorum: 1 of 2 voters answered; api-2 last seen 45 s ago; api-3 was never seen from here",
             id="in steps, so that it does not change with every look",
         ),
         pytest.param(
             1,
-            [Reply("api-2", why="it lacks 20 MiB of WAL")],
+            [PreVoteReply("api-2", why="it lacks 20 MiB of WAL")],
             "no quorum: 0 of 1 voters would promise; api-2: it lacks 20 MiB of WAL",
             id="async",
         ),
     ],
 )
-def test_why_nobody_is_elected(need: int, replies: list[Reply], said: str) -> None:
+def test_why_nobody_is_elected(need: int, replies: list[PreVoteReply], said: str) -> None:
     assert no_quorum(need, replies) == said
 
 

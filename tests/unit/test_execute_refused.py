@@ -23,13 +23,13 @@ from matriarch.decide.actions import (
     Remove,
 )
 from matriarch.decide.certificates import CertificatePlan
-from matriarch.decide.facts import Memory, Ref
+from matriarch.decide.facts import Ref, SavedState
 from matriarch.decide.topology import decide
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.errors import Unavailable
 from matriarch.kube.client import Kube
 from matriarch.kube.config import Connection, Credentials
-from matriarch.kube.errors import ApiError, Forbidden, WebhookAway, from_answer
+from matriarch.kube.errors import ApiError, Forbidden, WebhookUnavailable, from_answer
 from tests.unit.cluster_world import world
 
 ROLE, POOLERS = Ref("Role", "orders"), Ref("Deployment", "orders-pooler-rw")
@@ -53,7 +53,7 @@ async def done(
     """What was carried out, what was returned and what was raised."""
     carried: list[Action] = []
 
-    async def step(action: Action, _: object, __: object, memory: Memory) -> Memory:
+    async def step(action: Action, _: object, __: object, memory: SavedState) -> SavedState:
         if action == refused:
             raise error
         carried.append(action)
@@ -65,7 +65,7 @@ async def done(
     view: Any = SimpleNamespace(
         existing={key: {} for key in there}, wanted=wanted, blueprint=SimpleNamespace(name="orders")
     )
-    plan = Plan(ALL, Verdict(Standing.WORKING, "Scaling", ""), Memory())
+    plan = Plan(ALL, Verdict(Readiness.WORKING, "Scaling", ""), SavedState())
     try:
         return carried, (await execute.execute(plan, view, SimpleNamespace()))[1], None  # type: ignore[arg-type]
     except Forbidden as e:
@@ -121,10 +121,10 @@ async def test_for_a_silent_webhook_all_wait_at_once(monkeypatch: pytest.MonkeyP
     secrets = (Certify(CertificatePlan(refresh=("orders-1-tls",))), MakePassword("orders-app"), Apply(APP))
     together, made = asyncio.Barrier(len(secrets)), list[Action]()
 
-    async def step(action: Action, *_: object) -> Memory:
+    async def step(action: Action, *_: object) -> SavedState:
         if action not in secrets:
             made.append(action)
-            return Memory()
+            return SavedState()
         async with asyncio.timeout(5):
             await together.wait()
         raise AWAY
@@ -137,7 +137,7 @@ async def test_for_a_silent_webhook_all_wait_at_once(monkeypatch: pytest.MonkeyP
         authority={"kind": "Secret"},
         lease=object(),
     )
-    plan = Plan((*secrets, CreatePod("orders-2")), Verdict(Standing.WORKING, "Scaling", ""), Memory())
+    plan = Plan((*secrets, CreatePod("orders-2")), Verdict(Readiness.WORKING, "Scaling", ""), SavedState())
     assert (await execute.execute(plan, view, SimpleNamespace()))[1] is AWAY  # type: ignore[arg-type]
     assert made == [CreatePod("orders-2")]
 
@@ -154,7 +154,7 @@ async def test_so_do_certificates_and_each_has_its_try(monkeypatch: pytest.Monke
 
     monkeypatch.setattr(certify, "_leaf", leaf)
     plan = CertificatePlan(issue=("orders-1-tls", "orders-2-tls"), refresh=("orders-3-tls",))
-    with pytest.raises(WebhookAway):
+    with pytest.raises(WebhookUnavailable):
         await certify.carry_out(plan, SimpleNamespace(blueprint=None), SimpleNamespace())  # type: ignore[arg-type]
     assert sorted(written) == ["orders-2-tls", "orders-3-tls"]
 
@@ -176,7 +176,7 @@ async def test_the_server_is_waited_for_until_it_says_that_a_webhook_is_silent()
     kube = Kube(where, timeout=0.1, writes=10)
     with pytest.raises(Unavailable, match="no answer within"):
         await kube.get("Secret", "prod", "orders-app")
-    with pytest.raises(WebhookAway):
+    with pytest.raises(WebhookUnavailable):
         await kube.apply_new({"kind": "Secret", "metadata": {"name": "orders-app", "namespace": "prod"}}, manager="m")
     assert asked == 2, "another try would take as long again"
     await kube.close()
@@ -251,5 +251,5 @@ async def _went(monkeypatch: pytest.MonkeyPatch, there: tuple[Ref, ...], taken: 
         resource={},
     )
     env: Any = SimpleNamespace(kube=SimpleNamespace(create=done, delete=delete), recorder=SimpleNamespace(record=done))
-    await actions.step(DeletePod("orders-2", "p", "rolling update", replaced=True), view, env, Memory())
+    await actions.step(DeletePod("orders-2", "p", "rolling update", replaced=True), view, env, SavedState())
     return gone == ["orders-2"]

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.controller.feed import CLIENTS_FIRST, Feed
+from matriarch.controller.feed import CLIENTS_FIRST, EventHandlers
 from matriarch.controller.queue import Key
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.leasetext import ANNOTATION, encode, to_manifest
@@ -39,7 +39,7 @@ async def told(*bodies: dict[str, Any], kind: str = "MODIFIED") -> int:
 
 async def put(*bodies: dict[str, Any], kind: str = "MODIFIED") -> list[tuple[Key, float]]:
     keys: list[tuple[Key, float]] = []
-    feed = Feed(lambda key, seconds: keys.append((key, seconds)), ["DatabaseCluster"], ("", ""))
+    feed = EventHandlers(lambda key, seconds: keys.append((key, seconds)), ["DatabaseCluster"], ("", ""))
     for body in bodies:
         await feed._owned({"type": kind}, body)
     return keys

@@ -14,7 +14,7 @@ from matriarch.decide.lease import LeaseState, Promotion
 from matriarch.decide.member import Member
 from matriarch.decide.site import REMEMBERED, Site
 from matriarch.decide.token import Token
-from matriarch.decide.transitions import Illegal, Seen, lease_event
+from matriarch.decide.transitions import IllegalTransition, LeaseSnapshot, lease_event
 from matriarch.pki import make_authority
 from matriarch.postgres.timeline import Switch, WalPosition
 
@@ -157,7 +157,7 @@ DOWN = following.demoted(PRIMARY, 6, TOKEN, "n")
     ],
 )
 def test_each_change_has_its_name(before: LeaseState, after: LeaseState, event: str) -> None:
-    assert lease_event(Seen.of(before), Seen.of(after)) == event
+    assert lease_event(LeaseSnapshot.of(before), LeaseSnapshot.of(after)) == event
 
 
 @pytest.mark.parametrize(
@@ -177,5 +177,5 @@ def test_each_change_has_its_name(before: LeaseState, after: LeaseState, event: 
     ],
 )
 def test_what_no_rule_allows_is_found(before: LeaseState, after: LeaseState, why: str) -> None:
-    with pytest.raises(Illegal, match=why):
-        lease_event(Seen.of(before), Seen.of(after))
+    with pytest.raises(IllegalTransition, match=why):
+        lease_event(LeaseSnapshot.of(before), LeaseSnapshot.of(after))

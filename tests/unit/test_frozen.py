@@ -10,9 +10,9 @@ from unittest.mock import AsyncMock
 import pytest
 
 from matriarch.agent import instance, stepdown, upstream
-from matriarch.agent.candidate import NotNow, stand
-from matriarch.agent.frozen import Knocks
-from matriarch.agent.readers import Readers
+from matriarch.agent.candidate import ElectionDeferred, run_election
+from matriarch.agent.frozen import ConnectionProbe
+from matriarch.agent.readers import ReadableReplicas
 from matriarch.decide.frozen import BELIEVED_FOR, KNOCK_EVERY, SECOND
 from matriarch.errors import Refused
 from tests.unit.herd import A, B, C
@@ -37,7 +37,7 @@ class Postmaster:
 
     def looks(self, seconds: int, *, every: float = 0.5, role: str = "standby") -> list[int]:
         """Each answer that is another than the one before."""
-        said, knocks = [0], Knocks(SimpleNamespace(server=self, server_role=role))  # type: ignore[arg-type]
+        said, knocks = [0], ConnectionProbe(SimpleNamespace(server=self, server_role=role))  # type: ignore[arg-type]
         while self.now < seconds * SECOND:
             self.now += int(every * SECOND)
             if bool(since := knocks.look(self.now)) != bool(said[-1]):
@@ -82,7 +82,7 @@ def test_nor_one_that_sleeps_since_nobody_knocks() -> None:
 def test_a_machine_that_stood_still_says_nothing() -> None:
     """Between two looks of an agent that was paused as well."""
     paused = Postmaster(lambda now: (7, 1 if now < 1000 * SECOND else now))
-    knocks = Knocks(SimpleNamespace(server=paused, server_role="standby"))  # type: ignore[arg-type]
+    knocks = ConnectionProbe(SimpleNamespace(server=paused, server_role="standby"))  # type: ignore[arg-type]
     for at in (10, 10.5, 999.9, 1000.4):
         paused.now = int(at * SECOND)
         assert knocks.look(paused.now) == 0
@@ -109,7 +109,7 @@ async def test_readers_are_led_elsewhere_until_it_says_otherwise(monkeypatch: py
         leases=SimpleNamespace(away=False), space=SimpleNamespace(total_bytes=0, free_bytes=0, ballast_bytes=0),
     )  # fmt: skip
     holder.is_frozen = lambda name: instance.Instance.is_frozen(holder, name)
-    readers, streams = Readers(holder), (_sender("orders-2"), _sender("orders-3"))
+    readers, streams = ReadableReplicas(holder), (_sender("orders-2"), _sender("orders-3"))
     await _told(readers, *streams)
     assert readers.among(streams) == {"orders-2", "orders-3"}
     for ends in ("it says so", "it is silent"):
@@ -134,17 +134,17 @@ async def test_it_is_elected_neither(monkeypatch: pytest.MonkeyPatch, more: int)
     herd = herd_of(monkeypatch, b=0, more=more)
     herd.b.frozen_since = 1
     if more:
-        with pytest.raises(NotNow, match="orders-2 was asked to stand"):
-            await stand(herd.c)
-        with pytest.raises(NotNow, match="PostgreSQL of orders-2 takes no connections"):
-            await stand(herd.b)
+        with pytest.raises(ElectionDeferred, match="orders-2 was asked to stand"):
+            await run_election(herd.c)
+        with pytest.raises(ElectionDeferred, match="PostgreSQL of orders-2 takes no connections"):
+            await run_election(herd.b)
         assert (herd.api.state.holder, herd.b.promised) == (A, 0)
         herd.b.frozen_since = 0
-        assert await stand(herd.b) is not None
+        assert await run_election(herd.b) is not None
     else:
-        with pytest.raises(NotNow, match="orders-3 was asked to stand"):
-            await stand(herd.b)
-        assert await stand(herd.c) is not None
+        with pytest.raises(ElectionDeferred, match="orders-3 was asked to stand"):
+            await run_election(herd.b)
+        assert await run_election(herd.c) is not None
         assert herd.api.state.holder == C
 
 

@@ -12,7 +12,7 @@ import pytest
 from bench.fulldisk import fill
 from dev.host import run, succeeds
 from matriarch.backup import catalog, expire
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.reasons import Reason
 from matriarch.backup.storespec import LocalStore
 from matriarch.errors import Refused, Unavailable
@@ -34,7 +34,7 @@ def volume(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
         image.unlink()
 
 
-def fill_up(store: Local, volume: Path) -> None:
+def fill_up(store: LocalDirectory, volume: Path) -> None:
     folder = os.open(volume, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fill(folder)
@@ -47,7 +47,7 @@ def fill_up(store: Local, volume: Path) -> None:
 
 
 def test_a_backup_is_deleted_from_a_volume_without_a_free_block(volume: Path) -> None:
-    store = Local(LocalStore(path=str(volume), prefix="store"))
+    store = LocalDirectory(LocalStore(path=str(volume), prefix="store"))
     old, new = add(store, 2), add(store, 1)
     fill_up(store, volume)
     assert expire.delete(store, [old.body.id], [KEY], allow_last_good=False) == (old.body.id,)
@@ -58,7 +58,7 @@ def test_a_backup_is_deleted_from_a_volume_without_a_free_block(volume: Path) ->
 
 def test_such_a_deletion_is_seen_as_under_way_and_can_be_taken_back(volume: Path) -> None:
     """An old tombstone counts as left over, and retention would take it from under the one who deletes."""
-    store = Local(LocalStore(path=str(volume), prefix="store"))
+    store = LocalDirectory(LocalStore(path=str(volume), prefix="store"))
     made = add(store, 1)
     os.utime(Path(store.address) / made.key, (0, 0))
     fill_up(store, volume)

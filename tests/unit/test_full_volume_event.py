@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from matriarch.agent.space import Volume
+from matriarch.agent.space import DiskSpaceMonitor
 from matriarch.decide.space import Space
 
 MB = 1 << 20
@@ -29,7 +29,7 @@ async def test_it_is_told_once(left: int) -> None:
         env=SimpleNamespace(instance="orders-1"), server=SimpleNamespace(postmaster=lambda: 1),
     )  # fmt: skip
     notices = AsyncMock()
-    volume = Volume(instance, reserve, notices)
+    volume = DiskSpaceMonitor(instance, reserve, notices)
     await volume.look()
     disk.free = left
     await volume.look()

@@ -14,7 +14,7 @@ from matriarch.decide.election import ASYNC_FENCE, ASYNC_LEASE
 from matriarch.decide.guard import RESTART, Guard, gives_way, guard_during, guard_of
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
-from matriarch.decide.voters import Change
+from matriarch.decide.voters import VoterChange
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 QUORUM = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1)
@@ -33,17 +33,17 @@ def test_what_a_lease_asks_for(lease: LeaseState, guard: Guard | None) -> None:
 @pytest.mark.parametrize(
     ("lease", "change", "guard"),
     [
-        (QUORUM, Change("to-async", "async", (B,), 0), Guard((B, C), 1, by_lease=True)),
-        (ASYNCHRONOUS, Change("to-quorum", "quorum", (B,), 1), Guard((B,), 1, by_lease=True)),
-        (ALONE, Change("to-async", "async", (B,), 0), Guard((), 0, by_lease=True)),
-        (ALONE, Change("to-quorum", "quorum", (B,), 1), None),
-        (QUORUM, Change("remove", "quorum", (B,), 1), Guard((B,), 1)),
-        (QUORUM, Change("add", "quorum", (B, C), 1), None),
-        (ASYNCHRONOUS, Change("candidates", "async", (B,), 0), None),
-        (ASYNCHRONOUS, Change("to-alone", "alone", (), 0), None),
+        (QUORUM, VoterChange("to-async", "async", (B,), 0), Guard((B, C), 1, by_lease=True)),
+        (ASYNCHRONOUS, VoterChange("to-quorum", "quorum", (B,), 1), Guard((B,), 1, by_lease=True)),
+        (ALONE, VoterChange("to-async", "async", (B,), 0), Guard((), 0, by_lease=True)),
+        (ALONE, VoterChange("to-quorum", "quorum", (B,), 1), None),
+        (QUORUM, VoterChange("remove", "quorum", (B,), 1), Guard((B,), 1)),
+        (QUORUM, VoterChange("add", "quorum", (B, C), 1), None),
+        (ASYNCHRONOUS, VoterChange("candidates", "async", (B,), 0), None),
+        (ASYNCHRONOUS, VoterChange("to-alone", "alone", (), 0), None),
     ],
 )
-def test_what_must_hold_before_the_first_step(lease: LeaseState, change: Change, guard: Guard | None) -> None:
+def test_what_must_hold_before_the_first_step(lease: LeaseState, change: VoterChange, guard: Guard | None) -> None:
     assert guard_during(lease, change) == guard
 
 

@@ -18,9 +18,9 @@ from matriarch.decide import following, promotion, source, token
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.leasechanges import claimed_again, history_recorded, reclaimed
 from matriarch.decide.member import Member
-from matriarch.decide.promotion import Wish
-from matriarch.decide.role import Facts, next_step
-from matriarch.decide.transitions import Seen, lease_event
+from matriarch.decide.promotion import PromotionRequest
+from matriarch.decide.role import RoleFacts, next_step
+from matriarch.decide.transitions import LeaseSnapshot, lease_event
 from matriarch.postgres.timeline import Switch, WalPosition
 
 CHECKPOINT = "checkpoint"
@@ -36,7 +36,7 @@ class Site:
     line: tuple[Switch, ...] = ()
     server: str = "stopped"
     data: str = "primary"
-    wish: Wish = field(default_factory=lambda: Wish(enabled=False))
+    wish: PromotionRequest = field(default_factory=lambda: PromotionRequest(enabled=False))
     api: bool = True
     known: LeaseState = None  # type: ignore[assignment]
     copy: LeaseState = None  # type: ignore[assignment]
@@ -68,7 +68,7 @@ class World:
             "a", LeaseState(1, a, "a-1", mode="alone", system_identifier="7", opened=True), ["0"], authority=1
         )
         b = following.bootstrapped(following.initial("b-1"), Member("b-1", "y"), "7", (), "n")
-        self.b = Site("b", b, ["0"], data="standby", wish=Wish(enabled=True))
+        self.b = Site("b", b, ["0"], data="standby", wish=PromotionRequest(enabled=True))
         self.acknowledged: list[str] = ["0"]
         self.serial = 0
         self.given = [""]  # tokens, each to the other site and once
@@ -103,7 +103,7 @@ class World:
     def land(self, site: Site, base: int, wanted: LeaseState) -> bool:
         if base != site.version:
             return False
-        event = lease_event(Seen.of(site.lease), Seen.of(wanted))
+        event = lease_event(LeaseSnapshot.of(site.lease), LeaseSnapshot.of(wanted))
         if event == "site-promote":
             site.promotions.append(token.digest(site.wish.token))
         site.lease, site.version = wanted, site.version + 1
@@ -118,7 +118,7 @@ class World:
             return
         self.read(site)
         lease = site.known
-        facts = Facts(
+        facts = RoleFacts(
             instance=f"{site.name}-1", me=lease.holder, data=site.data, server=site.server, lease=lease,  # type: ignore[arg-type]
             lease_fresh=site.fresh, timeline=site.timeline, system_identifier="7", authority=site.authority,
             fenced=site.fenced, single=True, now=1 << 60,
@@ -183,7 +183,7 @@ class World:
         upstream = self.other(site)
         if upstream.server == "stopped":
             return
-        says = source.Source("7", upstream.timeline, upstream.line)
+        says = source.SourceStatus("7", upstream.timeline, upstream.line)
         found = source.verdict(site.position, site.known, says, "7")
         assert found.kind != "rewind", "nobody wrote past a token"
         if found.kind == "attach":
@@ -193,9 +193,9 @@ class World:
             if site.api and site.known.lineage != site.line:
                 self.swap(site, site.version, following.line_followed(site.lease, site.line))
 
-    def verdict(self, site: Site) -> promotion.Verdict:
+    def verdict(self, site: Site) -> promotion.PromotionDecision:
         return promotion.verdict(
-            promotion.Facts(site.known, site.wish, site.position, len(site.wal), authorities=(site.name,))
+            promotion.PromotionFacts(site.known, site.wish, site.position, len(site.wal), authorities=(site.name,))
         )
 
     def promote(self, site: Site) -> Iterator[None]:
@@ -227,8 +227,8 @@ class World:
         for here, there in ((self.a, self.b), (self.b, self.a)):
             settled = here.lease.mode == "alone" and here.lease.promoting is None and here.server == "primary"
             if settled and there.lease.mode == "follow" and not here.wish.enabled and self.random.random() < 0.3:
-                here.wish = Wish(enabled=True)
-                there.wish = Wish(enabled=True)
+                here.wish = PromotionRequest(enabled=True)
+                there.wish = PromotionRequest(enabled=True)
             site = here.lease.site
             if (
                 here.lease.mode == "follow"
@@ -237,7 +237,7 @@ class World:
                 and site.demoted not in self.given
             ):
                 self.given.append(site.demoted)
-                there.wish = Wish(enabled=False, token=site.demoted)
+                there.wish = PromotionRequest(enabled=False, token=site.demoted)
 
     def check(self) -> None:
         primaries = [s for s in (self.a, self.b) if s.server == "primary"]

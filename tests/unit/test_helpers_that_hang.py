@@ -10,11 +10,11 @@ import pytest
 from matriarch.agent.clock import SECOND
 from matriarch.agent.heartbeat import Heartbeat
 from matriarch.agent.main import forget_deadline
-from matriarch.agent.processes import Helper
+from matriarch.agent.processes import ManagedProcess
 
 
-def agent() -> Helper:
-    made = Helper("agent", longest_pause=SECOND, silence=30 * SECOND)
+def agent() -> ManagedProcess:
+    made = ManagedProcess("agent", longest_pause=SECOND, silence=30 * SECOND)
     made.started(7, 0)
     made.sign_of_life(100 * SECOND)
     return made
@@ -33,7 +33,7 @@ def test_an_agent_has_less_time_once_postgresql_has_ended() -> None:
 
 
 def test_one_that_has_only_begun_keeps_the_time_for_it() -> None:
-    made = Helper("agent", longest_pause=SECOND, silence=30 * SECOND)
+    made = ManagedProcess("agent", longest_pause=SECOND, silence=30 * SECOND)
     made.started(7, 100 * SECOND)
     made.expected(111 * SECOND)
     assert not made.hangs(129 * SECOND)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from matriarch.controller.holds import hold
-from matriarch.controller.view import View
+from matriarch.controller.view import ClusterView
 from matriarch.decide import leasechanges
 from matriarch.decide.facts import Ref
 from matriarch.decide.lease import LeaseState
@@ -25,12 +25,12 @@ def restore(uid: str = "r1", phase: str = "Running", **meta: str) -> dict[str, A
     return {"metadata": {"name": "back", "uid": uid, **meta}, "status": {"phase": phase}}
 
 
-def view(lease: LeaseState | None, *existing: Ref) -> View:
+def view(lease: LeaseState | None, *existing: Ref) -> ClusterView:
     wish = SimpleNamespace(restore="r1", restore_name="back")
     facts = SimpleNamespace(wish=wish, memory=SimpleNamespace(system_identifier=""))
     b = blueprint()
     b = replace(b, defaults=replace(b.defaults, deletion_policy="Retain"))
-    made = View({}, None, b, facts, {}, {ref: {} for ref in existing})  # type: ignore[arg-type]
+    made = ClusterView({}, None, b, facts, {}, {ref: {} for ref in existing})  # type: ignore[arg-type]
     made.lease = SimpleNamespace(state=lease) if lease is not None else None  # type: ignore[assignment]
     return made
 
@@ -93,7 +93,7 @@ async def test_a_restore_into_a_new_cluster(
         ),
     ],
 )
-async def test_a_cluster_that_began_keeps_what_it_has(seen: View) -> None:
+async def test_a_cluster_that_began_keeps_what_it_has(seen: ClusterView) -> None:
     assert await hold(seen, env()) == ""
     assert seen.blueprint.defaults.deletion_policy == "Retain"
 

@@ -7,8 +7,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from matriarch.decide.holes import SETTLED, Hole, condition, holes
-from matriarch.decide.recovery import Base
+from matriarch.decide.holes import SETTLED, WalGap, condition, holes
+from matriarch.decide.recovery import BaseBackup
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import Switch
 
@@ -20,10 +20,10 @@ def at(number: int) -> datetime:
     return NOW - timedelta(hours=100 - number)
 
 
-def base(number: int, timeline: int = 1) -> Base:
+def base(number: int, timeline: int = 1) -> BaseBackup:
     """It ends in the middle of that segment."""
     stop = number * SEGMENT_SIZE + SEGMENT_SIZE // 2
-    return Base(id=f"b{number}", timeline=timeline, stop=stop, finished=at(number) - timedelta(minutes=30))
+    return BaseBackup(id=f"b{number}", timeline=timeline, stop=stop, finished=at(number) - timedelta(minutes=30))
 
 
 def stored(*numbers: Iterable[int]) -> dict[tuple[int, int], datetime]:
@@ -35,8 +35,8 @@ def name(number: int, timeline: int = 1) -> str:
     return f"{timeline:08X}00000000{number:08X}"
 
 
-def hole(since: datetime, until: datetime | None, lacking: str) -> Hole:
-    return Hole(since=since, until=until, lacking=lacking)
+def hole(since: datetime, until: datetime | None, lacking: str) -> WalGap:
+    return WalGap(since=since, until=until, lacking=lacking)
 
 
 SWITCH = {2: (Switch(2, 1, 20 * SEGMENT_SIZE + 100),)}
@@ -89,10 +89,10 @@ LATER = base(20).finished
     ],
 )  # fmt: skip
 def test_holes(
-    bases: list[Base],
+    bases: list[BaseBackup],
     files: dict[tuple[int, int], datetime],
     lines: dict[int, tuple[Switch, ...]],
-    wanted: list[Hole],
+    wanted: list[WalGap],
 ) -> None:
     assert list(holes(bases, files, lines, NOW)) == wanted
 

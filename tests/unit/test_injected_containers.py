@@ -14,11 +14,11 @@ from matriarch.controller import facts_of
 from matriarch.decide import rollout
 from matriarch.decide.actions import BeginSwitchover, DeletePod
 from matriarch.decide.topology import decide
-from matriarch.decide.verdict import Standing
+from matriarch.decide.verdict import Readiness
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from cluster_world import world
+from tests.unit.cluster_world import world
 
 AT = "2026-03-01T02:00:00Z"
 RUNNING = {"running": {"startedAt": AT}}
@@ -62,7 +62,7 @@ def test_since_when_it_is_unready_is_not_told_by_another_container(sidecar: Any,
 def test_what_serves_is_replaced_in_its_turn_though_its_pods_are_never_ready() -> None:
     """By the kubelet's word alone all three would be deleted one after the other, and the primary without an heir."""
     w = world(3)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     w.log.clear()
     w.image = "v2"
     w.now += rollout.GIVEN_UP_AFTER + timedelta(minutes=1)
@@ -76,4 +76,4 @@ def test_what_serves_is_replaced_in_its_turn_though_its_pods_are_never_ready() -
     steps = [a for a in w.log if isinstance(a, DeletePod | BeginSwitchover)]
     gone = [a.instance if isinstance(a, DeletePod) else "to" for a in steps]
     assert gone == ["orders-2", "orders-3", "to", "orders-1"]
-    assert decide(w.facts(), w.now).verdict.standing is Standing.READY
+    assert decide(w.facts(), w.now).verdict.standing is Readiness.READY

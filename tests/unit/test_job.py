@@ -13,12 +13,12 @@ from matriarch.backup.jobspec import KEY_FOLDER, TLS_FOLDER, Exit
 from matriarch.backup.storespec import STORE_FOLDER
 from matriarch.resources import job as module
 from matriarch.resources import names
-from matriarch.resources.job import DEADLINE, JobWish, deadline, job, job_name, labels, logical_memory
+from matriarch.resources.job import DEADLINE, JobTemplate, deadline, job, job_name, labels, logical_memory
 from matriarch.resources.storefiles import SecretFiles
 
 UID = "1a2b3c4d-5e6f-7a8b-9c0d-1e2f3a4b5c6d"
 OWNER = {"apiVersion": "matriarch.dev/v1alpha1", "kind": "Backup", "metadata": {"name": "b", "uid": UID}}
-WISH = JobWish(
+WISH = JobTemplate(
     name="orders-backup-1",
     namespace="prod",
     cluster="orders",
@@ -34,7 +34,7 @@ WISH = JobWish(
 )
 
 
-def pod(wish: JobWish) -> dict[str, Any]:
+def pod(wish: JobTemplate) -> dict[str, Any]:
     found: dict[str, Any] = job(wish)["spec"]["template"]["spec"]
     return found
 

@@ -14,7 +14,7 @@ from typing import get_args, get_type_hints
 import pytest
 
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import BackupTask, Exit, JobSpec, Moment, Task, VerifyTask
+from matriarch.backup.jobspec import BackupTask, Exit, JobSpec, RecoveryTarget, Task, VerifyTask
 from matriarch.backup.reasons import Reason
 from matriarch.controller.backup_around import gather
 from matriarch.controller.jobs.template import job_template
@@ -39,7 +39,7 @@ def test_every_task_has_a_kind() -> None:
 def test_a_check_with_a_recovery_target_goes_to_the_recovery_entry_point() -> None:
     """In an image of 0.3.0 the other entry point would ignore the target."""
     assert kind_of(VerifyTask()).entry_point == "matriarch.backup.job"
-    assert kind_of(VerifyTask(moment=Moment())).entry_point == "matriarch.recovery.job"
+    assert kind_of(VerifyTask(moment=RecoveryTarget())).entry_point == "matriarch.recovery.job"
 
 
 @pytest.mark.parametrize("entry_point", sorted({kind.entry_point for kind in KINDS}))

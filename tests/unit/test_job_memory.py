@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from matriarch.api.database_cluster import DatabaseCluster
-from matriarch.controller.backup_around import Around
-from matriarch.controller.backup_store import Place
+from matriarch.controller.backup_around import BackupContext
+from matriarch.controller.backup_store import StoreLocation
 from matriarch.controller.backup_task import backup_job
 
 BACKUP: dict[str, Any] = {
@@ -21,7 +21,7 @@ BACKUP: dict[str, Any] = {
 }
 
 
-def around(size: str, memory: str | None) -> Around:
+def around(size: str, memory: str | None) -> BackupContext:
     backup = {"stores": [{"name": "main", "local": {"size": "1Gi"}}]} | ({"jobMemory": memory} if memory else {})
     spec = {"version": "17", "instances": 1, "image": "i", "storage": {"size": size}, "backup": backup}
     cluster = DatabaseCluster.model_validate(
@@ -32,7 +32,7 @@ def around(size: str, memory: str | None) -> Around:
             "spec": spec,
         }
     )
-    return Around(
+    return BackupContext(
         namespace="prod", name="orders", now=datetime(2026, 3, 1, tzinfo=UTC), cluster_object=None, cluster=cluster,
         defaults=None, backups=(), restores=(), schedules=(), proven=(),
     )  # fmt: skip
@@ -53,7 +53,7 @@ def test_the_larger_one_counts(size: str, memory: str | None, member: str | None
     there = around(size, memory)
     assert there.cluster is not None
     assert there.cluster.spec.backup is not None
-    place = Place(store=there.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")
+    place = StoreLocation(store=there.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")
     env: Any = None  # the image is the cluster's own
     spec = BACKUP["spec"] | {"method": "logical" if member is None else "physical"}
     assert backup_job(env, BACKUP | {"spec": spec}, there, place, "job", member).memory == limit

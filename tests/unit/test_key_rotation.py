@@ -9,11 +9,11 @@ import pytest
 
 from matriarch.archive import rotation
 from matriarch.archive.keyring import Keyring
-from matriarch.archive.vault import Vault
+from matriarch.archive.vault import WalRepository
 from matriarch.backup import opening, ownership
 from matriarch.backup.format import canonical
 from matriarch.backup.keys import Dek, Kek
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.storespec import LocalStore
 from matriarch.errors import Refused
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
@@ -31,7 +31,7 @@ class Died(Exception):  # noqa: N818 - reads as what happened
 class Once:
     """A store that dies after its first change."""
 
-    def __init__(self, store: Local) -> None:
+    def __init__(self, store: LocalDirectory) -> None:
         self._store = store
 
     def __getattr__(self, name: str) -> Any:
@@ -43,21 +43,21 @@ class Once:
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> Local:
+def store(tmp_path: Path) -> LocalDirectory:
     (tmp_path / "store").mkdir()
-    found = Local(LocalStore(path=str(tmp_path / "store")))
+    found = LocalDirectory(LocalStore(path=str(tmp_path / "store")))
     ownership.claim(found, None, SYSTEM, "now")
     return found
 
 
-def vault(store: Local, key: Kek, day: int = 0) -> Vault:
-    return Vault(store, Keyring([key], lambda: day * 86400.0), system=int(SYSTEM), cluster=CLUSTER)
+def vault(store: LocalDirectory, key: Kek, day: int = 0) -> WalRepository:
+    return WalRepository(store, Keyring([key], lambda: day * 86400.0), system=int(SYSTEM), cluster=CLUSTER)
 
 
 def test_a_folder_above_the_cluster_s_is_refused_and_not_called_done(tmp_path: Path) -> None:
     (tmp_path / "above" / "orders-1").mkdir(parents=True)
-    ownership.claim(Local(LocalStore(path=str(tmp_path / "above" / "orders-1"))), None, SYSTEM, "now")
-    above = Local(LocalStore(path=str(tmp_path / "above")))
+    ownership.claim(LocalDirectory(LocalStore(path=str(tmp_path / "above" / "orders-1"))), None, SYSTEM, "now")
+    above = LocalDirectory(LocalStore(path=str(tmp_path / "above")))
     for look in (False, True):
         with pytest.raises(Refused, match=r"no cluster's folder.*orders-1"):
             rotation.rotate(above, [] if look else [KEY], NEW, look=look)
@@ -65,7 +65,7 @@ def test_a_folder_above_the_cluster_s_is_refused_and_not_called_done(tmp_path: P
         list(rotation.holders(above))
 
 
-def test_a_new_key_opens_all_and_a_run_that_died_is_run_again(store: Local) -> None:
+def test_a_new_key_opens_all_and_a_run_that_died_is_run_again(store: LocalDirectory) -> None:
     made = [add(store, age) for age in (2, 1)]
     name = [named(segment_name(1, n * SEGMENT_SIZE)) for n in range(1, 4)]
     for n, one in enumerate(name, 1):
@@ -91,7 +91,7 @@ def test_a_new_key_opens_all_and_a_run_that_died_is_run_again(store: Local) -> N
     assert files(store) == after
 
 
-def test_what_the_old_key_does_not_open_is_named_and_a_false_slot_is_found_out(store: Local) -> None:
+def test_what_the_old_key_does_not_open_is_named_and_a_false_slot_is_found_out(store: LocalDirectory) -> None:
     mine, other = add(store, 2), add(store, 1, key=FOREIGN)
     done = {h.what: h for h in rotation.rotate(store, [KEY], NEW)}
     assert done[mine.body.name].error == ""

@@ -8,13 +8,13 @@ from hypothesis import strategies as st
 
 from matriarch.controller.backup_figures import figures
 from matriarch.controller.backup_key import needs
-from matriarch.decide.keys_needed import Needs, keys_open, keys_present
+from matriarch.decide.keys_needed import KeyDependency, keys_open, keys_present
 
 names = st.sampled_from(["a", "b", "c"])
 
 
-@given(st.lists(st.builds(Needs, names, names)), st.frozensets(names))
-def test_it_speaks_exactly_when_one_is_missing(needed: list[Needs], present: frozenset[str]) -> None:
+@given(st.lists(st.builds(KeyDependency, names, names)), st.frozensets(names))
+def test_it_speaks_exactly_when_one_is_missing(needed: list[KeyDependency], present: frozenset[str]) -> None:
     found = keys_present(needed, present)
     missing = {n.secret for n in needed} - present
     assert (found is not None) == bool(missing)
@@ -24,7 +24,7 @@ def test_it_speaks_exactly_when_one_is_missing(needed: list[Needs], present: fro
 
 
 def test_the_message_is_bounded() -> None:
-    found = keys_present([Needs(f"nightly-{i}", "orders-backup-key") for i in range(400)], frozenset())
+    found = keys_present([KeyDependency(f"nightly-{i}", "orders-backup-key") for i in range(400)], frozenset())
     assert found is not None
     assert "and 397 more" in found.message
     assert len(found.message) < 400
@@ -50,14 +50,14 @@ def test_a_key_that_was_replaced_is_missed(needed: dict[str, int], present: set[
 @pytest.mark.parametrize(
     ("status", "needed"),
     [
-        ({"phase": "Complete", "keySecret": {"name": "k"}}, [Needs("b", "k")]),
+        ({"phase": "Complete", "keySecret": {"name": "k"}}, [KeyDependency("b", "k")]),
         ({"phase": "Complete"}, []),  # in the clear
         ({"phase": "Failed", "keySecret": {"name": "k"}}, []),
         ({"phase": "Running", "keySecret": {"name": "k"}}, []),
         ({}, []),
     ],
 )
-def test_which_backups_need_a_key(status: dict[str, object], needed: list[Needs]) -> None:
+def test_which_backups_need_a_key(status: dict[str, object], needed: list[KeyDependency]) -> None:
     assert needs([{"metadata": {"name": "b"}, "status": status}]) == needed
     assert needs([{"metadata": {"name": "b"}}]) == []
 

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from matriarch.controller import facts_of, status
-from matriarch.decide.facts import Agent, Facts, Instance, Stream, Wish
+from matriarch.decide.facts import Agent, ClusterSnapshot, DesiredCluster, Instance, Stream
 from matriarch.decide.lag import lag_bytes, lag_seconds
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
@@ -20,11 +20,13 @@ LEASE = LeaseState(
 AT = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-def _cluster(*streams: Stream, door_open: bool = True, **replica: Any) -> tuple[Facts, Instance]:
+def _cluster(*streams: Stream, door_open: bool = True, **replica: Any) -> tuple[ClusterSnapshot, Instance]:
     primary = Agent("primary", "running", ready=True, door_open=door_open, streams=streams, lsn=5000)
     told = Agent("replica", "running", ready=True, **{"lsn": 1000, "replayed_lsn": 900, "lag_seconds": 0.5, **replica})
     it = Instance("orders-3", agent=told)
-    return Facts(Wish("orders", ("orders-1", "orders-3")), (Instance("orders-1", agent=primary), it), LEASE), it
+    return ClusterSnapshot(
+        DesiredCluster("orders", ("orders-1", "orders-3")), (Instance("orders-1", agent=primary), it), LEASE
+    ), it
 
 
 def test_the_lag_is_what_the_primary_has() -> None:

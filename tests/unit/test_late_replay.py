@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from matriarch.agent import stepdown, voting
 from matriarch.agent.ballots import ballot_of
-from matriarch.agent.candidate import NotNow, stand, taken_from_peer
+from matriarch.agent.candidate import ElectionDeferred, run_election, taken_from_peer
 from matriarch.agent.clock import SECOND
 from matriarch.agent.postgres.facts import WalSender
 from matriarch.controller.facts_of import agent
@@ -75,9 +75,9 @@ async def test_one_that_is_current_is_elected_although_another_has_the_lower_nam
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     herd = herd_of(monkeypatch, b=5 << 30)
-    with pytest.raises(NotNow, match="orders-3 was asked to stand"):
-        await stand(herd.b)
-    assert await stand(herd.c) is not None
+    with pytest.raises(ElectionDeferred, match="orders-3 was asked to stand"):
+        await run_election(herd.b)
+    assert await run_election(herd.c) is not None
     assert herd.api.state.holder == C
 
 
@@ -92,7 +92,7 @@ async def test_and_whoever_begins_hands_over_to_it(monkeypatch: pytest.MonkeyPat
         return await post(to, path, body, **limits)
 
     monkeypatch.setattr(herd, "post", deaf)
-    assert await stand(herd.b) is None
+    assert await run_election(herd.b) is None
     assert herd.api.state.holder == C
 
 
@@ -107,8 +107,8 @@ async def test_agents_of_before_do_not_tell_and_are_elected_as_ever(monkeypatch:
         return dict(told)
 
     monkeypatch.setattr(herd, "post", _answered_by(herd, prevote))
-    with pytest.raises(NotNow, match="orders-2 was asked to stand"):
-        await stand(herd.c)
+    with pytest.raises(ElectionDeferred, match="orders-2 was asked to stand"):
+        await run_election(herd.c)
 
 
 def _answered_by(herd: Herd, prevote: Any) -> Any:
@@ -125,14 +125,14 @@ async def test_who_alone_holds_the_newest_wal_leads_when_it_has_replayed_most_of
 ) -> None:
     """Until then the old holder may come back, and go on: nothing is promised, and the Lease still names it."""
     herd = herd_of(monkeypatch, b=LONG_REPLAY + MIB, more=8)
-    with pytest.raises(NotNow, match="orders-2 was asked to stand"):
-        await stand(herd.c)
-    with pytest.raises(NotNow, match="orders-2 has 1025 MiB of WAL to replay before it can lead"):
-        await stand(herd.b)
+    with pytest.raises(ElectionDeferred, match="orders-2 was asked to stand"):
+        await run_election(herd.c)
+    with pytest.raises(ElectionDeferred, match="orders-2 has 1025 MiB of WAL to replay before it can lead"):
+        await run_election(herd.b)
     assert not herd.b.server.readers, "one of them may hold up the replay"  # type: ignore[attr-defined]
     assert (herd.api.state.holder, herd.b.promised, herd.c.promised) == (A, 0, 0)
     herd.b.server.replayed += MIB  # type: ignore[attr-defined]
-    assert await stand(herd.b) is not None
+    assert await run_election(herd.b) is not None
     assert herd.api.state.holder == B
 
 

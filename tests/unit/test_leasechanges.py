@@ -9,7 +9,7 @@ import pytest
 from matriarch.decide import attach, leasechanges, leasetext
 from matriarch.decide.lease import CleanStop, LeaseState, Loss, Promotion, is_older
 from matriarch.decide.member import Member
-from matriarch.decide.transitions import Illegal, Seen, lease_event
+from matriarch.decide.transitions import IllegalTransition, LeaseSnapshot, lease_event
 from matriarch.postgres.timeline import Switch, WalPosition
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
@@ -116,8 +116,8 @@ def test_after_ten_thousand_failovers_the_lease_still_fits_into_its_annotation()
     recorded = leasechanges.history_recorded(taken, line)
     assert recorded.timeline == 10_001
     assert len(leasetext.encode(recorded)) < 64 << 10
-    assert attach.verdict(attach.Facts(C, WalPosition(9_900, 9_900 << 24), recorded, 6)).kind == "attach"
-    assert attach.verdict(attach.Facts(C, WalPosition(5, 5 << 24), recorded, 6)).kind != "attach"
+    assert attach.verdict(attach.AttachFacts(C, WalPosition(9_900, 9_900 << 24), recorded, 6)).kind == "attach"
+    assert attach.verdict(attach.AttachFacts(C, WalPosition(5, 5 << 24), recorded, 6)).kind != "attach"
 
 
 def test_a_number_that_a_crash_used_up_is_claimed_anew() -> None:
@@ -227,11 +227,11 @@ def test_other_data_in_place_begins_an_epoch_above_all_with_nobody_of_before() -
         leaving=("orders-4",), loss=led.loss, replaced=("7",),
     )  # fmt: skip
     assert begun.mode == "alone", "no voter of before holds any of it"
-    assert lease_event(Seen.of(ready), Seen.of(begun)) == "replace"
-    with pytest.raises(Illegal, match="in mode quorum"):
-        lease_event(Seen.of(ready), Seen.of(replace(begun, mode="quorum", voters=(C,), k=1)))
-    with pytest.raises(Illegal, match="within an epoch"):
-        lease_event(Seen.of(led), Seen.of(replace(led, system_identifier="8")))
+    assert lease_event(LeaseSnapshot.of(ready), LeaseSnapshot.of(begun)) == "replace"
+    with pytest.raises(IllegalTransition, match="in mode quorum"):
+        lease_event(LeaseSnapshot.of(ready), LeaseSnapshot.of(replace(begun, mode="quorum", voters=(C,), k=1)))
+    with pytest.raises(IllegalTransition, match="within an epoch"):
+        lease_event(LeaseSnapshot.of(led), LeaseSnapshot.of(replace(led, system_identifier="8")))
     assert not begun.opened, "roles and passwords first, then clients"
     assert leasetext.decode(leasetext.encode(begun)) == begun
     with pytest.raises(ValueError, match="was to be replaced"):

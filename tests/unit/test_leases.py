@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.agent.leases import Leases, Lost
+from matriarch.agent.leases import LeaseChanged, Leases
 from matriarch.decide import leasechanges, leasetext
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
@@ -80,7 +80,7 @@ async def test_a_swap_is_void_when_the_voters_changed_in_between() -> None:
     mine = leases(server)
     base = await mine.read()
     server.before = [lambda: server.write(leasechanges.voters_set(STATE, "alone", (), 0))]
-    with pytest.raises(Lost):
+    with pytest.raises(LeaseChanged):
         await mine.swap(base, leasechanges.reclaimed(base.state, [], "n"))
     assert server.state.epoch == 5
     assert mine.authority == 0
@@ -100,7 +100,7 @@ async def test_a_rival_with_the_same_epoch_is_told_by_its_nonce() -> None:
     mine = leases(server)
     base = await mine.read()
     server.before = [lambda: server.write(leasechanges.reclaimed(STATE, [], "rival"))]
-    with pytest.raises(Lost):
+    with pytest.raises(LeaseChanged):
         await mine.swap(base, leasechanges.reclaimed(base.state, [], "mine"))
     assert mine.authority == 0
 
@@ -133,7 +133,7 @@ async def test_in_mode_async_a_renewal_makes_a_takeover_void() -> None:
     mine = leases(server)
     base = await mine.read()
     server.before = [lambda: server.write(ASYNC, "t1")]
-    with pytest.raises(Lost):
+    with pytest.raises(LeaseChanged):
         await mine.swap(base, leasechanges.taken_over(ASYNC, B, 6, WalPosition(1, 5), "n"), through_renewals=False)
     assert server.state.holder == A
 
@@ -163,7 +163,7 @@ async def test_a_lease_that_was_rolled_back_is_void() -> None:
     mine = leases(server)
     await mine.read()
     server.write(replace(STATE, epoch=3, holder=B, voters=(A,)))
-    with pytest.raises(Lost, match="rolled back"):
+    with pytest.raises(LeaseChanged, match="rolled back"):
         await mine.read()
     assert mine.state is not None
     assert mine.state.epoch == 5
@@ -183,7 +183,7 @@ async def test_what_comes_from_an_older_copy_is_void(found: LeaseState) -> None:
     mine = leases(server)
     await mine.read()
     server.write(found)
-    with pytest.raises(Lost, match="rolled back"):
+    with pytest.raises(LeaseChanged, match="rolled back"):
         await mine.read()
     assert mine.state == known
     assert mine.seen(await server.get()) == known
@@ -294,7 +294,7 @@ async def test_a_change_that_what_is_known_forbids_asks_what_is() -> None:
 
     def only_at_6(state: LeaseState) -> LeaseState:
         if state.epoch != 6:
-            raise Lost("another epoch")
+            raise LeaseChanged("another epoch")
         return replace(state, leaving=("orders-3",))
 
     await mine.change(only_at_6)
@@ -311,7 +311,7 @@ async def test_a_claim_is_under_way_until_its_answer_and_a_renewal_is_none(monke
     await mine.swap(base, leasechanges.reclaimed(base.state, [0], "n"))
     assert seen == [False, True]
     server.before = [lambda: server.write(replace(STATE, epoch=9, holder=B))]
-    with pytest.raises(Lost):
+    with pytest.raises(LeaseChanged):
         await mine.swap(mine.known or base, leasechanges.reclaimed(server.state, [0], "m"))
     assert not mine.claiming
 

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.decide import leasechanges, leasetext
-from matriarch.decide.lease import CleanStop, Filling, LeaseState, Loss, Promotion
+from matriarch.decide.lease import CleanStop, LeaseState, Loss, Promotion, RestoreHold
 from matriarch.decide.member import Member
 from matriarch.postgres.timeline import Switch, WalPosition
 
@@ -38,7 +38,7 @@ states = st.builds(
 
 @given(states, st.none() | st.booleans(), st.integers(0, 3))
 def test_what_is_written_is_read_back(state: LeaseState, done: bool | None, later: int) -> None:
-    filling = None if done is None else Filling("r1", done, state.epoch)
+    filling = None if done is None else RestoreHold("r1", done, state.epoch)
     state = replace(state, filling=filling)
     assert leasetext.decode(leasetext.encode(state)) == state
     read = leasetext.decode(leasetext.encode(replace(state, epoch=state.epoch + later)))

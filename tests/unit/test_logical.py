@@ -17,7 +17,7 @@ from matriarch.decide.logical import (
     waited_for_if_elected,
 )
 from matriarch.decide.member import Member
-from matriarch.decide.voters import Change
+from matriarch.decide.voters import VoterChange
 from matriarch.postgres.timeline import WalPosition
 
 MEMBERS = tuple(Member(f"orders-{n}", "a") for n in range(2, 7))
@@ -68,8 +68,8 @@ def test_nobody_is_waited_for_where_nobody_can_be_elected() -> None:
     assert waited_for(LeaseState(1, MEMBERS[0], "orders-1", "alone")) == ()
 
 
-def _change(voters: tuple[Member, ...], k: int) -> Change:
-    return Change("remove", "quorum", voters, k)
+def _change(voters: tuple[Member, ...], k: int) -> VoterChange:
+    return VoterChange("remove", "quorum", voters, k)
 
 
 def test_consumers_end_when_what_they_saw_may_be_unknown_to_the_new_voters() -> None:
@@ -78,9 +78,9 @@ def test_consumers_end_when_what_they_saw_may_be_unknown_to_the_new_voters() -> 
     assert ends_consumers(_change((two, three), 1), {two, four}, 1), "four leaves, and was waited for"
     assert ends_consumers(_change((two, three), 2), {two}, 1), "two must have it now"
     assert ends_consumers(_change((two, three), 1), {two}, 0), "nothing was waited for before"
-    assert not ends_consumers(Change("to-alone", "alone", (), 0), {two}, 1)
+    assert not ends_consumers(VoterChange("to-alone", "alone", (), 0), {two}, 1)
     assert waited_for_after(_change((two, three), 1), {three}, (two,)) == (three,)
-    assert waited_for_after(Change("to-alone", "alone", (), 0), {three}, (two,)) == ()
+    assert waited_for_after(VoterChange("to-alone", "alone", (), 0), {three}, (two,)) == ()
 
 
 def test_missing_copies_are_named() -> None:

@@ -16,14 +16,14 @@ from matriarch.decide.actions import RestoreLease
 from matriarch.decide.facts import Agent, Claim, Instance
 from matriarch.decide.lease import LeaseState, is_older
 from matriarch.decide.leasechanges import revised
-from matriarch.decide.lost import Mended, Refused, is_behind, mend
+from matriarch.decide.lost import LeaseUnrecoverable, RecoveredLease, is_behind, mend
 from matriarch.decide.member import Member
-from matriarch.decide.verdict import Standing
+from matriarch.decide.verdict import Readiness
 from matriarch.postgres.timeline import WalPosition
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from cluster_world import world
+from tests.unit.cluster_world import world
 
 M = tuple(Member(f"orders-{i}", f"{i}" * 12) for i in range(1, 6))
 A, B, C = M[:3]
@@ -89,10 +89,10 @@ ASYNC = replace(KNOWN, mode="async", k=0)
 def test_mend(found: LeaseState | None, instances: tuple[Instance, ...], source: str | None) -> None:
     result = mend(found, instances)
     if source is None:
-        assert isinstance(result, Refused)
+        assert isinstance(result, LeaseUnrecoverable)
         assert result.why
         return
-    assert isinstance(result, Mended), result
+    assert isinstance(result, RecoveredLease), result
     assert result.source == source
     assert (result.state.holder, result.state.mode) == (A, instances[0].agent and result.state.mode)
     assert result.state.claimed == 3
@@ -191,7 +191,7 @@ def test_whoever_answers_the_newest_holder_stays_and_so_do_its_voters(seed: int)
     if found is not None and not is_behind(found, instances):
         return
     result = mend(found, instances)
-    if isinstance(result, Mended):
+    if isinstance(result, RecoveredLease):
         newest = herd.lease
         assert (result.state.holder, result.state.claimed) == (newest.holder, newest.claimed)
         assert (result.state.voters, result.state.k) == (newest.voters, newest.k)
@@ -215,7 +215,7 @@ def test_the_controller_writes_it_again_and_the_cluster_goes_on(loss: str) -> No
     assert plan.verdict.reason in ("LeaseLost", "LeaseRolledBack")
     assert w.lease is not None
     assert (w.lease.holder, w.lease.voters) == (before.holder, before.voters)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
 
 
 def test_volumes_without_a_lease_get_their_pods_so_that_they_can_tell() -> None:
@@ -225,14 +225,14 @@ def test_volumes_without_a_lease_get_their_pods_so_that_they_can_tell() -> None:
     w.lease = None
     plan = w.settle(rounds=20)
     assert w.lease is not None
-    assert plan.verdict.standing is Standing.READY
+    assert plan.verdict.standing is Readiness.READY
 
 
 def test_what_a_restore_in_place_brought_counts_also_in_a_lease_that_was_written_again() -> None:
     """Its volume may hold the other data already: by a Lease that has forgotten it nobody could run on either."""
     lifted = leasechanges.filled(leasechanges.suspended(KNOWN, "r1"), "r1")
     mended = mend(None, (told(A, lifted), told(B, lifted), told(C, lifted)))
-    assert isinstance(mended, Mended)
+    assert isinstance(mended, RecoveredLease)
     filling = mended.state.filling
     assert filling is not None
     assert (filling.restore, filling.done, filling.epoch) == ("r1", True, mended.state.epoch)
@@ -243,5 +243,5 @@ def test_what_a_restore_in_place_brought_counts_also_in_a_lease_that_was_written
 def test_a_restore_in_place_that_still_prepares_begins_anew() -> None:
     held = leasechanges.suspended(KNOWN, "r1")
     mended = mend(None, (told(A, held), told(B, held), told(C, held)))
-    assert isinstance(mended, Mended)
+    assert isinstance(mended, RecoveredLease)
     assert mended.state.filling is None

@@ -7,45 +7,49 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.decide.lowered import Lowered, warnings
+from matriarch.decide.lowered import SyncCommitOverride, warnings
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from test_mode_change import ALONE, QUORUM, Stage
+from tests.unit.test_mode_change import ALONE, QUORUM, Stage
 
 
 @pytest.mark.parametrize(
     ("found", "who", "undo"),
     [
-        (Lowered("app", "", "off"), "of role app, whose synchronous_commit is off", "ALTER ROLE app RESET"),
-        (Lowered("", "shop", "local"), "of database shop, whose", "ALTER DATABASE shop RESET"),
-        (Lowered("app", "shop", "off"), "of role app in database shop,", "ALTER ROLE app IN DATABASE shop RESET"),
-        (Lowered("", "", "off"), "of all roles,", "ALTER ROLE ALL RESET"),
-        (Lowered('"A b"', "", "off"), 'of role "A b",', 'ALTER ROLE "A b" RESET'),
+        (SyncCommitOverride("app", "", "off"), "of role app, whose synchronous_commit is off", "ALTER ROLE app RESET"),
+        (SyncCommitOverride("", "shop", "local"), "of database shop, whose", "ALTER DATABASE shop RESET"),
+        (
+            SyncCommitOverride("app", "shop", "off"),
+            "of role app in database shop,",
+            "ALTER ROLE app IN DATABASE shop RESET",
+        ),
+        (SyncCommitOverride("", "", "off"), "of all roles,", "ALTER ROLE ALL RESET"),
+        (SyncCommitOverride('"A b"', "", "off"), 'of role "A b",', 'ALTER ROLE "A b" RESET'),
     ],
 )
-def test_one_sentence(found: Lowered, who: str, undo: str) -> None:
+def test_one_sentence(found: SyncCommitOverride, who: str, undo: str) -> None:
     (said,) = warnings([found])
     assert who in said
     assert said.endswith(f"{undo} synchronous_commit")
 
 
 def test_a_subscription_forgets_what_its_publisher_was_told() -> None:
-    (said,) = warnings([Lowered("", "shop", "off", "orders")])
+    (said,) = warnings([SyncCommitOverride("", "shop", "off", "orders")])
     assert "subscription orders of database shop" in said
     assert said.endswith("ALTER SUBSCRIPTION orders SET (synchronous_commit = on)")
 
 
 def test_many_are_counted() -> None:
-    said = warnings([Lowered(f"r{i}", "", "off") for i in range(9)])
+    said = warnings([SyncCommitOverride(f"r{i}", "", "off") for i in range(9)])
     assert len(said) == 4
     assert said[-1].startswith("6 more settings")
     assert warnings([]) == ()
 
 
 async def test_the_primary_says_it_where_commits_wait_and_its_rounds_stay_calm() -> None:
-    async def lowered() -> list[Lowered]:
-        return [Lowered("app", "", "off")]
+    async def lowered() -> list[SyncCommitOverride]:
+        return [SyncCommitOverride("app", "", "off")]
 
     async def admit() -> None: ...
 

@@ -10,8 +10,8 @@ import pytest
 from matriarch.backup import catalog, opening
 from matriarch.backup.format import canonical
 from matriarch.backup.keys import Kek
-from matriarch.backup.local import Local
-from matriarch.backup.manifest import Whole, write
+from matriarch.backup.local import LocalDirectory
+from matriarch.backup.manifest import FullManifest, write
 from matriarch.errors import Corrupt
 from tests.unit.stored_backups import KEY, add, store
 
@@ -22,7 +22,7 @@ TOLD = {"0000000100000000010000280000000002000028": "ab" * 32}
 
 
 @pytest.mark.parametrize("key", [None, KEY])
-def test_it_is_read_and_proven(store: Local, key: Kek | None) -> None:
+def test_it_is_read_and_proven(store: LocalDirectory, key: Kek | None) -> None:
     opened = opening.open_manifest(store, add(store, 1, key=key), [KEY])
     made = write(opened.body, opened.details, opened.dek, next_xid=XID, summaries=TOLD)
     store.put(made.key, made.raw)
@@ -33,23 +33,23 @@ def test_it_is_read_and_proven(store: Local, key: Kek | None) -> None:
     outer, more = json.loads(made.raw), {"next_xid": 7, "later": "a field of another program"}
     outer["more"]["body"] = more
     with pytest.raises(Corrupt, match="not as it was written"):
-        Whole.parse(canonical(outer), where=made.key)
+        FullManifest.parse(canonical(outer), where=made.key)
     outer["more"]["sha256"] = hashlib.sha256(canonical(more)).hexdigest()
-    forged = Whole.parse(canonical(outer), where=made.key)
+    forged = FullManifest.parse(canonical(outer), where=made.key)
     assert forged.next_xid == 7
     if key is not None:
         with pytest.raises(Corrupt, match="not written by a holder of its key"):
             forged.open([KEY])
 
 
-def test_without_it_a_manifest_is_what_it_was(store: Local) -> None:
+def test_without_it_a_manifest_is_what_it_was(store: LocalDirectory) -> None:
     made = add(store, 1)
     assert json.loads(catalog.whole(store, made).raw).keys() == {"body", "sha256", "hmac"}
     assert (made.next_xid, made.summaries) == (None, {})
 
 
 @pytest.mark.parametrize("more", [None, 7, "s", [], {}, {"body": []}, {"body": {}}, {"body": {"next_xid": "7"}}])
-def test_something_else_in_its_place_is_damage(store: Local, more: object) -> None:
+def test_something_else_in_its_place_is_damage(store: LocalDirectory, more: object) -> None:
     made = catalog.whole(store, add(store, 1))
     with pytest.raises(Corrupt, match="damaged"):
-        Whole.parse(canonical(json.loads(made.raw) | {"more": more}), where=made.key)
+        FullManifest.parse(canonical(json.loads(made.raw) | {"more": more}), where=made.key)

@@ -16,17 +16,17 @@ from matriarch.archive.names import parse
 from matriarch.archive.restorable import Restorable
 from matriarch.backup import fingerprint, restore
 from matriarch.backup.fingerprint import Difference
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.physical.contents import Pack
 from matriarch.backup.physical.objects import DamagedObject, Sealing, read_object
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.cli import reach, stored
 from matriarch.cli.terminal import Exit
 from matriarch.controller import actions, agents
-from matriarch.controller.agents import Agents, AgentTimeout, Door
+from matriarch.controller.agents import AgentClient, AgentCredentials, AgentTimeout
 from matriarch.decide.actions import BeginSwitchover
-from matriarch.decide.facts import Memory, Switchover
-from matriarch.decide.recovery import Base, Segment, recovery
+from matriarch.decide.facts import SavedState, Switchover
+from matriarch.decide.recovery import BaseBackup, Segment, recovery
 from matriarch.errors import Corrupt, Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from tests.unit.stored_backups import ORIGIN, add, store
@@ -39,7 +39,7 @@ NOW = datetime(2026, 3, 1, tzinfo=UTC)
 @pytest.mark.parametrize("listening", [True, False])
 async def test_only_a_silent_agent_raises_a_timeout(listening: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     ca = pki.make_authority("orders", "prod", datetime.now(UTC))
-    door, client = Door("prod", "orders", ca, ca.certificate), Agents()
+    door, client = AgentCredentials("prod", "orders", ca, ca.certificate), AgentClient()
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
         if listening:
@@ -64,7 +64,7 @@ async def test_a_switchover_stays_open_after_a_timeout(error: Exception, state: 
     facts = {"orders-1": SimpleNamespace(pod=SimpleNamespace(ip="127.0.0.1"))}
     view: Any = SimpleNamespace(door=1, facts=facts, resource={}, now=NOW)
     env: Any = SimpleNamespace(agents=SimpleNamespace(switchover=switchover), recorder=SimpleNamespace(record=record))
-    memory = Memory(switchover=Switchover(to="orders-2", state="running", started=NOW))
+    memory = SavedState(switchover=Switchover(to="orders-2", state="running", started=NOW))
     after = await actions._switchover(BeginSwitchover("orders-1", "orders-2", "requested"), view, env, memory)
     assert after.switchover is not None
     assert after.switchover.state == state
@@ -79,7 +79,7 @@ async def test_a_restore_accepts_only_the_unlogged_tables_it_skipped(monkeypatch
 
     monkeypatch.setattr(fingerprint, "compare", compare)
     database: Any = SimpleNamespace(unlogged_skipped=("public.cache",), tables=(), sequences=(), large_objects=None)
-    assert await restore.compare_database(None, database, Tracker()) == others
+    assert await restore.compare_database(None, database, ProgressTracker()) == others
 
 
 @pytest.mark.parametrize("error", [DamagedObject("any wording"), Corrupt("mentions physical/p1")])
@@ -94,7 +94,7 @@ def test_a_damaged_object_is_reported_once(error: Corrupt) -> None:
     assert (raised.value is error) is isinstance(error, DamagedObject)
 
 
-def test_the_exit_code_of_a_listing_follows_the_state(store: Local, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_exit_code_of_a_listing_follows_the_state(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     manifest = add(store, 1)
     state_of = stored._state
     monkeypatch.setattr(stored, "_state", lambda *args: state_of(*args)._replace(text="any wording"))
@@ -106,7 +106,7 @@ def test_the_exit_code_of_a_listing_follows_the_state(store: Local, monkeypatch:
 
 
 def test_a_damaged_segment_is_traced_to_the_backups_it_cuts_off() -> None:
-    base = Base(id="abcdefghij", timeline=1, stop=SEGMENT_SIZE + 1, finished=NOW)
+    base = BaseBackup(id="abcdefghij", timeline=1, stop=SEGMENT_SIZE + 1, finished=NOW)
     segments = [Segment(timeline=1, start=n * SEGMENT_SIZE, stored=NOW) for n in (1, 2, 3)]
     found = recovery([base], segments, {}, damaged={(1, 2)})
     reworded = replace(found, reaches=tuple(replace(r, gap="any wording") for r in found.reaches))

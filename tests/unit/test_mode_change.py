@@ -24,11 +24,11 @@ from matriarch.agent.instance import Instance
 from matriarch.agent.lead import Leadership
 from matriarch.agent.leases import Leases
 from matriarch.agent.postgres.facts import WalSender
-from matriarch.agent.pulse import Pulse
+from matriarch.agent.pulse import FailureDetector
 from matriarch.decide import leasetext
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
-from matriarch.decide.voters import Change
+from matriarch.decide.voters import VoterChange
 from matriarch.errors import MatriarchError, Unavailable
 from matriarch.kube.errors import Conflict
 from matriarch.postgres.conninfo import STREAM_ROLE
@@ -100,7 +100,7 @@ class Beats:
     """The heartbeat process's rules, without sockets: nobody answers, so only renewals keep the fence away."""
 
     def __init__(self) -> None:
-        self.pulse = Pulse(b"12345678", boottime())
+        self.pulse = FailureDetector(b"12345678", boottime())
         self.last: HeartbeatState | None = None
 
     async def send(self, state: HeartbeatState) -> None:
@@ -400,7 +400,7 @@ async def test_a_voter_whose_removal_may_have_landed_keeps_no_fence_away() -> No
     lease = stage.instance.lease
     assert lease is not None
     with pytest.raises(Unavailable):
-        await stage.leadership.voters._carry_out(lease, Change("remove", "quorum", (B,), 1, "gone"))
+        await stage.leadership.voters._carry_out(lease, VoterChange("remove", "quorum", (B,), 1, "gone"))
     assert stage.beats.last is not None
     assert stage.beats.last.voters == (B,)
     stage.api.down = False
@@ -460,6 +460,6 @@ async def test_the_barrier_covers_the_sender_of_a_voter_that_leaves(monkeypatch:
     monkeypatch.setattr(stage.postgres, "barrier", barrier)
     lease = stage.instance.lease
     assert lease is not None
-    await stage.leadership.voters._carry_out(lease, Change("remove", "quorum", (B,), 1, "gone"))
+    await stage.leadership.voters._carry_out(lease, VoterChange("remove", "quorum", (B,), 1, "gone"))
     assert passed == [([str(B)], 1, {str(B), str(C)}, render_names(1, [str(B)]), (B, C))]
     assert stage.api.state.voters == (B,)

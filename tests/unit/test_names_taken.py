@@ -24,13 +24,13 @@ from matriarch.decide.actions import (
 )
 from matriarch.decide.certificates import CertificatePlan, Step
 from matriarch.decide.conditions import of_cluster
-from matriarch.decide.facts import Claim, Facts, Memory, Ref
+from matriarch.decide.facts import Claim, ClusterSnapshot, Ref, SavedState
 from matriarch.decide.topology import decide
-from matriarch.decide.verdict import Standing
+from matriarch.decide.verdict import Readiness
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from cluster_world import SIZE, START, World, names, world
+from tests.unit.cluster_world import SIZE, START, World, names, world
 
 ACCOUNT = Ref("ServiceAccount", "orders")
 BUDGET = Ref("PodDisruptionBudget", "orders")
@@ -38,11 +38,11 @@ BUDGET = Ref("PodDisruptionBudget", "orders")
 
 def running(count: int = 3) -> World:
     w = world(count)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     return w
 
 
-def stuck(facts: Facts, instance: str) -> Facts:
+def stuck(facts: ClusterSnapshot, instance: str) -> ClusterSnapshot:
     """As it is gathered when the certificate of this instance is somebody else's."""
     instances = tuple(replace(i, taken=i.name == instance) for i in facts.instances)
     return replace(facts, taken=(Ref("Secret", f"{instance}-tls"),), instances=instances)
@@ -51,7 +51,7 @@ def stuck(facts: Facts, instance: str) -> Facts:
 def test_a_new_cluster_makes_nothing_beside_a_stranger_s_object() -> None:
     plan = decide(replace(world(3).facts(), taken=(ACCOUNT,), missing=(ACCOUNT, BUDGET)), START)
     assert plan.actions == ()
-    assert (plan.verdict.standing, plan.verdict.reason) == (Standing.STALLED, "NameTaken")
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "NameTaken")
     assert plan.verdict.message == (
         "ServiceAccount orders is there and does not belong to cluster orders, so nothing is made: delete or rename "
         "it, or give the cluster another name."
@@ -72,7 +72,7 @@ def test_data_that_a_former_resource_left_does_not_make_a_cluster_run() -> None:
     """Or its Pods would run as the stranger's account from the second look on."""
     w = running()
     w.pods.clear()
-    w.memory = Memory()
+    w.memory = SavedState()
     for _ in range(3):
         plan = decide(replace(w.facts(), taken=(ACCOUNT,)), w.now)
         assert (plan.actions, plan.verdict.reason) == ((), "NameTaken")
@@ -94,7 +94,7 @@ def test_a_cluster_that_runs_does_everything_else() -> None:
         CreateClaim("orders-3"),
         CreatePod("orders-3"),
     ]
-    assert (plan.verdict.standing, plan.verdict.reason) == (Standing.STALLED, "NameTaken")
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "NameTaken")
     assert "goes on without" in plan.verdict.message
     assert "another name" not in plan.verdict.message
     assert any((c.type, c.status) == ("Available", "True") for c in of_cluster(facts, plan.verdict, w.now))

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from matriarch.agent import stepdown, stepup
-from matriarch.agent.candidate import Won
+from matriarch.agent.candidate import ElectionResult
 from matriarch.agent.clock import MILLISECOND, boottime
 from matriarch.agent.instance import Instance
 from matriarch.agent.lead import Leadership
@@ -154,6 +154,6 @@ async def test_a_winner_hands_its_door_the_fork_and_its_predecessors_time(monkey
     monkeypatch.setattr(stepup, "apply_config", done)
     monkeypatch.setattr(stepup, "Leadership", leadership)
     holder = Holder(a)
-    holder.won = Won(5, 77)
+    holder.won = ElectionResult(5, 77)
     await holder.promote()
     assert begun[0][2:4] == (77, 100)

@@ -10,10 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.api.objectives import Objectives, seconds
-from matriarch.decide.objectives import Measured, ObjectiveFacts, comply, exposure
+from matriarch.decide.objectives import DrillMeasurement, ObjectiveFacts, comply, exposure
 
 NOW = datetime(2026, 3, 10, 12, tzinfo=UTC)
-GOOD = Measured(schedule="nightly", finished=NOW, passed=True, rto=100.0, rpo=60.0)
+GOOD = DrillMeasurement(schedule="nightly", finished=NOW, passed=True, rto=100.0, rpo=60.0)
 
 
 def facts(**given: Any) -> ObjectiveFacts:
@@ -42,13 +42,13 @@ def facts(**given: Any) -> ObjectiveFacts:
         pytest.param({"rpo": 30}, "False", "RpoMissed", id="less than an archive can do"),
         pytest.param({"rpo": None, "archive": False, "covered_until": None}, "True", "Met", id="only an RTO"),
         pytest.param({"drills": ()}, "Unknown", "NotDrilled", id="nothing measured"),
-        pytest.param({"drills": (Measured(schedule="n", finished=NOW, passed=False),)}, "False", "DrillFailed",
+        pytest.param({"drills": (DrillMeasurement(schedule="n", finished=NOW, passed=False),)}, "False", "DrillFailed",
                      id="the only drill failed"),
         pytest.param({"rto": 60}, "False", "RtoMissed", id="too slow"),
-        pytest.param({"rto": 60, "rpo": None, "drills": (GOOD, Measured(
+        pytest.param({"rto": 60, "rpo": None, "drills": (GOOD, DrillMeasurement(
             schedule="files", finished=NOW - timedelta(days=1), passed=True, rto=20.0))}, "True", "Met",
             id="another schedule's backups come back faster"),
-        pytest.param({"drills": (Measured(schedule="n", finished=NOW, passed=True, rto=1.0, rpo=4000.0),)}, "False",
+        pytest.param({"drills": (DrillMeasurement(schedule="n", finished=NOW, passed=True, rto=1.0, rpo=4000.0),)}, "False",
                      "RpoMissed", id="old data came back"),
     ],
 )  # fmt: skip

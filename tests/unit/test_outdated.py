@@ -10,7 +10,7 @@ import pytest
 from matriarch.agent.postgres.walfiles import reaches
 from matriarch.decide.lease import LeaseState, Promotion
 from matriarch.decide.member import Member
-from matriarch.decide.outdated import Facts, why
+from matriarch.decide.outdated import VolumeFacts, why
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch, WalPosition
 
@@ -19,7 +19,7 @@ LEASE = LeaseState(
     epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B,), k=1, lineage=(Switch(3, 1, 100),), claimed=3,
     wal=WalPosition(3, 900),
 )  # fmt: skip
-GONE = Facts(LEASE, timeline=3, reaches=False)
+GONE = VolumeFacts(LEASE, timeline=3, reaches=False)
 
 
 @pytest.mark.parametrize(
@@ -37,7 +37,7 @@ GONE = Facts(LEASE, timeline=3, reaches=False)
         pytest.param(replace(GONE, lease=replace(LEASE, mode="async", k=0)), "", id="a replica may have even less"),
     ],
 )
-def test_who_must_not_start(facts: Facts, said: str) -> None:
+def test_who_must_not_start(facts: VolumeFacts, said: str) -> None:
     found = why(facts)
     assert said in found
     assert bool(said) == bool(found)

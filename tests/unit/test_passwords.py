@@ -10,11 +10,11 @@ from typing import Any, cast
 
 from matriarch import pki
 from matriarch.controller import actions, certify, passwords
-from matriarch.controller.rewritten import Rewritten
-from matriarch.controller.view import View
+from matriarch.controller.rewritten import MutatedObjects
+from matriarch.controller.view import ClusterView
 from matriarch.decide.actions import Action, KeepPasswords, MakePassword
 from matriarch.decide.certificates import Step
-from matriarch.decide.facts import Memory, Ref
+from matriarch.decide.facts import Ref, SavedState
 from tests.blueprints import blueprint
 
 APP, SUPERUSER, AUTHORITY = (Ref("Secret", f"orders-{name}") for name in ("app", "superuser", "ca"))
@@ -26,7 +26,7 @@ class World:
 
     def __init__(self, *, superuser: bool = True) -> None:
         facts: Any = SimpleNamespace(taken=())
-        self.view = View({}, NOW, blueprint(), facts, {}, {})
+        self.view = ClusterView({}, NOW, blueprint(), facts, {}, {})
         self.superuser(superuser)
         self.put(AUTHORITY, **{"tls.key": "k"})
 
@@ -47,8 +47,8 @@ class World:
         return obj
 
     async def do(self, action: Action) -> None:
-        env: Any = SimpleNamespace(kube=self, rewritten=Rewritten())
-        await actions.step(action, self.view, env, Memory())
+        env: Any = SimpleNamespace(kube=self, rewritten=MutatedObjects())
+        await actions.step(action, self.view, env, SavedState())
 
     def password(self, ref: Ref) -> str:
         return pki.text(self.view.existing.get(ref), "password")

@@ -6,14 +6,14 @@ from collections.abc import Callable
 
 import pytest
 
-from matriarch.backup.patience import patiently
+from matriarch.backup.patience import with_retries
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop
-from matriarch.backup.store import Exists
+from matriarch.backup.stop import StopFlag
+from matriarch.backup.store import ObjectExists
 from matriarch.errors import MatriarchError, Refused, Unavailable
 
 
-class Quick(Stop):
+class Quick(StopFlag):
     """Its pauses pass at once, and are kept."""
 
     def __init__(self) -> None:
@@ -44,17 +44,17 @@ def failing(*errors: Exception) -> Callable[[], str]:
 
 def test_it_waits_longer_each_time_and_never_long() -> None:
     stop = Quick()
-    found = patiently(failing(*[OSError()] * 7), explain, settled=(Exists,), limit=99, stop=stop)
+    found = with_retries(failing(*[OSError()] * 7), explain, settled=(ObjectExists,), limit=99, stop=stop)
     assert (found, stop.pauses) == ("done", [0.5, 1, 2, 4, 8, 10, 10])
 
 
 @pytest.mark.parametrize(("error", "limit", "wanted"), [
-    (OSError(), 0, Unavailable), (PermissionError(), 99, Refused), (Exists("k"), 99, Exists),
+    (OSError(), 0, Unavailable), (PermissionError(), 99, Refused), (ObjectExists("k"), 99, ObjectExists),
 ])  # fmt: skip
 def test_what_ends_it_at_once(error: Exception, limit: float, wanted: type[Exception]) -> None:
     stop = Quick()
     with pytest.raises(wanted):
-        patiently(failing(error), explain, settled=(Exists,), limit=limit, stop=stop)
+        with_retries(failing(error), explain, settled=(ObjectExists,), limit=limit, stop=stop)
     assert stop.pauses == []
 
 
@@ -62,5 +62,5 @@ def test_a_stop_ends_the_waiting() -> None:
     stop = Quick()
     stop.set()
     with pytest.raises(Unavailable) as error:
-        patiently(failing(OSError()), explain, settled=(), limit=99, stop=stop)
+        with_retries(failing(OSError()), explain, settled=(), limit=99, stop=stop)
     assert error.value.reason == Reason.CANCELLED

@@ -12,12 +12,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from matriarch.backup.physical.contents import Contents, Directory, File, Pack, Piece, pack_runs, unpack
-from matriarch.backup.physical.delta import Delta, Known, cut, of_relation
-from matriarch.backup.physical.merge import Merge, Place, spans
+from matriarch.backup.physical.contents import Directory, File, FileMap, Pack, Piece, pack_runs, unpack
+from matriarch.backup.physical.delta import Delta, ParentFile, cut, of_relation
+from matriarch.backup.physical.merge import Destination, Merge, spans
 from matriarch.backup.physical.objects import Sealing
 from matriarch.backup.physical.pages import PAGE
-from matriarch.backup.physical.plan import Found
+from matriarch.backup.physical.plan import DataFile
 from matriarch.backup.physical.summaries import NO_LIMIT, Changes
 from matriarch.errors import Corrupt
 
@@ -126,8 +126,8 @@ def test_a_summary_that_was_altered_anywhere_is_refused(data: st.DataObject) -> 
             Changes().add(broken)
 
 
-def found(path: str, pages: int) -> Found:
-    return Found(path, pages * PAGE, 1, 0o600)
+def found(path: str, pages: int) -> DataFile:
+    return DataFile(path, pages * PAGE, 1, 0o600)
 
 
 def changed(limit: int, pages: set[int], node: int = 16384) -> Changes:
@@ -168,7 +168,7 @@ def test_pages_to_read(
     pages: list[int] | None,
     inherits: int | None,
 ) -> None:
-    known = {} if before is None else {path: Known(before * PAGE, None)}
+    known = {} if before is None else {path: ParentFile(before * PAGE, None)}
     delta = of_relation(found(path, now), known, changed(limit, touched), SEGMENT)
     if pages is None:
         assert delta is None
@@ -178,15 +178,15 @@ def test_pages_to_read(
 
 
 def test_a_new_database_and_odd_sizes_are_read_whole() -> None:
-    known = {PATH: Known(100 * PAGE, None), "global/1262": Known(2 * PAGE, None)}
+    known = {PATH: ParentFile(100 * PAGE, None), "global/1262": ParentFile(2 * PAGE, None)}
     changes = Changes()
     changes.add(summary([(1663, 5, 0, 0, 0, set())]))
     assert of_relation(found(PATH, 100), known, changes, SEGMENT) is None
     shared = of_relation(found("global/1262", 2), known, changes, SEGMENT)
     assert shared is not None
     assert not len(shared.pages)
-    assert of_relation(Found(PATH, 100 * PAGE - 1, 1, 0o600), known, changed(NO_LIMIT, set()), SEGMENT) is None
-    assert of_relation(found(PATH, 100), {PATH: Known(77, None)}, changed(NO_LIMIT, set()), SEGMENT) is None
+    assert of_relation(DataFile(PATH, 100 * PAGE - 1, 1, 0o600), known, changed(NO_LIMIT, set()), SEGMENT) is None
+    assert of_relation(found(PATH, 100), {PATH: ParentFile(77, None)}, changed(NO_LIMIT, set()), SEGMENT) is None
 
 
 ascending = st.sets(st.integers(0, 300), min_size=1, max_size=60).map(lambda s: np.array(sorted(s), np.uint32))
@@ -234,7 +234,7 @@ links = st.lists(
 SEALING = Sealing(backup_id="x", origin=None, dek=None, encryption=None)  # type: ignore[arg-type]  # nothing is opened
 
 
-def link(number: int, size: int, inherits: int, pages: list[int], per_piece: int) -> Contents:
+def link(number: int, size: int, inherits: int, pages: list[int], per_piece: int) -> FileMap:
     pieces, at = [], 0
     for start in range(0, len(pages), per_piece):
         some = np.array(pages[start : start + per_piece], np.uint32)
@@ -244,7 +244,7 @@ def link(number: int, size: int, inherits: int, pages: list[int], per_piece: int
         at += len(some) * PAGE
     file = File(path=PATH, size=size * PAGE, mtime=1, mode=0o600, pieces=tuple(pieces), inherits=inherits * PAGE)
     pack = Pack(path=f"{number}", object_id=None, stored_size=1, stored_sha256="", size=at)
-    return Contents(
+    return FileMap(
         version=2, backup=str(number), directories=(), files=(file,), packs=(pack,) if at else (), bad_pages=()
     )
 
@@ -284,15 +284,15 @@ def test_a_merged_chain_is_the_newest_page_of_each(
 def test_a_file_that_is_no_number_of_pages_is_inherited_to_its_last_byte() -> None:
     size = 2 * PAGE + 100
     old = Piece(pack=0, at=0, offset=0, size=size, sha256="")
-    full = Contents(
+    full = FileMap(
         version=1, backup="f", directories=(), bad_pages=(),
         files=(File(path="x", size=size, mtime=1, mode=0o600, pieces=(old,)),),
         packs=(Pack(path="p", object_id=None, stored_size=1, stored_sha256="", size=size),),
     )  # fmt: skip
     newest = File(path="x", size=size, mtime=2, mode=0o600, pieces=(), inherits=size, sha256="d")
-    merge = Merge(Contents(version=2, backup="i", directories=(), bad_pages=(), files=(newest,), packs=()))
+    merge = Merge(FileMap(version=2, backup="i", directories=(), bad_pages=(), files=(newest,), packs=()))
     assert (
-        merge.add(SEALING, Contents(version=2, backup="i", directories=(), bad_pages=(), files=(newest,), packs=()))
+        merge.add(SEALING, FileMap(version=2, backup="i", directories=(), bad_pages=(), files=(newest,), packs=()))
         == []
     )
     (source,) = merge.add(SEALING, full)
@@ -304,7 +304,7 @@ def test_a_parent_without_the_file_is_refused() -> None:
     merge = Merge(link(1, 10, 10, [], 1))
     merge.add(SEALING, link(1, 10, 10, [], 1))
     with pytest.raises(ValueError, match=PATH):
-        merge.add(SEALING, Contents(version=1, backup="0", directories=(), files=(), packs=(), bad_pages=()))
+        merge.add(SEALING, FileMap(version=1, backup="0", directories=(), files=(), packs=(), bad_pages=()))
 
 
 def test_a_map_of_version_1_inherits_nothing() -> None:
@@ -312,8 +312,8 @@ def test_a_map_of_version_1_inherits_nothing() -> None:
     control.append(File(path="global/pg_control", size=0, mtime=1, mode=0o600, pieces=()))
     heir = File(path="x", size=9, mtime=1, mode=0o600, pieces=(), inherits=9)
     folder = (Directory(path="global", mode=0o700),)
-    made = Contents(version=2, backup="b", directories=folder, files=(*control, heir), packs=(), bad_pages=())
-    assert Contents.from_json(made.to_json(), backup="b") == made
+    made = FileMap(version=2, backup="b", directories=folder, files=(*control, heir), packs=(), bad_pages=())
+    assert FileMap.from_json(made.to_json(), backup="b") == made
     full = replace(made, version=1, files=tuple(control))
     assert not any(word in full.to_json() for word in (b"inherits", b"runs", b"sha256"))  # older programs read it
     for broken in (
@@ -322,10 +322,10 @@ def test_a_map_of_version_1_inherits_nothing() -> None:
         replace(made, files=(*control, replace(heir, size=8))),
     ):
         with pytest.raises(Corrupt):
-            Contents.from_json(broken.to_json(), backup="b")
+            FileMap.from_json(broken.to_json(), backup="b")
 
 
 def test_of_a_piece_of_which_nothing_is_wanted_nothing_is_written() -> None:
     file = File(path="x", size=PAGE, mtime=1, mode=0o600, pieces=())
     piece = Piece(pack=0, at=0, offset=0, size=PAGE, sha256="")
-    assert spans(piece, Place(file, PAGE, bits=b"\x00")) == []
+    assert spans(piece, Destination(file, PAGE, bits=b"\x00")) == []

@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 
 from matriarch.backup.native import NATIVE
 from matriarch.backup.physical import control, wal
-from matriarch.backup.physical.contents import Contents, Directory, File, Pack, Piece
+from matriarch.backup.physical.contents import Directory, File, FileMap, Pack, Piece
 from matriarch.backup.physical.exclude import enters, left_out, relation
 from matriarch.backup.physical.pages import PAGE, check, checksums
-from matriarch.backup.physical.plan import Found, packs
+from matriarch.backup.physical.plan import DataFile, packs
 from matriarch.backup.physical.recovery import settings
 from matriarch.backup.physical.unpacking import apart
 from matriarch.decide.pitr import Target
@@ -118,7 +118,7 @@ def test_folders_and_relations() -> None:
 
 @given(st.lists(st.integers(0, 40), max_size=30), st.integers(1, 12))
 def test_every_byte_is_packed_once_and_no_pack_is_too_big(sizes: list[int], limit: int) -> None:
-    files = [Found(f"f{n}", size, 0, 0o600) for n, size in enumerate(sizes)]
+    files = [DataFile(f"f{n}", size, 0, 0o600) for n, size in enumerate(sizes)]
     seen: dict[str, int] = {}
     for pack in packs(files, limit):
         assert pack
@@ -165,14 +165,14 @@ def test_pg_control_whole_or_torn() -> None:
         control.with_identifier(whole[:100] + b"\xff" + whole[101:], 7)
 
 
-def contents() -> Contents:
+def contents() -> FileMap:
     def file(path: str, *pieces: Piece) -> File:
         return File(path=path, size=sum(p.size for p in pieces), mtime=1, mode=0o600, pieces=pieces)
 
     def piece(at: int, size: int) -> Piece:
         return Piece(pack=0, at=at, offset=0, size=size, sha256="00")
 
-    return Contents(
+    return FileMap(
         version=1,
         backup="abc",
         directories=(Directory(path="global", mode=0o700),),
@@ -187,7 +187,7 @@ def contents() -> Contents:
 
 
 def test_the_map_comes_back() -> None:
-    assert Contents.from_json(contents().to_json(), backup="abc") == contents()
+    assert FileMap.from_json(contents().to_json(), backup="abc") == contents()
 
 
 @pytest.mark.parametrize("path", ["../out", "/etc/passwd", "a/../../b", "a//b", "", "nowhere/x", "PG_VERSION", "a\0b"])
@@ -195,7 +195,7 @@ def test_a_map_that_leads_elsewhere_is_refused(path: str) -> None:
     good = contents()
     extra = File(path=path, size=0, mtime=1, mode=0o600, pieces=())
     with pytest.raises(Corrupt):
-        Contents.from_json(dataclasses.replace(good, files=(*good.files, extra)).to_json(), backup="abc")
+        FileMap.from_json(dataclasses.replace(good, files=(*good.files, extra)).to_json(), backup="abc")
 
 
 def test_maps_whose_pieces_do_not_fit_are_refused() -> None:
@@ -209,7 +209,7 @@ def test_maps_whose_pieces_do_not_fit_are_refused() -> None:
         dataclasses.replace(good, files=(dataclasses.replace(good.files[0], size=2), *good.files[1:])),
     ):
         with pytest.raises(Corrupt):
-            Contents.from_json(broken.to_json(), backup="abc")
+            FileMap.from_json(broken.to_json(), backup="abc")
 
 
 def test_recovery_settings() -> None:

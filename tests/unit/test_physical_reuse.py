@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.backup.physical.contents import File, Pack, Piece, pack_runs
-from matriarch.backup.physical.merge import Place, Source, Span, spans
+from matriarch.backup.physical.merge import Destination, SourcePack, Span, spans
 from matriarch.backup.physical.objects import Sealing
 from matriarch.backup.physical.pages import PAGE
 from matriarch.backup.physical.reuse import CLONE, opened, parts, refuse, take
@@ -54,28 +54,28 @@ class Bed:
             (self.old / path).write_bytes(content)
             (self.new / path).write_bytes(UNTOUCHED * len(content))
 
-    def source(self, *pieces: tuple[str, list[int], list[bool] | None]) -> Source:
+    def source(self, *pieces: tuple[str, list[int], list[bool] | None]) -> SourcePack:
         """`pieces`: file, pages, and which of them are wanted: None all, an empty list none."""
-        some, places, at = list[tuple[File, Piece]](), dict[int, Place](), 0
+        some, places, at = list[tuple[File, Piece]](), dict[int, Destination](), 0
         for path, pages, wanted in pieces:
             file, piece = a_file(path), a_piece(path, pages, at)
             some.append((file, piece))
             if wanted is None or wanted:
-                places[at] = Place(file, file.size, None if wanted is None else bits(wanted))
+                places[at] = Destination(file, file.size, None if wanted is None else bits(wanted))
             at += piece.size
-        return Source(
+        return SourcePack(
             SEALING, Pack(path="p", object_id=None, stored_size=1, stored_sha256="", size=at), tuple(some), places
         )
 
-    def take(self, source: Source, look: Callable[[int], None] = lambda _: None) -> int | None:
-        def writer(piece: Piece, place: Place) -> Writer:
+    def take(self, source: SourcePack, look: Callable[[int], None] = lambda _: None) -> int | None:
+        def writer(piece: Piece, place: Destination) -> Writer:
             return Writer(self.new, place.file, spans(piece, place))
 
         with opened(self.old) as old:
             assert old is not None
             return take(old, source, writer, look)
 
-    def both(self) -> Source:
+    def both(self) -> SourcePack:
         return self.source((FIRST, list(range(400)), None), (SECOND, list(range(4)), None))
 
     def laid(self, path: str) -> bytes:
@@ -260,7 +260,7 @@ def test_parts_are_all_of_a_piece_in_its_order(drawn: set[int], gap: int, block:
     piece, file = a_piece(FIRST, pages), a_file(FIRST)
     wanted = data.draw(st.one_of(st.none(), st.lists(st.booleans(), min_size=len(pages), max_size=len(pages))))
     limit = data.draw(st.one_of(st.just(file.size), st.integers(pages[0] * PAGE + 1, file.size)))
-    place = Place(file, limit, None if wanted is None or limit < file.size else bits(wanted))
+    place = Destination(file, limit, None if wanted is None or limit < file.size else bits(wanted))
     at = 0
     found = list(parts(piece, place, block))
     for part in found:
@@ -281,7 +281,7 @@ def test_parts_are_all_of_a_piece_in_its_order(drawn: set[int], gap: int, block:
 
 def test_a_long_stretch_is_shared_but_for_its_ends() -> None:
     piece = Piece(pack=0, at=0, offset=100, size=400 * PAGE, sha256="")
-    place = Place(a_file(FIRST), 500 * PAGE)
+    place = Destination(a_file(FIRST), 500 * PAGE)
     assert [(p.span, p.clone) for p in parts(piece, place, 4096)] == [
         (Span(0, 3996, 100), False),
         (Span(3996, 799 * 4096, 4096), True),

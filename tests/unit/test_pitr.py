@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.decide.pitr import Archive, Kind, Route, Target, Written, expected_end, newest_before, route
-from matriarch.decide.recovery import Base
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.recovery import BaseBackup
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import Switch
 
@@ -24,7 +24,7 @@ def at(minutes: float) -> datetime:
     return NOON + timedelta(minutes=minutes)
 
 
-MADE = Base(id="b", timeline=1, stop=2 * SEG + 500, finished=NOON)
+MADE = BaseBackup(id="b", timeline=1, stop=2 * SEG + 500, finished=NOON)
 # 1 → 4 (numbers 2 and 3 were claimed and never used) → 6, in the middle of segments
 LINE_4 = (Switch(4, 1, 4 * SEG + 10),)
 LINE_6 = (*LINE_4, Switch(6, 4, 6 * SEG + 10))
@@ -64,7 +64,7 @@ FAILED_OVER = archive((1, range(1, 4)), (4, (4, 5)), (6, (6, 7)), histories={4: 
         ),
         pytest.param(
             FAILED_OVER,
-            Base(id="b", timeline=4, stop=5 * SEG, finished=at(5)),
+            BaseBackup(id="b", timeline=4, stop=5 * SEG, finished=at(5)),
             6,
             8 * SEG,
             id="a later backup",
@@ -74,7 +74,9 @@ FAILED_OVER = archive((1, range(1, 4)), (4, (4, 5)), (6, (6, 7)), histories={4: 
         ),
     ],
 )
-def test_the_newest_timeline_that_came_out_of_the_backup(found: Archive, made: Base, timeline: int, end: int) -> None:
+def test_the_newest_timeline_that_came_out_of_the_backup(
+    found: Archive, made: BaseBackup, timeline: int, end: int
+) -> None:
     chosen = route(made, found, Target("latest"))
     assert isinstance(chosen, Route), chosen
     assert (chosen.timeline, chosen.end) == (timeline, end)
@@ -197,8 +199,8 @@ def test_a_hole_is_never_passed(lengths: list[int], data: st.DataObject) -> None
         assert lost.reason == "WalMissing"
 
 
-EARLY = Base(id="a", timeline=1, stop=SEG, finished=at(-60))
-LATER = Base(id="c", timeline=1, stop=8 * SEG, finished=at(60))
+EARLY = BaseBackup(id="a", timeline=1, stop=SEG, finished=at(-60))
+LATER = BaseBackup(id="c", timeline=1, stop=8 * SEG, finished=at(60))
 
 
 @pytest.mark.parametrize(
@@ -216,7 +218,7 @@ LATER = Base(id="c", timeline=1, stop=8 * SEG, finished=at(60))
         (Target("lsn", "0/1"), None),
     ],
 )
-def test_the_newest_backup_that_ended_before_the_target(target: Target, chosen: Base | None) -> None:
+def test_the_newest_backup_that_ended_before_the_target(target: Target, chosen: BaseBackup | None) -> None:
     assert newest_before([MADE, LATER, EARLY], target, ONE) == chosen
     assert newest_before([], target, ONE) is None
 
@@ -231,7 +233,7 @@ def test_the_newest_backup_that_ended_before_the_target(target: Target, chosen: 
         (Target("time", at(5).isoformat()), MADE),  # what was there at that moment
     ],
 )
-def test_a_backup_that_the_newest_timeline_left_behind_is_passed_over(target: Target, chosen: Base) -> None:
+def test_a_backup_that_the_newest_timeline_left_behind_is_passed_over(target: Target, chosen: BaseBackup) -> None:
     assert newest_before([MADE, EARLY], target, LEFT) == chosen
     assert newest_before([MADE], target, LEFT) == MADE  # and says itself what is wrong
 
@@ -297,10 +299,10 @@ def test_a_time_after_the_newest_wal_where_its_source_says_what_there_was(
     ],
 )
 def test_a_history_that_cannot_be_read_stops_what_needs_it(timeline: int, refused: bool) -> None:
-    damaged = Verdict(Standing.STALLED, "ObjectCorrupt", "It is damaged.")
+    damaged = Verdict(Readiness.STALLED, "ObjectCorrupt", "It is damaged.")
     lines = {t: line for t, line in FAILED_OVER.histories.items() if t != timeline}
     found = replace(FAILED_OVER, histories=lines, unread={timeline: damaged})
-    made = Base(id="b", timeline=4, stop=5 * SEG, finished=at(5))
+    made = BaseBackup(id="b", timeline=4, stop=5 * SEG, finished=at(5))
     assert (route(made, found, Target("latest")) == damaged) == refused
     assert route(MADE, found, Target("latest")) == damaged
 

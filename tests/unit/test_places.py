@@ -12,7 +12,7 @@ import pytest
 from matriarch.controller import places
 from matriarch.controller.env import Env
 from matriarch.controller.gather import _ask
-from matriarch.controller.places import Places
+from matriarch.controller.places import WorkerSlots
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.reconcile import RECONCILERS, work
 from matriarch.controller.settings import Settings
@@ -78,7 +78,7 @@ async def test_clusters_with_a_silent_agent_hold_up_no_other(monkeypatch: pytest
     async with asyncio.timeout(10):
         await done.wait()
     await asyncio.sleep(0)  # in which the last one leaves
-    assert env.places == Places(_taken=1, _left=env.places._left), "only the one for the next key"
+    assert env.places == WorkerSlots(_taken=1, _left=env.places._left), "only the one for the next key"
     working.cancel()
     with suppress(asyncio.CancelledError):
         await working
@@ -109,7 +109,7 @@ async def test_no_more_than_the_settings_say_where_agents_answer(monkeypatch: py
 
 async def test_those_that_wait_aside_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(places, "ASIDE", 2)
-    found, back = Places(), asyncio.Event()
+    found, back = WorkerSlots(), asyncio.Event()
 
     async def wait() -> None:
         with found.waiting():

@@ -8,7 +8,7 @@ from typing import Any, cast
 import pytest
 
 from matriarch.controller.ownership import unowned
-from matriarch.controller.view import View
+from matriarch.controller.view import ClusterView
 from matriarch.decide.facts import Ref
 
 OURS = {"kind": "DatabaseCluster", "name": "orders", "uid": "u1", "controller": True}
@@ -31,4 +31,4 @@ def test_whose_owner_is_missing(name: str, owners: list[dict[str, Any]] | None, 
         blueprint=SimpleNamespace(name="orders", cluster=cluster),
         existing={Ref("Pod", name): {"metadata": metadata}, Ref("Secret", "orders-2"): {"metadata": {}}},
     )
-    assert unowned(cast(View, view)) == ((name,) if due else ())
+    assert unowned(cast(ClusterView, view)) == ((name,) if due else ())

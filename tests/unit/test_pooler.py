@@ -22,8 +22,8 @@ from matriarch.agent.pooler.main import Pooler as Process
 from matriarch.api.database_cluster import DatabaseCluster
 from matriarch.api.defaults import fill
 from matriarch.decide.conditions import of_cluster
-from matriarch.decide.facts import Facts, Pooler, Wish
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.facts import ClusterSnapshot, DesiredCluster, Pooler
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.errors import Unavailable
 from matriarch.postgres.hba import render_hba
 from matriarch.postgres.parameters import validate
@@ -208,8 +208,10 @@ def test_the_pooler_gets_in_when_clients_do() -> None:
 
 
 def _condition(*poolers: Pooler) -> tuple[str, str, str]:
-    wish = Wish("orders", ("orders-1",), poolers=("orders-pooler-rw",))
-    found = of_cluster(Facts(wish, (), poolers=poolers), Verdict(Standing.READY, "A", "b"), datetime.now(UTC))
+    wish = DesiredCluster("orders", ("orders-1",), poolers=("orders-pooler-rw",))
+    found = of_cluster(
+        ClusterSnapshot(wish, (), poolers=poolers), Verdict(Readiness.READY, "A", "b"), datetime.now(UTC)
+    )
     condition = next(c for c in found if c.type == "PoolerAvailable")
     return condition.status, condition.reason, condition.message
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from matriarch.agent.beat import HeartbeatState, PeerView
 from matriarch.agent.clock import MILLISECOND, SECOND
-from matriarch.agent.pulse import BEAT, PROBE, Outgoing, Pulse
+from matriarch.agent.pulse import BEAT, PROBE, FailureDetector, OutgoingPacket
 from matriarch.agent.wire import Kind, Packet
 from matriarch.decide.election import T_FENCE
 from matriarch.decide.member import Member
@@ -35,11 +35,11 @@ class Net:
 
     def __init__(self, **states: HeartbeatState) -> None:
         self.now = 100 * SECOND
-        self.machines: dict[str, Pulse] = {}
+        self.machines: dict[str, FailureDetector] = {}
         self.offset: dict[str, int] = {}
         self.cut: set[tuple[str, str]] = set()
         self.started = 0
-        self.sent: list[tuple[str, Outgoing]] = []
+        self.sent: list[tuple[str, OutgoingPacket]] = []
         for number, state in enumerate(states.values()):
             self.offset[state.me.instance] = number * 1000 * SECOND
             self.start(state)
@@ -47,15 +47,15 @@ class Net:
     def clock(self, instance: str) -> int:
         return self.now + self.offset[instance]
 
-    def start(self, state: HeartbeatState) -> Pulse:
+    def start(self, state: HeartbeatState) -> FailureDetector:
         instance = state.me.instance
         self.started += 1
         session = self.started.to_bytes(8, "big")
-        self.machines[instance] = Pulse(session, self.clock(instance))
+        self.machines[instance] = FailureDetector(session, self.clock(instance))
         self.machines[instance].apply(state, self.clock(instance))
         return self.machines[instance]
 
-    def deliver(self, origin: str, out: Outgoing) -> None:
+    def deliver(self, origin: str, out: OutgoingPacket) -> None:
         """And whatever it gives rise to."""
         self.sent.append((origin, out))
         if (origin, out.address) in self.cut or out.address not in self.machines:
@@ -290,7 +290,7 @@ def test_voters_are_woken_by_beats_and_seldom_by_each_other() -> None:
 
 
 def test_before_the_agents_word_nothing_is_said() -> None:
-    pulse = Pulse(b"s" * 8, 0)
+    pulse = FailureDetector(b"s" * 8, 0)
     assert pulse.tick(SECOND) == []
     assert pulse.receive(Packet(Kind.BEAT, "a", "b", "c", b"x" * 8, 1), "a", KEY, 0) == []
     assert not pulse.counts
@@ -354,11 +354,11 @@ def test_whatever_the_network_does_k_voters_stand_behind_the_deadline(seed: int,
     """Packets are lost, doubled, delayed and reordered; voters promise and processes restart at any time."""
     random = Random(seed)
     net = Net(a=holder(k=k), b=voter(B), c=voter(C))
-    under_way: list[tuple[int, str, Outgoing]] = []
+    under_way: list[tuple[int, str, OutgoingPacket]] = []
     granted: dict[str, int] = {}  # the farthest ever, over restarts: what that voter must wait for
     promised: dict[str, int | None] = {B.instance: None, C.instance: None}
 
-    def post(origin: str, packets: list[Outgoing]) -> None:
+    def post(origin: str, packets: list[OutgoingPacket]) -> None:
         for out in packets:
             for _ in range(random.choice([0, 1, 1, 1, 1, 2])):
                 delay = random.choice([1, 1, 5, 50, 500, 2500]) * MILLISECOND

@@ -12,9 +12,9 @@ import pytest
 from matriarch.agent import doctor as module
 from matriarch.agent import ranwith
 from matriarch.agent.clock import SECOND
-from matriarch.agent.doctor import Doctor
+from matriarch.agent.doctor import ReplicaRepair
 from matriarch.agent.memberfiles import MemberFiles
-from matriarch.decide.doctor import Source
+from matriarch.decide.doctor import PrimaryReport
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
 from matriarch.decide.space import Space
@@ -56,7 +56,7 @@ class Standby:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, folder: Path, before: str) -> None:
         self.now, self.clone = 1000 * SECOND, AsyncMock()
         monkeypatch.setattr(module, "boottime", lambda: self.now)
-        source = Source("there", oldest_lsn=0, flushed_lsn=0, others=1)
+        source = PrimaryReport("there", oldest_lsn=0, flushed_lsn=0, others=1)
         monkeypatch.setattr(module.upstream, "ask", AsyncMock(return_value=source))
         self.instance: Any = SimpleNamespace(
             lease=LEASE, me=B, server_role="stopped", is_holder=False, terminating=False, stopping=0, busy="", ends=[],
@@ -66,7 +66,7 @@ class Standby:
             files=MemberFiles(folder / "member"), env=SimpleNamespace(instance="orders-2", node="n"), kube=None,
             peers=SimpleNamespace(post=AsyncMock()),
         )  # fmt: skip
-        self.doctor = Doctor(self.instance, again=AsyncMock(), stop=AsyncMock(), clone=self.clone)
+        self.doctor = ReplicaRepair(self.instance, again=AsyncMock(), stop=AsyncMock(), clone=self.clone)
         monkeypatch.setattr(self.doctor._notices, "warn", AsyncMock())
 
     async def starts(self, seconds: int) -> int:

@@ -10,7 +10,7 @@ import pytest
 
 from matriarch.agent import readers
 from matriarch.agent.clock import SECOND, boottime
-from matriarch.agent.readers import Readers
+from matriarch.agent.readers import ReadableReplicas
 from matriarch.agent.routing import EPOCH, LED_BEFORE, Routing, Superseded, endpoints
 from matriarch.decide.kubeproxy import REST
 from matriarch.errors import Unavailable
@@ -49,13 +49,13 @@ def peers() -> _Peers:
     return _Peers()
 
 
-def _readers(peers: _Peers) -> Readers:
+def _readers(peers: _Peers) -> ReadableReplicas:
     config = SimpleNamespace(instances=("orders-1", "orders-2", "orders-3", "orders-4"), delays={"orders-3": 60})
     instance = SimpleNamespace(config=config, addresses=ADDRESSES, peers=peers, is_frozen=lambda _: False)
-    return Readers(instance)  # type: ignore[arg-type]
+    return ReadableReplicas(instance)  # type: ignore[arg-type]
 
 
-async def _told(of: Readers, *senders: Any) -> frozenset[str]:
+async def _told(of: ReadableReplicas, *senders: Any) -> frozenset[str]:
     of.among(senders)
     await asyncio.sleep(0.01)
     return of.among(senders)

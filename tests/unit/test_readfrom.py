@@ -11,11 +11,11 @@ from hypothesis import strategies as st
 
 from matriarch.api.database_cluster_status import InstanceStatus
 from matriarch.controller.backup_member import candidate
-from matriarch.decide.readfrom import Candidate, choose
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.readfrom import SourceCandidate, choose
+from matriarch.decide.verdict import Readiness, Verdict
 
-LEADER = Candidate(name="orders-1", role="primary", ready=True)
-TWO = Candidate(name="orders-2", role="replica", ready=True, voter=True, lag_bytes=500, lag_seconds=0.1)
+LEADER = SourceCandidate(name="orders-1", role="primary", ready=True)
+TWO = SourceCandidate(name="orders-2", role="replica", ready=True, voter=True, lag_bytes=500, lag_seconds=0.1)
 THREE = replace(TWO, name="orders-3", lag_bytes=100)
 READER = replace(TWO, name="orders-4", voter=False, lag_bytes=9000)
 
@@ -42,11 +42,11 @@ READER = replace(TWO, name="orders-4", voter=False, lag_bytes=9000)
         pytest.param((LEADER, replace(TWO, shared=False)), 1, False, "orders-1", id="one of them ReadWriteOncePod"),
     ],
 )
-def test_which_member_is_read(members: tuple[Candidate, ...], number: int, primary: bool, expected: str) -> None:
+def test_which_member_is_read(members: tuple[SourceCandidate, ...], number: int, primary: bool, expected: str) -> None:
     found = choose(members, number=number, primary=primary)
     assert (found.reason if isinstance(found, Verdict) else found) == expected
     if isinstance(found, Verdict):
-        assert found.standing is (Standing.STALLED if expected == "VolumeNotShared" else Standing.WORKING)
+        assert found.standing is (Readiness.STALLED if expected == "VolumeNotShared" else Readiness.WORKING)
 
 
 def test_another_attempt_takes_another_member_and_the_primary_last() -> None:
@@ -67,7 +67,7 @@ def test_where_the_primary_alone_is_beside_the_store_it_comes_second() -> None:
 
 MEMBERS = st.lists(
     st.builds(
-        Candidate,
+        SourceCandidate,
         name=st.sampled_from(["orders-1", "orders-2", "orders-3"]),
         role=st.sampled_from(["primary", "replica", "none"]),
         ready=st.booleans(),
@@ -84,7 +84,7 @@ MEMBERS = st.lists(
 
 
 @given(MEMBERS, st.integers(0, 2), st.booleans())
-def test_what_is_chosen_can_be_read(members: list[Candidate], number: int, primary: bool) -> None:
+def test_what_is_chosen_can_be_read(members: list[SourceCandidate], number: int, primary: bool) -> None:
     found = choose(members, number=number, primary=primary)
     if isinstance(found, Verdict):
         assert not any(c.ready and c.claim and c.shared and c.role == "primary" for c in members)

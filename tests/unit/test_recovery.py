@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.backup.jobresult import RecoverResult, Result, exit_code
-from matriarch.backup.jobspec import Exit, JobSpec, Moment, RecoverTask
+from matriarch.backup.jobspec import Exit, JobSpec, RecoverTask, RecoveryTarget
 from matriarch.backup.reasons import Reason
 from matriarch.backup.storespec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
@@ -20,7 +20,7 @@ from matriarch.jobs.runner import reason_of
 from matriarch.postgres.restored import restored_by
 from matriarch.recovery import identity
 from matriarch.recovery.replay import NotReached, _settings, _why
-from matriarch.recovery.volume import Request, _archive
+from matriarch.recovery.volume import RecoveryRequest, _archive
 from matriarch.recovery.way import target_of
 from tests.unit.archive_world import MemoryStore
 
@@ -94,8 +94,10 @@ def test_a_moment_that_did_not_come_is_not_tried_again() -> None:
     assert (result.reason, exit_code(result)) == (Reason.TARGET_NOT_REACHED, Exit.REFUSED)
 
 
-@pytest.mark.parametrize("moment", [Moment(kind="time", value="2026-06-31T00:00:00Z"), Moment(kind="xid", value="-1")])
-def test_a_moment_that_is_none_is_refused(moment: Moment) -> None:
+@pytest.mark.parametrize(
+    "moment", [RecoveryTarget(kind="time", value="2026-06-31T00:00:00Z"), RecoveryTarget(kind="xid", value="-1")]
+)
+def test_a_moment_that_is_none_is_refused(moment: RecoveryTarget) -> None:
     with pytest.raises(Refused):
         target_of(moment)
 
@@ -126,7 +128,7 @@ def test_identifiers_are_like_initdb_s() -> None:
 
 
 def test_wal_is_fetched_at_the_rate_of_the_job() -> None:
-    task = RecoverTask(backup="b", restore_id="r", volume="/v", moment=Moment(kind="latest"))
+    task = RecoverTask(backup="b", restore_id="r", volume="/v", moment=RecoveryTarget(kind="latest"))
     spec = JobSpec(
         task="recover",
         cluster=ClusterIdentity(namespace="prod", name="orders", uid="u"),
@@ -134,7 +136,9 @@ def test_wal_is_fetched_at_the_rate_of_the_job() -> None:
         recover=task,
         max_rate=5 << 20,
     )
-    config = _archive(Request(spec=spec, task=task, store=MemoryStore(), keys=(), key_folder=""), Path("/v/pgdata.new"))
+    config = _archive(
+        RecoveryRequest(spec=spec, task=task, store=MemoryStore(), keys=(), key_folder=""), Path("/v/pgdata.new")
+    )
     assert (config.mode, config.max_rate) == ("fetch", 5 << 20)
 
 
@@ -153,7 +157,7 @@ def test_the_task_and_its_result_come_back_as_they_went() -> None:
     assert Result.from_json(result.to_json()).recover == done
     store = StoreSpec(local=LocalStore(path="/x"))
     identity_of = ClusterIdentity(namespace="prod", name="orders", uid="u")
-    task = RecoverTask(backup="b", restore_id="r", volume="/v", moment=Moment(kind="latest"))
+    task = RecoverTask(backup="b", restore_id="r", volume="/v", moment=RecoveryTarget(kind="latest"))
     spec = JobSpec(task="recover", cluster=identity_of, store=store, recover=task)
     assert JobSpec.from_json(spec.to_json()) == spec
     with pytest.raises(ValueError, match="needs the member recover"):

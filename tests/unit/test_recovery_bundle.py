@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 
 from matriarch.backup import bundle, catalog, ownership
 from matriarch.backup.keys import Kek, LocalKey, PrivateKey
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.storespec import LocalStore
 from matriarch.cli.main import app
 from matriarch.errors import Corrupt, Refused
@@ -25,9 +25,9 @@ OFFLINE = PrivateKey(bytes(range(9, 41)))
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> Local:
+def store(tmp_path: Path) -> LocalDirectory:
     (tmp_path / "store").mkdir()
-    found = Local(LocalStore(path=str(tmp_path / "store")))
+    found = LocalDirectory(LocalStore(path=str(tmp_path / "store")))
     ownership.claim(found, None, SYSTEM, "now")
     add(found, 2, text=b"SELECT 'older';\n")
     add(found, 1, text=b"SELECT 'newest';\n")
@@ -60,7 +60,7 @@ def alone(*words: object, phrase: str = PHRASE) -> subprocess.CompletedProcess[s
 @pytest.mark.parametrize("sealed", ["passphrase", "public key"])
 @pytest.mark.parametrize("key", [KEY, PrivateKey(bytes(range(5, 37)))], ids=["key", "pair"])
 def test_a_bundle_and_the_store_are_enough(
-    tmp_path: Path, store: Local, sealed: str, key: LocalKey | PrivateKey
+    tmp_path: Path, store: LocalDirectory, sealed: str, key: LocalKey | PrivateKey
 ) -> None:
     if isinstance(key, PrivateKey):
         add(store, 0.5, key=key.public, text=b"SELECT 'newest';\n")
@@ -84,7 +84,7 @@ def test_a_bundle_and_the_store_are_enough(
     assert (tmp_path / "sql" / "backup.sql").read_bytes() == b"SELECT 'newest';\n"
 
 
-def test_the_wrong_passphrase_and_a_damaged_bundle(tmp_path: Path, store: Local) -> None:
+def test_the_wrong_passphrase_and_a_damaged_bundle(tmp_path: Path, store: LocalDirectory) -> None:
     file = made(tmp_path, KEY.secret.hex())
     with pytest.raises(Refused) as error:
         bundle.open_bundle(file.read_bytes(), passphrase="wrong" * 3)
@@ -105,7 +105,7 @@ def test_the_wrong_passphrase_and_a_damaged_bundle(tmp_path: Path, store: Local)
         bundle.with_passphrase(KEY.id, KEY.secret, "short")
 
 
-def test_a_store_that_was_set_back_shows(tmp_path: Path, store: Local) -> None:
+def test_a_store_that_was_set_back_shows(tmp_path: Path, store: LocalDirectory) -> None:
     file = made(tmp_path, KEY.secret.hex())
     newest, older = catalog.read_catalog(store).manifests
     (tmp_path / "store" / newest.key).unlink()
@@ -120,7 +120,7 @@ def test_a_store_that_was_set_back_shows(tmp_path: Path, store: Local) -> None:
     assert older.key not in refused.stderr
 
 
-def test_a_public_key_makes_a_bundle_without_a_key(tmp_path: Path, store: Local) -> None:
+def test_a_public_key_makes_a_bundle_without_a_key(tmp_path: Path, store: LocalDirectory) -> None:
     file = made(tmp_path, OFFLINE.public.text)
     assert json.loads(file.read_text())["key"] == {"id": OFFLINE.id, "alg": "X25519", "sealed": None}
     with pytest.raises(Refused, match="holds no key"):

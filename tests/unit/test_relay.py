@@ -16,9 +16,9 @@ from matriarch.decide.relay import (
     STILL_FOR,
     WELL_FOR,
     Cascading,
-    Look,
-    Told,
-    Way,
+    RelayObservation,
+    RelayState,
+    RelayStatus,
     after,
     chosen,
     follows,
@@ -28,13 +28,13 @@ from matriarch.postgres.lsn import SEGMENT_SIZE
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1)
 LSN = 10 * SEGMENT_SIZE
-WELL = Told(B, 5, "orders-1", LSN)
+WELL = RelayStatus(B, 5, "orders-1", LSN)
 START = 1000 * SECOND
-LOOK = Look(START, LEASE, WELL, LSN)
-BY_RELAY = Way(A, relay=B, seen=B, since=START)
+LOOK = RelayObservation(START, LEASE, WELL, LSN)
+BY_RELAY = RelayState(A, relay=B, seen=B, since=START)
 
 
-def walk(way: Way, look: Look, seconds: int) -> Way:
+def walk(way: RelayState, look: RelayObservation, seconds: int) -> RelayState:
     """A look a second."""
     for second in range(seconds + 1):
         way = after(way, replace(look, now=look.now + second * SECOND))
@@ -43,13 +43,13 @@ def walk(way: Way, look: Look, seconds: int) -> Way:
 
 def test_it_begins_at_the_primary_and_goes_to_a_relay_that_is_well_for_a_while() -> None:
     patience = WELL_FOR // SECOND
-    assert walk(Way(), LOOK, patience - 1).relay is None
-    assert walk(Way(), LOOK, patience).relay == B
+    assert walk(RelayState(), LOOK, patience - 1).relay is None
+    assert walk(RelayState(), LOOK, patience).relay == B
 
 
 def test_who_votes_stays_at_the_primary() -> None:
     """Commits may wait for it until the primary took it out of the voters."""
-    assert walk(Way(), replace(LOOK, votes=True), 300).relay is None
+    assert walk(RelayState(), replace(LOOK, votes=True), 300).relay is None
 
 
 BY_OTHERS = replace(LEASE, epoch=6, holder=C, voters=(A, B))
@@ -79,7 +79,7 @@ BY_OTHERS = replace(LEASE, epoch=6, holder=C, voters=(A, B))
         pytest.param(replace(LOOK, still_since=START - STILL_FOR), True, id="it passes nothing on"),
     ],
 )
-def test_a_relay_is_left(look: Look, *, at_once: bool) -> None:
+def test_a_relay_is_left(look: RelayObservation, *, at_once: bool) -> None:
     assert (after(BY_RELAY, look).relay is None) is at_once
     assert walk(BY_RELAY, look, PATIENCE // SECOND).relay is None
 
@@ -94,7 +94,7 @@ def test_a_relay_is_left(look: Look, *, at_once: bool) -> None:
         pytest.param(replace(LOOK, lsn=LSN + 1), id="a little less than here, by when it was asked"),
     ],
 )
-def test_a_relay_is_kept(look: Look) -> None:
+def test_a_relay_is_kept(look: RelayObservation) -> None:
     assert after(BY_RELAY, look).relay == B
 
 
@@ -104,7 +104,7 @@ def test_a_relay_that_starts_its_agent_again_is_kept() -> None:
     assert walk(way, later, 60) == BY_RELAY
 
 
-def _seconds_until_back(way: Way, now: int) -> tuple[Way, int]:
+def _seconds_until_back(way: RelayState, now: int) -> tuple[RelayState, int]:
     for second in range(1, 2000):
         way = after(way, replace(LOOK, now=now + second * SECOND))
         if way.relay is not None:
@@ -127,7 +127,7 @@ def test_who_fails_again_and_again_is_gone_back_to_ever_later_within_a_bound() -
 
 
 def test_a_relay_that_comes_and_goes_is_not_well() -> None:
-    way = Way()
+    way = RelayState()
     for second in range(0, 600, 20):
         way = walk(way, replace(LOOK, now=START + second * SECOND), 18)
         way = after(way, replace(LOOK, now=START + (second + 19) * SECOND, told=None))

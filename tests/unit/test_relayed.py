@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from matriarch.agent import relayed
-from matriarch.agent.relayed import Relayed
+from matriarch.agent.relayed import CascadedReplicas
 from matriarch.errors import Unavailable
 from matriarch.postgres.conninfo import STREAM_ROLE
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn
@@ -43,14 +43,14 @@ def primary(monkeypatch: pytest.MonkeyPatch) -> Any:
     )
 
 
-async def _told(of: Relayed, *senders: Any) -> frozenset[str]:
+async def _told(of: CascadedReplicas, *senders: Any) -> frozenset[str]:
     of.among(senders)
     await asyncio.sleep(0.01)
     return of.among(senders)
 
 
 async def test_readers_are_led_to_one_that_caught_up_and_stay_there(primary: Any) -> None:
-    of = Relayed(primary)
+    of = CascadedReplicas(primary)
     primary.peers.says = {**SAYS, "lsn": format_lsn(FLUSHED - SEGMENT_SIZE)}
     assert await _told(of, RELAY) == frozenset(), "far behind"
     assert primary.relayed == {"orders-4": FLUSHED - SEGMENT_SIZE}, "its slot moves on all the same"
@@ -63,7 +63,7 @@ async def test_readers_are_led_to_one_that_caught_up_and_stay_there(primary: Any
 
 
 async def test_it_goes_with_the_relays_stream_its_address_and_the_epoch(primary: Any) -> None:
-    of = Relayed(primary)
+    of = CascadedReplicas(primary)
     assert await _told(of, RELAY) == {"orders-4"}
     assert of.among([]) == frozenset()
     assert await _told(of, RELAY) == {"orders-4"}
@@ -78,7 +78,7 @@ async def test_it_goes_with_the_relays_stream_its_address_and_the_epoch(primary:
 async def test_one_that_is_silent_or_on_its_way_is_believed_for_a_moment(
     primary: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    of = Relayed(primary)
+    of = CascadedReplicas(primary)
     assert await _told(of, RELAY) == {"orders-4"}
     for says in (None, {**SAYS, "upstream": ""}):
         primary.peers.says = says

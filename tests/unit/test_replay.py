@@ -12,7 +12,15 @@ from hypothesis import strategies as st
 from matriarch.decide import leasechanges
 from matriarch.decide.lease import CleanStop, LeaseState
 from matriarch.decide.member import Member
-from matriarch.decide.transitions import EVENTS, Illegal, Line, Seen, lease_event, parse, render
+from matriarch.decide.transitions import (
+    EVENTS,
+    IllegalTransition,
+    LeaseSnapshot,
+    LoggedTransition,
+    lease_event,
+    parse,
+    render,
+)
 from matriarch.postgres.timeline import Switch, WalPosition
 from model.replay import MARK, Entry, read, replay
 
@@ -42,16 +50,16 @@ class Herd:
         self.role[MEMBERS[0]] = "primary"
         self.noted = dict.fromkeys(MEMBERS, "none")
         self.count = dict.fromkeys(MEMBERS, 0)
-        self.logs: list[Line] = []
+        self.logs: list[LoggedTransition] = []
         for member in MEMBERS:
             self.note(member, "start")
 
     def note(self, member: Member, event: str) -> None:
-        seen = Seen.of(self.known[member])
+        seen = LeaseSnapshot.of(self.known[member])
         before, self.noted[member] = self.noted[member], self.role[member]
         self.count[member] = 1 if event == "start" else self.count[member] + 1
         self.logs.append(
-            Line(
+            LoggedTransition(
                 str(member),
                 before,
                 event,
@@ -81,8 +89,8 @@ class Herd:
         if known != self.lease:
             # What it missed in between it can't tell apart: agents log such a jump too.
             try:
-                event = lease_event(Seen.of(known), Seen.of(self.lease))
-            except Illegal:
+                event = lease_event(LeaseSnapshot.of(known), LeaseSnapshot.of(self.lease))
+            except IllegalTransition:
                 event = "other"
             self.note(member, event)
 
@@ -205,14 +213,14 @@ class Herd:
             self.swap(heir, leasechanges.heir_takes(self.lease, epoch, WalPosition(self.lease.claimed, 7), "h"))
 
 
-def history(seed: int, steps: int = 60) -> list[Line]:
+def history(seed: int, steps: int = 60) -> list[LoggedTransition]:
     herd = Herd(seed)
     for _ in range(steps):
         herd.step()
     return herd.logs
 
 
-def entries(lines: list[Line]) -> list[Entry]:
+def entries(lines: list[LoggedTransition]) -> list[Entry]:
     return [Entry(line, "log", n) for n, line in enumerate(lines, start=1)]
 
 
@@ -231,7 +239,7 @@ OF_SITES = {"attach-source", "designate", "line", "site-promote", "site-demote"}
 FOLLOW = {"mode": "follow", "voters": (), "k": 0}
 
 
-def life_of_a_replica_cluster() -> list[Line]:
+def life_of_a_replica_cluster() -> list[LoggedTransition]:
     """Designated, the source fails over, a failover within, promoted, demoted again."""
     b = {**FOLLOW, "holder": "b-2"}
     return [
@@ -274,15 +282,15 @@ def test_a_log_is_read_whatever_stands_before_the_line() -> None:
         list(read("log", [f"{MARK}member=a-1 from=standby"]))
 
 
-def broken(lines: list[Line], event: str, **values: object) -> list[Line]:
+def broken(lines: list[LoggedTransition], event: str, **values: object) -> list[LoggedTransition]:
     """`lines` with the last `event` changed."""
     at = max(n for n, line in enumerate(lines) if line.event == event)
     return [*lines[:at], replace(lines[at], **values), *lines[at + 1 :]]  # type: ignore[arg-type]
 
 
-def line(member: str, event: str, epoch: int, **more: object) -> Line:
+def line(member: str, event: str, epoch: int, **more: object) -> LoggedTransition:
     """A line of a herd of three: a-1 holds, b-2 and c-3 vote."""
-    base = Line(
+    base = LoggedTransition(
         member, "standby", event, "standby", epoch, "a-1", "quorum", ("b-2", "c-3"), 1, 1, (), "", 0, 0, epoch * 10
     )
     return replace(base, **more)  # type: ignore[arg-type]
@@ -290,7 +298,7 @@ def line(member: str, event: str, epoch: int, **more: object) -> Line:
 
 A_TAKE = {"holder": "b-2", "voters": ("a-1", "c-3"), "claimed": 2}
 
-BROKEN: dict[str, tuple[list[Line], str]] = {
+BROKEN: dict[str, tuple[list[LoggedTransition], str]] = {
     "a promise is forgotten over a restart": (
         [line("b-2", "promise", 1, promised=2), line("b-2", "start", 1, before="none")],
         "goes back from 2 to 0",
@@ -399,7 +407,7 @@ def test_versions_that_begin_again_are_no_broken_rule(seed: int, data: st.DataOb
     assert replay(entries(restored)) == []
 
 
-def unpromised(lines: list[Line], epoch: int) -> list[Line]:
+def unpromised(lines: list[LoggedTransition], epoch: int) -> list[LoggedTransition]:
     """The same history, had nobody promised this epoch."""
     found, promised, count = [], dict.fromkeys(map(str, MEMBERS), 0), dict.fromkeys(map(str, MEMBERS), 0)
     for x in lines:

@@ -12,12 +12,22 @@ from matriarch.api.defaults import fill
 from matriarch.decide import replica_cluster
 from matriarch.decide.actions import BeginSwitchover, CreateLease
 from matriarch.decide.conditions import of_cluster
-from matriarch.decide.facts import Agent, Claim, Facts, Instance, Memory, Pod, Site, Stream, Wish
+from matriarch.decide.facts import (
+    Agent,
+    Claim,
+    ClusterSnapshot,
+    DesiredCluster,
+    Instance,
+    Pod,
+    SavedState,
+    Site,
+    Stream,
+)
 from matriarch.decide.following import bootstrapped, initial, promoted
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
 from matriarch.decide.topology import decide
-from matriarch.decide.verdict import Standing
+from matriarch.decide.verdict import Readiness
 from matriarch.postgres.timeline import WalPosition
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import config
@@ -49,28 +59,30 @@ def instance(
     )
 
 
-def facts(lease: LeaseState | None = FOLLOWS, site: Site | None = STREAMS, **wish: object) -> Facts:
+def facts(lease: LeaseState | None = FOLLOWS, site: Site | None = STREAMS, **wish: object) -> ClusterSnapshot:
     fields: dict[str, object] = {"number": 1, "storage": 1, "replica": True, "source": "orders-rw", **wish}
-    return Facts(
-        Wish("dr", ("dr-1", "dr-2"), **fields),  # type: ignore[arg-type]  # fields of Wish by name
+    return ClusterSnapshot(
+        DesiredCluster("dr", ("dr-1", "dr-2"), **fields),  # type: ignore[arg-type]  # fields of Wish by name
         (instance(A, site=site, streams=(B,)), instance(B)),
         lease,
-        memory=Memory(holder="dr-1", system_identifier="7"),
+        memory=SavedState(holder="dr-1", system_identifier="7"),
     )
 
 
 def test_a_new_replica_cluster_gets_a_lease_that_lets_nobody_initialise() -> None:
     wish = replace(facts().wish)
-    (made,) = [a for a in decide(Facts(wish, ()), NOW).actions if isinstance(a, CreateLease)]
+    (made,) = [a for a in decide(ClusterSnapshot(wish, ()), NOW).actions if isinstance(a, CreateLease)]
     assert made == CreateLease("dr-1", follow=True)
-    (made,) = [a for a in decide(Facts(replace(wish, replica=False), ()), NOW).actions if isinstance(a, CreateLease)]
+    (made,) = [
+        a for a in decide(ClusterSnapshot(replace(wish, replica=False), ()), NOW).actions if isinstance(a, CreateLease)
+    ]
     assert made == CreateLease("dr-1")
 
 
 def test_it_is_ready_when_all_stream_and_takes_no_writes() -> None:
     plan = decide(facts(), NOW)
     assert (plan.verdict.standing, plan.verdict.message) == (
-        Standing.READY,
+        Readiness.READY,
         "dr-1 follows orders-rw, 1 replica is ready.",
     )
     assert plan.actions == ()
@@ -84,33 +96,33 @@ def test_it_is_ready_when_all_stream_and_takes_no_writes() -> None:
 @pytest.mark.parametrize(
     ("f", "standing", "reason", "words"),
     [
-        (facts(initial("dr-1")), Standing.WORKING, "Creating", "Copying orders-rw"),
-        (facts(site=Site(problem="no route")), Standing.WORKING, "SourceAway", "from orders-rw: no route."),
-        (facts(site=None), Standing.WORKING, "SourceAway", "the stream begins"),
-        (facts(replica=False), Standing.WORKING, "Promoting", "is to be promoted"),
+        (facts(initial("dr-1")), Readiness.WORKING, "Creating", "Copying orders-rw"),
+        (facts(site=Site(problem="no route")), Readiness.WORKING, "SourceAway", "from orders-rw: no route."),
+        (facts(site=None), Readiness.WORKING, "SourceAway", "the stream begins"),
+        (facts(replica=False), Readiness.WORKING, "Promoting", "is to be promoted"),
         (
             facts(replica=False, site=Site(promotion="wait", message="waiting for X")),
-            Standing.WORKING,
+            Readiness.WORKING,
             "Promoting",
             "X",
         ),
         (
             facts(replica=False, site=Site(promotion="refuse", message="spent")),
-            Standing.STALLED,
+            Readiness.STALLED,
             "PromotionRefused",
             "t",
         ),
-        (facts(source=""), Standing.STALLED, "InvalidSpec", "spec.replica is gone"),
-        (facts(replace(FOLLOWS, mode="alone", opened=True)), Standing.WORKING, "Demoting", "to follow orders-rw"),
+        (facts(source=""), Readiness.STALLED, "InvalidSpec", "spec.replica is gone"),
+        (facts(replace(FOLLOWS, mode="alone", opened=True)), Readiness.WORKING, "Demoting", "to follow orders-rw"),
         (
             facts(replace(FOLLOWS, mode="alone", opened=True), site=Site(promotion="refuse", message="other")),
-            Standing.STALLED,
+            Readiness.STALLED,
             "DemotionRefused",
             "other",
         ),
     ],
 )
-def test_what_it_says_when_not_all_is_well(f: Facts, standing: Standing, reason: str, words: str) -> None:
+def test_what_it_says_when_not_all_is_well(f: ClusterSnapshot, standing: Readiness, reason: str, words: str) -> None:
     verdict = decide(f, NOW).verdict
     assert (verdict.standing, verdict.reason) == (standing, reason)
     assert words in verdict.message

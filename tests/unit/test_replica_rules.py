@@ -10,12 +10,12 @@ from hypothesis import strategies as st
 
 from matriarch.decide import attach, designation, promotion, source, token
 from matriarch.decide.designation import AWAY, TURN
-from matriarch.decide.election import Sight, Voter, would_promise
+from matriarch.decide.election import LeaderLiveness, Voter, would_promise
 from matriarch.decide.following import bootstrapped, demoted, initial, promoted
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
-from matriarch.decide.promotion import Wish
-from matriarch.decide.role import Facts, next_step
+from matriarch.decide.promotion import PromotionRequest
+from matriarch.decide.role import RoleFacts, next_step
 from matriarch.decide.site import Site
 from matriarch.decide.token import Token
 from matriarch.postgres.timeline import Switch, WalPosition
@@ -31,8 +31,8 @@ HERE = WalPosition(2, 620)
 # --- the step -----------------------------------------------------------------------------------------------------
 
 
-def facts(**given_: object) -> Facts:
-    base = Facts(
+def facts(**given_: object) -> RoleFacts:
+    base = RoleFacts(
         instance="dr-1", me=A, data="standby", server="standby", lease=FOLLOWS, lease_fresh=True, system_identifier="7"
     )
     return replace(base, **given_)  # type: ignore[arg-type]
@@ -70,7 +70,7 @@ NEW = initial("dr-1")
         pytest.param(facts(system_identifier="8"), "wait", id="another system"),
     ],
 )
-def test_what_an_instance_does(f: Facts, kind: str) -> None:
+def test_what_an_instance_does(f: RoleFacts, kind: str) -> None:
     assert next_step(f).kind == kind
 
 
@@ -92,7 +92,7 @@ PRIMARY_STEPS = {"initialize", "record-bootstrap", "reclaim", "start-primary", "
         single=st.booleans(),
     )
 )
-def test_no_crash_makes_a_primary_of_a_replica_cluster(f: Facts) -> None:
+def test_no_crash_makes_a_primary_of_a_replica_cluster(f: RoleFacts) -> None:
     step = next_step(f)
     assert step.kind not in PRIMARY_STEPS
     if f.server == "primary":  # by a copy of the Lease it waits: the copy may be of before this site's promotion
@@ -100,13 +100,13 @@ def test_no_crash_makes_a_primary_of_a_replica_cluster(f: Facts) -> None:
 
 
 def test_nobody_is_elected() -> None:
-    voter = Voter(B, FOLLOWS, 0, Sight(now=10**12, started=0, gone=True))
+    voter = Voter(B, FOLLOWS, 0, LeaderLiveness(now=10**12, started=0, gone=True))
     assert not would_promise(voter, 6).yes
 
 
 # --- the source ---------------------------------------------------------------------------------------------------
 
-SOURCE = source.Source("7", 2, LINE)
+SOURCE = source.SourceStatus("7", 2, LINE)
 DEMOTED = replace(FOLLOWS, site=Site(demoted=TEXT))
 
 
@@ -119,43 +119,47 @@ DEMOTED = replace(FOLLOWS, site=Site(demoted=TEXT))
         pytest.param(HERE, FOLLOWS, replace(SOURCE, system_identifier="8"), "wait", id="another database"),
         pytest.param(WalPosition(3, 700), FOLLOWS, SOURCE, "wait", id="an older server"),
         pytest.param(
-            HERE, DEMOTED, source.Source("7", 5, (*LINE, Switch(5, 2, 620))), "attach", id="demoted, and the next leads"
+            HERE,
+            DEMOTED,
+            source.SourceStatus("7", 5, (*LINE, Switch(5, 2, 620))),
+            "attach",
+            id="demoted, and the next leads",
         ),
         pytest.param(
-            HERE, DEMOTED, source.Source("7", 25, (*LINE, Switch(25, 2, 400))), "wait", id="the next was forced"
+            HERE, DEMOTED, source.SourceStatus("7", 25, (*LINE, Switch(25, 2, 400))), "wait", id="the next was forced"
         ),
         pytest.param(
             WalPosition(2, 390),
             DEMOTED,
-            source.Source("7", 25, (*LINE, Switch(25, 2, 400))),
+            source.SourceStatus("7", 25, (*LINE, Switch(25, 2, 400))),
             "wait",
             id="forced, and this one is behind the fork: it would lead the others away from what only they have",
         ),
         pytest.param(
             WalPosition(25, 450),
             DEMOTED,
-            source.Source("7", 25, (*LINE, Switch(25, 2, 400))),
+            source.SourceStatus("7", 25, (*LINE, Switch(25, 2, 400))),
             "attach",
             id="forced, and this one was copied anew",
         ),
         pytest.param(
             WalPosition(5, 900),
             replace(DEMOTED, lineage=(*LINE, Switch(5, 2, 620)), claimed=5),
-            source.Source("7", 18, (*LINE, Switch(18, 2, 400))),
+            source.SourceStatus("7", 18, (*LINE, Switch(18, 2, 400))),
             "wait",
             id="it followed the next one, which was lost, and a late one leads by force",
         ),
         pytest.param(
             WalPosition(5, 900),
             DEMOTED,
-            source.Source("7", 6, (*LINE, Switch(5, 2, 620), Switch(6, 5, 800))),
+            source.SourceStatus("7", 6, (*LINE, Switch(5, 2, 620), Switch(6, 5, 800))),
             "rewind",
             id="all that this cluster wrote is there",
         ),
     ],
 )
 def test_what_the_designated_primary_does(
-    position: WalPosition, lease: LeaseState, says: source.Source, kind: str
+    position: WalPosition, lease: LeaseState, says: source.SourceStatus, kind: str
 ) -> None:
     found = source.verdict(position, lease, says, "7")
     assert found.kind == kind
@@ -167,7 +171,7 @@ def test_the_others_go_where_the_designated_primary_went() -> None:
     lease = replace(FOLLOWS, lineage=line, claimed=5)
 
     def kind(position: WalPosition) -> str:
-        return attach.verdict(attach.Facts(B, position, lease, promised=0)).kind
+        return attach.verdict(attach.AttachFacts(B, position, lease, promised=0)).kind
 
     assert kind(WalPosition(2, 600)) == "attach"
     assert kind(WalPosition(5, 700)) == "attach"
@@ -181,7 +185,7 @@ AT = {A: WalPosition(2, 100), B: WalPosition(2, 90), C: WalPosition(2, 95)}
 
 
 def designated(me: Member, silent: int, **given_: object) -> bool:
-    base = designation.Facts(me, FOLLOWS, silent, {B: AT[B], C: AT[C]})
+    base = designation.DesignationFacts(me, FOLLOWS, silent, {B: AT[B], C: AT[C]})
     return designation.stands(replace(base, **given_))  # type: ignore[arg-type]
 
 
@@ -212,13 +216,15 @@ def test_somebody_stands_in_the_end(at: dict[Member, WalPosition]) -> None:
 
 # --- promotion ----------------------------------------------------------------------------------------------------
 
-BY_TOKEN = Wish(enabled=False, token=TEXT)
-FORCED = Wish(enabled=False, forced=True)
-FOR_ONE = Wish(enabled=False, token=token.encode(replace(TOKEN, heir="dr-rw.example.com", heirs=("old", "one"))))
+BY_TOKEN = PromotionRequest(enabled=False, token=TEXT)
+FORCED = PromotionRequest(enabled=False, forced=True)
+FOR_ONE = PromotionRequest(
+    enabled=False, token=token.encode(replace(TOKEN, heir="dr-rw.example.com", heirs=("old", "one")))
+)
 
 
-def wants(**given_: object) -> promotion.Verdict:
-    base = promotion.Facts(FOLLOWS, BY_TOKEN, HERE, replayed=620)
+def wants(**given_: object) -> promotion.PromotionDecision:
+    base = promotion.PromotionFacts(FOLLOWS, BY_TOKEN, HERE, replayed=620)
     return promotion.verdict(replace(base, **given_))  # type: ignore[arg-type]
 
 
@@ -236,12 +242,12 @@ SPENT = replace(FOLLOWS, site=Site(spent=(token.digest(TEXT),)))
             "is for the cluster at dr-rw.example.com, which prod/ord",
         ),
         ({"wish": FOR_ONE}, "refuse", "set replica.promotion: forced"),
-        ({"wish": Wish(enabled=True, token=TEXT, forced=True)}, "none", ""),
+        ({"wish": PromotionRequest(enabled=True, token=TEXT, forced=True)}, "none", ""),
         ({"lease": replace(FOLLOWS, mode="alone")}, "none", ""),
         ({"lease": initial("dr-1")}, "none", ""),
-        ({"wish": Wish(enabled=False)}, "refuse", "needs replica.promotionToken"),
-        ({"wish": Wish(enabled=False, token="orders")}, "refuse", "is not a demotion token"),
-        ({"wish": Wish(enabled=False, token=TEXT[:-1])}, "refuse", "checksum is wrong"),
+        ({"wish": PromotionRequest(enabled=False)}, "refuse", "needs replica.promotionToken"),
+        ({"wish": PromotionRequest(enabled=False, token="orders")}, "refuse", "is not a demotion token"),
+        ({"wish": PromotionRequest(enabled=False, token=TEXT[:-1])}, "refuse", "checksum is wrong"),
         ({"lease": SPENT}, "refuse", "a token promotes once"),
         ({"lease": DEMOTED}, "refuse", "is this cluster's own"),
         ({"lease": replace(FOLLOWS, system_identifier="8")}, "refuse", "is a copy of 8"),
@@ -284,4 +290,4 @@ def test_whoever_has_writes_that_a_forced_promotion_left_out_is_not_rewound() ->
     """A designated primary was copied anew, and its Lease says the other line by now."""
     led = replace(DEMOTED, lineage=(*LINE, Switch(25, 2, 400)), claimed=25)
     for position, kind in ((HERE, "wait"), (WalPosition(25, 420), "attach")):
-        assert attach.verdict(attach.Facts(B, position, led, promised=0)).kind == kind
+        assert attach.verdict(attach.AttachFacts(B, position, led, promised=0)).kind == kind

@@ -16,7 +16,7 @@ from matriarch.decide.restore_facts import (
     Step,
     StepState,
 )
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 from tests.unit.restorebed import (
     BEGAN,
     HELD,
@@ -43,7 +43,7 @@ from tests.unit.restorebed import (
         pytest.param(facts(leftover="PersistentVolumeClaim orders-1"), "TargetHasData", id="kept volumes"),
         pytest.param(facts(rival="other"), "AnotherRestore", id="two restores into one name"),
         pytest.param(
-            facts(source=Verdict(Standing.WORKING, "MissingBackup", "There is no Backup b."), later="other"),
+            facts(source=Verdict(Readiness.WORKING, "MissingBackup", "There is no Backup b."), later="other"),
             "AnotherRestore",
             id="a mistyped source, corrected by another one",
         ),
@@ -59,13 +59,15 @@ from tests.unit.restorebed import (
             facts(Mode.IN_PLACE, skip_safety=True), "SafetyBackupNeeded", id="a logical one without its safety backup"
         ),
         pytest.param(
-            facts(source=Verdict(Standing.STALLED, "BackupFailed", "Backup b failed.")), "BackupFailed", id="bad source"
+            facts(source=Verdict(Readiness.STALLED, "BackupFailed", "Backup b failed.")),
+            "BackupFailed",
+            id="bad source",
         ),
     ],
 )
 def test_what_is_refused_is_refused_before_anything_is_done(given: RestoreFacts, reason: str) -> None:
     plan = plan_restore(given)
-    assert (plan.phase, plan.verdict.standing, plan.verdict.reason) == (Phase.FAILED, Standing.STALLED, reason)
+    assert (plan.phase, plan.verdict.standing, plan.verdict.reason) == (Phase.FAILED, Readiness.STALLED, reason)
     assert plan.finished
     assert not acts(plan)
     assert plan.steps == {Step.CHECK: StepState.FAILED}
@@ -75,7 +77,7 @@ def test_what_is_refused_is_refused_before_anything_is_done(given: RestoreFacts,
     ("given", "reason"),
     [
         pytest.param(
-            facts(source=Verdict(Standing.WORKING, "MissingBackup", "There is no Backup b.")),
+            facts(source=Verdict(Readiness.WORKING, "MissingBackup", "There is no Backup b.")),
             "MissingBackup",
             id="source",
         ),
@@ -109,7 +111,7 @@ def test_a_backup_that_gets_on_is_waited_for_however_long_it_takes() -> None:
     failover = replace(given, target=replace(TARGET, ready=False))
     assert plan_restore(failover).phase is Phase.PENDING, "it ends no wait of nine hours"
     assert plan_restore(replace(failover, busy=None)).phase is Phase.PENDING, "nor does one that made the backup fail"
-    itself = replace(given, source=Verdict(Standing.WORKING, "BackupNotComplete", "Backup nightly-1 is at work."))
+    itself = replace(given, source=Verdict(Readiness.WORKING, "BackupNotComplete", "Backup nightly-1 is at work."))
     assert plan_restore(itself).phase is Phase.PENDING, "it is the one that is wanted"
     assert plan_restore(replace(given, busy_heard=NOW - 61 * MINUTE)).phase is Phase.FAILED
     assert plan_restore(replace(given, needs=(replace(KEY, found=None),))).phase is Phase.FAILED, "mistyped, hours ago"
@@ -278,7 +280,7 @@ def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
             id="a stranger",
         ),
         pytest.param(
-            facts(step=Step.RESTORE, source=Verdict(Standing.WORKING, "MissingBackup", "There is no Backup b.")),
+            facts(step=Step.RESTORE, source=Verdict(Readiness.WORKING, "MissingBackup", "There is no Backup b.")),
             "MissingBackup",
             "without the restored data",
             id="source deleted meanwhile",

@@ -10,7 +10,7 @@ import pytest
 from matriarch.decide.jobs import JobState, Phase
 from matriarch.decide.restore import plan_restore
 from matriarch.decide.restore_application import keeps_out
-from matriarch.decide.restore_facts import STEPS, Door, Mode, RestoreFacts, SafetyFacts, Step, StepState
+from matriarch.decide.restore_facts import STEPS, ClientAccess, Mode, RestoreFacts, SafetyFacts, Step, StepState
 from tests.unit.restorebed import (
     CLOSED,
     HOUR,
@@ -31,7 +31,7 @@ IN_PLACE = (Mode.IN_PLACE, Mode.REPLACE)
 LATE = NOW - timedelta(minutes=16)
 ALL_OPEN = dict.fromkeys(("orders-1", "orders-2", "orders-3"), OPEN)
 ALL_CLOSED = dict.fromkeys(ALL_OPEN, CLOSED)
-TOLD = Door(told="r1")
+TOLD = ClientAccess(told="r1")
 
 
 @pytest.mark.parametrize("mode", IN_PLACE)
@@ -53,7 +53,7 @@ def test_nothing_goes_on_before_every_instance_that_answers_refuses_clients(mode
         ALL_OPEN,
         {},
         {**ALL_CLOSED, "orders-3": OPEN},
-        {**ALL_CLOSED, "orders-2": Door(told="r0", closed_by="r0")},
+        {**ALL_CLOSED, "orders-2": ClientAccess(told="r0", closed_by="r0")},
         {**ALL_CLOSED, "orders-2": TOLD},
         {"orders-1": CLOSED},
     ):
@@ -138,7 +138,12 @@ def test_a_selector_that_matches_nothing_is_said_before_anything_is_done() -> No
 
 @pytest.mark.parametrize("mode", IN_PLACE)
 def test_clients_and_the_application_come_back(mode: Mode) -> None:
-    for doors in (ALL_CLOSED, {"orders-2": Door()}, {"orders-2": Door(told="r1", lets_in=True)}, {"orders-1": OPEN}):
+    for doors in (
+        ALL_CLOSED,
+        {"orders-2": ClientAccess()},
+        {"orders-2": ClientAccess(told="r1", lets_in=True)},
+        {"orders-1": OPEN},
+    ):
         waits = plan_restore(facts(mode, Step.OPEN, hold=LEADS, doors=doors))
         assert (waits.step, acts(waits)) == (Step.OPEN, False)
     opened = plan_restore(facts(mode, Step.OPEN, hold=LEADS, doors=ALL_OPEN, workloads=(STOPPED,)))

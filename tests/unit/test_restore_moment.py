@@ -13,7 +13,7 @@ from aiohttp import web
 
 from matriarch.agent.api import Api
 from matriarch.agent.instance import Instance
-from matriarch.backup.jobspec import Moment, RecoverTask, VerifyTask, WalPoint
+from matriarch.backup.jobspec import RecoverTask, RecoveryTarget, VerifyTask, WalPoint
 from matriarch.backup.jsonclass import decode, encode
 from matriarch.backup.store import Store
 from matriarch.decide.jobs import JobState
@@ -26,12 +26,12 @@ from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.recovery import way
 from matriarch.recovery.replay import NotReached, Replayed
 from matriarch.recovery.volume import _or_to_its_end
-from matriarch.recovery.way import Way
+from matriarch.recovery.way import RecoveryPlan
 from tests.unit.archive_world import MemoryStore
 from tests.unit.restorebed import NOW, WRONG_KEY, facts, work
 
 TICK = timedelta(microseconds=1)
-TIME = Moment(kind="time", value="2026-03-01T02:00:00Z")
+TIME = RecoveryTarget(kind="time", value="2026-03-01T02:00:00Z")
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,7 @@ async def test_the_end_is_that_of_the_first_replay(tmp_path: Path, ends: int) ->
         return Replayed(3, ends * SEGMENT_SIZE, None, ())
 
     route = Route(timeline=2, end=9 * SEGMENT_SIZE, until=datetime(2026, 3, 1, tzinfo=UTC))
-    known = cast("Way", type("Known", (), {"whole": 5 * SEGMENT_SIZE, "route": route}))
+    known = cast("RecoveryPlan", type("Known", (), {"whole": 5 * SEGMENT_SIZE, "route": route}))
     if ends < 5:
         with pytest.raises(Unavailable, match="a file in between"):
             await _or_to_its_end(TIME, known, tmp_path, run)
@@ -102,7 +102,7 @@ async def test_without_the_source_s_word_it_is_not_taken_for_reached(tmp_path: P
     async def run() -> Replayed:
         raise NotReached("")
 
-    known = cast("Way", type("Unknown", (), {"whole": None, "route": None}))
+    known = cast("RecoveryPlan", type("Unknown", (), {"whole": None, "route": None}))
     with pytest.raises(NotReached):
         await _or_to_its_end(TIME, known, tmp_path, run)
 
@@ -145,7 +145,7 @@ def test_the_newest_without_later_wal_is_said_to_be_the_backup_s_end(
     monkeypatch.setattr(way, "_same_version", lambda _: None)
     there = Archive(histories={}, segments={(1, number): NOW for number in archived})
     monkeypatch.setattr(way, "read_archive", lambda *_: there)
-    found = way.find_way(cast("Store", MemoryStore()), "b", (), Moment(kind="latest"))
+    found = way.find_way(cast("Store", MemoryStore()), "b", (), RecoveryTarget(kind="latest"))
     assert says in found.choice
     assert bool(found.choice) == bool(says)
 

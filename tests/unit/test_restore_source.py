@@ -13,7 +13,7 @@ from matriarch.api.restore import Restore
 from matriarch.backup import ownership
 from matriarch.backup.jobresult import Result
 from matriarch.backup.jobspec import JobSpec, VerifyTask
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.reasons import Reason
 from matriarch.backup.storespec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.cli.bare import parse_store
@@ -21,7 +21,7 @@ from matriarch.cli.place import cluster_store
 from matriarch.controller.backup_task import SCHEDULE_LABEL
 from matriarch.controller.drill_task import _DRILL as DEFAULTS
 from matriarch.controller.drill_task import PHYSICAL_ROOM, WAL, _volume
-from matriarch.controller.restore_source import Source, expiring, source_of
+from matriarch.controller.restore_source import RestoreSourceState, expiring, source_of
 from matriarch.controller.restore_status import restore_status
 from matriarch.decide.restore import plan_restore
 from matriarch.decide.restore_facts import Mode, Step
@@ -168,7 +168,7 @@ async def test_a_backup_that_retention_may_be_deleting_is_not_counted_on(
         return backups
 
     env: Any = SimpleNamespace(kube=SimpleNamespace(get=get, list=listed))
-    verdict = await expiring(Source(backup=wanted), "prod", env)
+    verdict = await expiring(RestoreSourceState(backup=wanted), "prod", env)
     assert (verdict is not None and verdict.reason == "RetentionInProgress") == waits
 
 
@@ -179,8 +179,8 @@ async def check(store: Path) -> Result:
     return await Job(JobSpec(task="verify", cluster=cluster, store=told, verify=VerifyTask())).run()
 
 
-def cluster_in(store: Path, folder: str) -> Local:
-    made = Local(LocalStore(path=str(store), prefix=folder))
+def cluster_in(store: Path, folder: str) -> LocalDirectory:
+    made = LocalDirectory(LocalStore(path=str(store), prefix=folder))
     ownership.claim(made, None, SYSTEM, "now")
     add(made, 1, key=None)
     return made

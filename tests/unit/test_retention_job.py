@@ -17,10 +17,10 @@ import pytest
 from matriarch.backup import catalog, job_handlers, ownership
 from matriarch.backup.jobresult import Exit, exit_code
 from matriarch.backup.jobspec import BackupTask, JobSpec, ServerSpec
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.opening import find_trusted
 from matriarch.backup.reasons import Reason
-from matriarch.backup.storespec import ClusterIdentity, ExpectedStore, LocalStore, Retention, Seen, StoreSpec
+from matriarch.backup.storespec import ClusterIdentity, ExpectedStore, KnownManifest, LocalStore, Retention, StoreSpec
 from matriarch.errors import Unavailable
 from matriarch.jobs import runner
 from tests.unit.stored_backups import KEY, add, store
@@ -57,12 +57,12 @@ def test_records_of_what_is_gone_go_too(monkeypatch: pytest.MonkeyPatch, before:
     assert exit_code(result) == Exit.REFUSED, "the next attempt of this Job would know nothing of them"
 
 
-def test_what_a_killed_pass_deleted_is_told_by_the_next(store: Local) -> None:
+def test_what_a_killed_pass_deleted_is_told_by_the_next(store: LocalDirectory) -> None:
     gone, begun, kept = add(store, 3), add(store, 2), add(store, 1)
     assert store.get(ownership.OWNER) is not None
     catalog.delete_backup(store, gone)
     store.put(catalog.tombstone_key(begun), catalog.whole(store, begun).raw)  # its manifest is still there
-    recorded = tuple(Seen(id=m.body.id, sha256=m.sha256) for m in (gone, begun, kept))
+    recorded = tuple(KnownManifest(id=m.body.id, sha256=m.sha256) for m in (gone, begun, kept))
     spec = replace(SPEC, retain=Retention(count=3, expected=ExpectedStore(backups=recorded)))
     work = runner.Job(spec, "/nowhere")
     work.store, work.keys = store, (KEY,)
@@ -70,7 +70,9 @@ def test_what_a_killed_pass_deleted_is_told_by_the_next(store: Local) -> None:
     assert (result.ok, result.deleted, result.backups) == (True, (gone.body.id,), 2)
 
 
-async def test_sigterm_after_the_manifest_cancels_no_backup(store: Local, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_sigterm_after_the_manifest_cancels_no_backup(
+    store: LocalDirectory, monkeypatch: pytest.MonkeyPatch
+) -> None:
     made, over = add(store, 1), threading.Event()
 
     async def backup(_: object) -> object:
@@ -90,7 +92,9 @@ async def test_sigterm_after_the_manifest_cancels_no_backup(store: Local, monkey
     assert (result.ok, result.reason) == (True, Reason.COMPLETED)
 
 
-async def test_what_dead_backups_left_does_not_keep_a_store_full(store: Local, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_what_dead_backups_left_does_not_keep_a_store_full(
+    store: LocalDirectory, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """No backup would succeed, and so none would sweep."""
     add(store, 1)
     yesterday = time.time() - 86400

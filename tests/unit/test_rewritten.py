@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.controller.rewritten import LASTS, Rewritten
+from matriarch.controller.rewritten import LASTS, MutatedObjects
 
 
 def deployment(image: str, **more: Any) -> dict[str, Any]:
@@ -31,14 +31,14 @@ NOW = datetime(2026, 3, 1, tzinfo=UTC)
     ],
 )
 def test_only_what_came_when_the_same_was_wanted_is_expected(wanted: Any, found: Any, expected: bool) -> None:
-    rewritten = Rewritten()
+    rewritten = MutatedObjects()
     assert not rewritten.expected(wanted, found, NOW)
     rewritten.applied(deployment("postgres"), deployment("mirror/postgres", schedulerName="c"), NOW)
     assert rewritten.expected(wanted, found, NOW) is expected
 
 
 def test_a_container_more_is_expected_too_and_one_that_came_as_wanted_is_forgotten() -> None:
-    rewritten, wanted, made = Rewritten(), deployment("postgres"), deployment("postgres")
+    rewritten, wanted, made = MutatedObjects(), deployment("postgres"), deployment("postgres")
     made["spec"]["template"]["spec"]["containers"].append(SIDECAR)
     rewritten.applied(wanted, made, NOW)
     assert rewritten.expected(wanted, made, NOW)
@@ -48,7 +48,7 @@ def test_a_container_more_is_expected_too_and_one_that_came_as_wanted_is_forgott
 
 
 def test_now_and_then_it_is_applied_again_for_whoever_rewrote_it_may_be_gone() -> None:
-    rewritten, wanted, made = Rewritten(), deployment("postgres"), deployment("mirror/postgres")
+    rewritten, wanted, made = MutatedObjects(), deployment("postgres"), deployment("mirror/postgres")
     rewritten.applied(wanted, made, NOW)
     assert rewritten.expected(wanted, made, NOW + LASTS - timedelta(seconds=1))
     assert not rewritten.expected(wanted, made, NOW + LASTS)

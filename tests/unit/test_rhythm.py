@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from matriarch.agent.candidate import next_look
 from matriarch.agent.rhythm import TURN, next_turn, until_turn
-from matriarch.decide.election import Answer
+from matriarch.decide.election import VoteResponse
 
 
 @given(now=st.floats(0, 1e7), turns=st.integers(1, 10))
@@ -50,4 +50,4 @@ async def test_tasks_that_begin_at_different_times_wake_together() -> None:
     ],
 )
 def test_how_soon_a_candidate_looks_again(wait: int | None, leads: bool, seconds: float) -> None:
-    assert next_look(Answer(yes=False, why="", wait=wait), leads=leads) == seconds
+    assert next_look(VoteResponse(yes=False, why="", wait=wait), leads=leads) == seconds

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from matriarch.decide.lease import CleanStop, LeaseState, Promotion
 from matriarch.decide.leasechanges import bootstrapped, filled, initial, suspended
 from matriarch.decide.member import Member
-from matriarch.decide.role import ELECTION_GRACE, HEIR_GRACE, LISTEN, PROMOTION_FIRST, UNHEARD, Facts, next_step
+from matriarch.decide.role import ELECTION_GRACE, HEIR_GRACE, LISTEN, PROMOTION_FIRST, UNHEARD, RoleFacts, next_step
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 HELD = LeaseState(
@@ -20,8 +20,8 @@ HELD = LeaseState(
 LATE = 100 * ELECTION_GRACE
 
 
-def facts(**given_: object) -> Facts:
-    base = Facts(
+def facts(**given_: object) -> RoleFacts:
+    base = RoleFacts(
         instance="orders-1", me=A, data="primary", server="primary", lease=HELD, lease_fresh=True,
         system_identifier="7", authority=5, promised=5, now=LATE,
     )  # fmt: skip
@@ -267,7 +267,7 @@ HEIR = replace(HELD, heir=A, holder=B, voters=(A, C), clean_stop=CleanStop(1, 10
         ),
     ],
 )
-def test_next_step(f: Facts, kind: str) -> None:
+def test_next_step(f: RoleFacts, kind: str) -> None:
     assert next_step(f).kind == kind, next_step(f)
 
 
@@ -335,7 +335,7 @@ GONE = {"server": "stopped", "data": "none", "me": None, "system_identifier": ""
         ),
     ],
 )
-def test_a_restore_in_place(f: Facts, kind: str) -> None:
+def test_a_restore_in_place(f: RoleFacts, kind: str) -> None:
     assert next_step(f).kind == kind, next_step(f)
 
 
@@ -349,7 +349,7 @@ def test_a_restore_in_place(f: Facts, kind: str) -> None:
         pytest.param(facts(me=None, instance="orders-2", data="none", server="stopped"), id="a new member"),
     ],
 )
-def test_nothing_lasting_is_done_by_a_lease_of_which_a_peer_knows_a_newer_one(f: Facts) -> None:
+def test_nothing_lasting_is_done_by_a_lease_of_which_a_peer_knows_a_newer_one(f: RoleFacts) -> None:
     assert next_step(f).kind != "wait"
     assert next_step(replace(f, epoch_heard=5)).kind == next_step(f).kind
     assert next_step(replace(f, epoch_heard=6)).kind == "wait"
@@ -360,7 +360,7 @@ def test_whoever_runs_deposed_is_ended_whatever_peers_know() -> None:
 
 
 any_facts = st.builds(
-    Facts, instance=st.just("orders-1"), me=st.sampled_from([None, A, Member("orders-1", "other")]),
+    RoleFacts, instance=st.just("orders-1"), me=st.sampled_from([None, A, Member("orders-1", "other")]),
     data=st.sampled_from(["none", "primary", "standby", "broken"]),
     server=st.sampled_from(["stopped", "starting", "primary", "standby"]),
     lease=st.sampled_from(
@@ -375,7 +375,7 @@ any_facts = st.builds(
 
 
 @given(any_facts)
-def test_nothing_starts_as_primary_but_what_the_lease_names_right_after_an_own_swap(f: Facts) -> None:
+def test_nothing_starts_as_primary_but_what_the_lease_names_right_after_an_own_swap(f: RoleFacts) -> None:
     step = next_step(f)
     if step.kind in ("start-primary", "promote"):
         assert f.lease is not None

@@ -12,18 +12,18 @@ import pytest
 from matriarch.controller import facts_of
 from matriarch.decide import rollout
 from matriarch.decide.actions import BeginSwitchover, DeletePod, RestartPostgres
-from matriarch.decide.facts import Facts, Instance, Pod
+from matriarch.decide.facts import ClusterSnapshot, Instance, Pod
 from matriarch.decide.topology import decide
-from matriarch.decide.verdict import Standing
+from matriarch.decide.verdict import Readiness
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from cluster_world import World, names, world
+from tests.unit.cluster_world import World, names, world
 
 
 def ready(count: int = 3, **wish: object) -> World:
     w = world(count, **wish)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     w.log.clear()
     return w
 
@@ -94,7 +94,7 @@ def test_a_primary_that_others_copy_from_stays_however_long_that_takes() -> None
     w.pods["orders-1"] = replace(w.pods["orders-1"], ready=False, ready_changed=w.now)
     later = w.now + timedelta(hours=1)
 
-    def facts(state: str) -> Facts:
+    def facts(state: str) -> ClusterSnapshot:
         """The primary's door is closed."""
         one, two, three = w.facts().instances
         assert one.agent is not None
@@ -130,7 +130,7 @@ def test_a_primary_that_cannot_renew_its_lease_keeps_the_voters_that_it_needs(co
 
 def test_who_leads_alone_waits_for_another_token() -> None:
     w = locked_out(ready(1))
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert taken(w) == []
 
 
@@ -168,21 +168,21 @@ def test_two_instances_accept_the_pause() -> None:
 def test_where_every_replica_is_needed_the_pause_is_accepted_too() -> None:
     w = ready(3, number=2)
     w.image = "v2"
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert taken(w) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
 
 
 def test_a_delayed_replica_holds_up_nobody() -> None:
     w = ready(3, nonvoting=("orders-3",))
     w.image = "v2"
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert taken(w) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
 
 
 def test_beside_a_delayed_replica_alone_the_primary_is_restarted_where_it_is() -> None:
     w = ready(2, nonvoting=("orders-2",))
     w.image = "v2"
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert taken(w)[:2] == ["pod orders-2", "pod orders-1"]
 
 
@@ -266,7 +266,7 @@ def test_an_image_that_cannot_start_is_cured_by_the_next_one() -> None:
         w.tick()
     assert taken(w) == ["pod orders-2"], "one instance is lost to a bad image, not all"
     w.image = "good"
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert {p.hash for p in w.pods.values()} == {"good"}
 
 
@@ -361,7 +361,7 @@ def test_a_corrected_spec_brings_the_first_primary(count: int) -> None:
         w.reconcile()
         w.tick()
     w.image = "v1"
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
 
 
 def test_while_others_try_a_new_image_a_container_that_restarts_keeps_its_own() -> None:

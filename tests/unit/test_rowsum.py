@@ -12,11 +12,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.backup.copytext import Aside, CopyText, Rows
+from matriarch.backup.copytext import BackgroundCopyText, CopyText, Rows
 from matriarch.backup.dump import in_stream
-from matriarch.backup.fingerprint import Found
+from matriarch.backup.fingerprint import DumpedTable
 from matriarch.backup.native import NATIVE, load
-from matriarch.backup.rowsum import BLOCK, LONG, RowSum, plain
+from matriarch.backup.rowsum import BLOCK, LONG, RowChecksum, plain
 
 LINE = st.one_of(
     st.binary(max_size=40),
@@ -26,16 +26,16 @@ LINE = st.one_of(
 HEAD = b"--\n-- PostgreSQL database dump\n--\n\nSET x = 1;\nCREATE TABLE public.t (a int);\n\n"
 
 
-def summed(text: bytes, cuts: list[int] | None = None) -> RowSum:
+def summed(text: bytes, cuts: list[int] | None = None) -> RowChecksum:
     """By numpy; and by the compiled loop, where there is one, it must be the same."""
-    vectors = in_pieces(RowSum(None), text, cuts)
+    vectors = in_pieces(RowChecksum(None), text, cuts)
     if NATIVE is not None:
-        compiled = in_pieces(RowSum(NATIVE), text, cuts)
+        compiled = in_pieces(RowChecksum(NATIVE), text, cuts)
         assert (compiled.rows, compiled.heads, compiled.digest()) == (vectors.rows, vectors.heads, vectors.digest())
     return vectors
 
 
-def in_pieces(found: RowSum, text: bytes, cuts: list[int] | None) -> RowSum:
+def in_pieces(found: RowChecksum, text: bytes, cuts: list[int] | None) -> RowChecksum:
     at = 0
     for cut in [*sorted(c % (len(text) + 1) for c in cuts or ()), len(text)]:
         found.update(text[at:cut])
@@ -167,7 +167,7 @@ def test_a_table_that_comes_twice_is_not_believed() -> None:
     assert set(found.tables.values()) == {None}
 
 
-FOUND = Found("s", "t", ("a", "b"), unlogged=False)
+FOUND = DumpedTable("s", "t", ("a", "b"), unlogged=False)
 STREAMED = Rows(("b", "a"), 5, "0" * 32)
 
 
@@ -176,12 +176,12 @@ def test_the_server_hashes_what_the_stream_leaves_in_doubt() -> None:
     assert taken is not None
     assert (taken.columns, taken.rows, taken.hash) == (("b", "a"), 5, "0" * 32)
     assert in_stream(FOUND, None) is None
-    assert in_stream(Found("s", "t", ("a",), unlogged=False), STREAMED) is None
-    assert in_stream(Found("s", "t", ("a", "b"), unlogged=False, money=True), STREAMED) is None
+    assert in_stream(DumpedTable("s", "t", ("a",), unlogged=False), STREAMED) is None
+    assert in_stream(DumpedTable("s", "t", ("a", "b"), unlogged=False, money=True), STREAMED) is None
 
 
 def test_beside_the_stream_in_a_thread() -> None:
-    aside = Aside()
+    aside = BackgroundCopyText()
     for at in range(0, len(TEXT), 5):
         aside.update(TEXT[at : at + 5])
     aside.finish()
@@ -193,7 +193,7 @@ def test_a_fault_in_the_thread_reaches_who_feeds_it(monkeypatch: pytest.MonkeyPa
         raise MemoryError("no more")
 
     monkeypatch.setattr(CopyText, "update", fail)
-    aside = Aside()
+    aside = BackgroundCopyText()
     with contextlib.suppress(MemoryError):
         for _ in range(1000):  # many more than it holds
             aside.update(b"text")
@@ -205,7 +205,7 @@ def test_sums_that_are_kept_take_no_room() -> None:
     """A backup in a directory keeps one for each of up to a thousand tables."""
     tracemalloc.start()
     try:
-        kept = [RowSum() for _ in range(100)]
+        kept = [RowChecksum() for _ in range(100)]
         assert tracemalloc.get_traced_memory()[0] < 1 << 20
     finally:
         tracemalloc.stop()

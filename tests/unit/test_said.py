@@ -7,9 +7,9 @@ from pathlib import Path
 import asyncpg
 import pytest
 
-from matriarch.backup.children import Child
-from matriarch.backup.said import said
-from matriarch.backup.stop import Stop
+from matriarch.backup.children import Subprocess
+from matriarch.backup.said import safe_error_text
+from matriarch.backup.stop import StopFlag
 
 COMPLAINS = r"""#!/bin/sh
 cat >&2 <<END
@@ -28,8 +28,8 @@ def test_a_detail_of_an_error_is_not_told() -> None:
         {"C": "23514", "M": "new row violates\n a check", "D": "Failing row contains (Erika)."}
     )
     assert "Erika" in str(error), "this proves nothing"
-    assert said(error) == "new row violates a check"
-    assert said(OSError()) == "OSError"
+    assert safe_error_text(error) == "new row violates a check"
+    assert safe_error_text(OSError()) == "OSError"
 
 
 def test_nor_that_of_a_tool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -37,8 +37,8 @@ def test_nor_that_of_a_tool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     tool.write_text(COMPLAINS)
     tool.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    child = Child(["pg_restore"], {"PATH": "/bin:/usr/bin"})
-    assert child.wait(Stop()) == 1
+    child = Subprocess(["pg_restore"], {"PATH": "/bin:/usr/bin"})
+    assert child.wait(StopFlag()) == 1
     child.kill()
     assert child.complaint == (
         'pg_restore: error: could not execute query: ERROR:  insert or update on table "t" violates a constraint '

@@ -8,7 +8,7 @@ from matriarch.decide.actions import BeginSwitchover, CreatePod, DeleteClaim, De
 from matriarch.decide.facts import Claim
 from matriarch.decide.leasechanges import initial
 from matriarch.decide.topology import decide
-from matriarch.decide.verdict import Standing
+from matriarch.decide.verdict import Readiness
 from tests.unit.cluster_world import SIZE, START, World, names, ready, world
 
 
@@ -33,7 +33,7 @@ def test_scale_down_waits_for_replaced_data_that_nobody_said_is_superfluous() ->
     silent = replace(w.facts(), instances=tuple(replace(i, agent=None) for i in w.facts().instances))
     assert not any(isinstance(a, DeletePod | DeleteClaim) for a in decide(silent, w.now).actions), "it may have some"
     w.kept = set()  # somebody said so, and its agent removed it
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert "orders-3" not in w.claims
 
 
@@ -50,7 +50,7 @@ def test_replaced_data_outlives_a_pod_that_goes_while_it_waits() -> None:
     assert "orders-3" in w.claims
     assert "orders-3" in w.pods, "nobody can say whether it keeps anything"
     w.kept = set()
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert "orders-3" not in w.claims
 
 
@@ -74,7 +74,7 @@ def test_scale_down_hands_over_before_the_primary_leaves() -> None:
     w.log.clear()
     w.wish = replace(w.wish, instances=names(1), number=0)
     plan = w.settle()
-    assert plan.verdict.standing is Standing.READY
+    assert plan.verdict.standing is Readiness.READY
     assert w.holder == "orders-1"
     begun = next(i for i, a in enumerate(w.log) if isinstance(a, BeginSwitchover))
     deleted = next(
@@ -124,11 +124,11 @@ def test_scale_down_keeps_what_follows_while_the_primary_goes_on_alone() -> None
         w.tick()
     assert w.pods["orders-3"].running
     assert "orders-3" in w.claims
-    assert (plan.verdict.standing, plan.verdict.reason) == (Standing.WORKING, "Scaling")
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "Scaling")
     assert "orders-3 stays" in plan.verdict.message
     assert "orders-2: starting" in plan.verdict.message, "what it waits for"
     w.unready.clear()
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert sorted(w.claims) == list(names(2))
 
 
@@ -138,7 +138,7 @@ def test_scale_down_to_one_waits_for_nobody() -> None:
     w.unready |= {"orders-2", "orders-3"}
     w.lease = replace(w.lease, mode="alone", voters=(), k=0)
     w.wish = replace(w.wish, instances=names(1), number=0)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert sorted(w.claims) == ["orders-1"]
 
 
@@ -148,7 +148,7 @@ def test_wanted_again_is_not_leaving_any_more() -> None:
     w.reconcile()
     w.wish = replace(w.wish, instances=names(3))
     assert SetLeaving(()) in decide(w.facts(), w.now).actions
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
 
 
 def test_an_instance_that_is_left_over_runs_until_it_handed_over() -> None:
@@ -159,7 +159,7 @@ def test_an_instance_that_is_left_over_runs_until_it_handed_over() -> None:
     w.pods.clear()
     w.wish = replace(w.wish, instances=names(1), number=0)
     assert CreatePod("orders-3") in decide(w.facts(), w.now).actions
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert w.holder == "orders-1"
 
 

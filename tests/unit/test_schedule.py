@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from matriarch.decide.cron import Fires
 from matriarch.decide.schedule import RetentionRun, Run, RunPhase, ScheduleFacts, plan_schedule, run_name
-from matriarch.decide.verdict import Standing
+from matriarch.decide.verdict import Readiness
 
 CREATED = datetime(2026, 3, 1, 12, tzinfo=UTC)
 DAY, HOUR, MINUTE = timedelta(days=1), timedelta(hours=1), timedelta(minutes=1)
@@ -99,19 +99,19 @@ def test_every_minute_with_a_controller_that_was_away_for_a_while() -> None:
 @pytest.mark.parametrize(
     ("given", "standing", "reason"),
     [
-        (facts(TWO), Standing.READY, "Scheduled"),
-        (facts(TWO, suspended=True), Standing.READY, "Suspended"),
-        (facts(TWO, refusal="The cron line cannot be read."), Standing.STALLED, "InvalidSchedule"),
-        (facts(TWO, fires=Fires(last=None, next=None)), Standing.STALLED, "NeverFires"),
-        (facts(TWO, runs=(run(TWO - DAY, RunPhase.FAILED),)), Standing.READY, "LastBackupFailed"),
-        (facts(TWO, runs=(run(TWO - DAY, RunPhase.FAILED), run(TWO))), Standing.READY, "Scheduled"),
-        (facts(TWO, missing=4 * MINUTE), Standing.WORKING, "MissingCluster"),
-        (facts(TWO, missing=5 * MINUTE), Standing.STALLED, "MissingCluster"),
-        (facts(TWO, missing=DAY, suspended=True), Standing.READY, "Suspended"),
-        (facts(TWO, missing=MINUTE, refusal="The cron line cannot be read."), Standing.STALLED, "InvalidSchedule"),
+        (facts(TWO), Readiness.READY, "Scheduled"),
+        (facts(TWO, suspended=True), Readiness.READY, "Suspended"),
+        (facts(TWO, refusal="The cron line cannot be read."), Readiness.STALLED, "InvalidSchedule"),
+        (facts(TWO, fires=Fires(last=None, next=None)), Readiness.STALLED, "NeverFires"),
+        (facts(TWO, runs=(run(TWO - DAY, RunPhase.FAILED),)), Readiness.READY, "LastBackupFailed"),
+        (facts(TWO, runs=(run(TWO - DAY, RunPhase.FAILED), run(TWO))), Readiness.READY, "Scheduled"),
+        (facts(TWO, missing=4 * MINUTE), Readiness.WORKING, "MissingCluster"),
+        (facts(TWO, missing=5 * MINUTE), Readiness.STALLED, "MissingCluster"),
+        (facts(TWO, missing=DAY, suspended=True), Readiness.READY, "Suspended"),
+        (facts(TWO, missing=MINUTE, refusal="The cron line cannot be read."), Readiness.STALLED, "InvalidSchedule"),
     ],
 )
-def test_what_is_said(given: ScheduleFacts, standing: Standing, reason: str) -> None:
+def test_what_is_said(given: ScheduleFacts, standing: Readiness, reason: str) -> None:
     verdict = plan_schedule(given).verdict
     assert (verdict.standing, verdict.reason) == (standing, reason)
     assert verdict.message.endswith(".")

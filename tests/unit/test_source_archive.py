@@ -15,21 +15,21 @@ from unittest.mock import AsyncMock
 import pytest
 
 from matriarch.agent.clock import boottime
-from matriarch.agent.config import ArchiveWish, ClusterConfig, Environment
+from matriarch.agent.config import ArchiveSettings, ClusterConfig, Environment
 from matriarch.agent.postgres.facts import CloneProgress, ServerStatus
 from matriarch.agent.source import GONE_AFTER, SourceFollower
 from matriarch.agent.sourcearchive import SourceArchive
 from matriarch.api.database_cluster import DatabaseCluster
 from matriarch.api.defaults import fill
-from matriarch.archive.report import TrailReport
+from matriarch.archive.report import FollowerReport
 from matriarch.controller.facts_of import agent
 from matriarch.controller.spec import against_source, wish_of
 from matriarch.decide import promotion, replica_cluster, source
 from matriarch.decide.facts import Site
 from matriarch.decide.member import Member
-from matriarch.decide.promotion import Wish
+from matriarch.decide.promotion import PromotionRequest
 from matriarch.decide.topology import decide
-from matriarch.decide.verdict import Standing
+from matriarch.decide.verdict import Readiness
 from matriarch.errors import Unavailable
 from matriarch.postgres.outside import receiver_conninfo
 from matriarch.postgres.settings import StreamSettings, parse_stream, render_stream
@@ -69,7 +69,7 @@ def test_an_archive_alone() -> None:
     b = blueprint(replica=ALONE)
     replica = told(b).replica
     assert replica is not None
-    assert replica.archive == ArchiveWish(
+    assert replica.archive == ArchiveSettings(
         bucket="backups", prefix="prod/orders-7412345678901234567", region="us-east-1", endpoint=None, path_style=None,
         keys=("backup-key",), max_rate=None,
     )  # fmt: skip
@@ -146,7 +146,7 @@ AT = datetime(2026, 3, 1, 14, 5, 59, tzinfo=UTC)
 
 def test_it_says_how_far_it_is_and_why_no_stream_comes() -> None:
     replays = Site(replays=True, last_commit=AT)
-    assert decide(facts(site=replays), NOW).verdict.standing == Standing.READY
+    assert decide(facts(site=replays), NOW).verdict.standing == Readiness.READY
     (_, said) = replica_cluster.conditions(facts(site=replays))
     assert (said.type, said.status, said.reason) == ("FollowsSource", "True", "ReplayingArchive")
     assert said.message == "dr-1 replays the WAL archive of the source, up to a transaction of 2026-03-01 14:05 UTC."
@@ -165,7 +165,9 @@ def test_what_an_agent_says_of_it() -> None:
 
 
 def test_by_force_it_is_promoted_with_all_that_the_archive_has() -> None:
-    f = promotion.Facts(FOLLOWS, Wish(enabled=False, forced=True), HERE, 620, rest="the rest comes first")
+    f = promotion.PromotionFacts(
+        FOLLOWS, PromotionRequest(enabled=False, forced=True), HERE, 620, rest="the rest comes first"
+    )
     found = promotion.verdict(f)
     assert (found.kind, found.why) == ("wait", f"the rest comes first; this cluster is at {HERE}")
     assert promotion.verdict(replace(f, rest="")).kind == "promote"
@@ -179,7 +181,7 @@ def server(position: WalPosition) -> ServerStatus:
     )  # fmt: skip
 
 
-def reader(report: TrailReport) -> SourceArchive:
+def reader(report: FollowerReport) -> SourceArchive:
     """Whose reader says this, 30 s after a forced promotion was asked for."""
     instance: Any = SimpleNamespace(config=told(blueprint(replica=BOTH)), lease=FOLLOWS, system_identifier="7")
     archive = SourceArchive(instance)
@@ -191,26 +193,30 @@ def reader(report: TrailReport) -> SourceArchive:
 @pytest.mark.parametrize(
     ("report", "waits_for"),
     [
-        pytest.param(TrailReport(timeline=2, line=((2, 1, 100),)), "is replayed first", id="it gives"),
-        pytest.param(TrailReport(timeline=2, line=((2, 1, 100),), ended=5.0), "", id="at its end"),
-        pytest.param(TrailReport(timeline=1, looked=5.0), "", id="older than what is here"),
-        pytest.param(TrailReport(timeline=1, looked=40.0), "is replayed first", id="older when it was last read"),
+        pytest.param(FollowerReport(timeline=2, line=((2, 1, 100),)), "is replayed first", id="it gives"),
+        pytest.param(FollowerReport(timeline=2, line=((2, 1, 100),), ended=5.0), "", id="at its end"),
+        pytest.param(FollowerReport(timeline=1, looked=5.0), "", id="older than what is here"),
+        pytest.param(FollowerReport(timeline=1, looked=40.0), "is replayed first", id="older when it was last read"),
         pytest.param(
-            TrailReport(timeline=3, line=((2, 1, 100), (3, 2, 600)), ended=5.0), "copied anew", id="left before the end"
+            FollowerReport(timeline=3, line=((2, 1, 100), (3, 2, 600)), ended=5.0),
+            "copied anew",
+            id="left before the end",
         ),
         pytest.param(
-            TrailReport(failing=1e6, error="The key is wrong.", refused=True), "The key is wrong. Correct", id="refused"
+            FollowerReport(failing=1e6, error="The key is wrong.", refused=True),
+            "The key is wrong. Correct",
+            id="refused",
         ),
     ],
 )
-def test_what_a_forced_promotion_waits_for(report: TrailReport, waits_for: str) -> None:
+def test_what_a_forced_promotion_waits_for(report: FollowerReport, waits_for: str) -> None:
     said = reader(report).unfinished(server(HERE), wanted=True)
     assert waits_for in said
     assert bool(said) is bool(waits_for)
 
 
 async def test_the_time_of_a_copy_is_no_outage_of_the_archive() -> None:
-    archive = reader(TrailReport(timeline=2))
+    archive = reader(FollowerReport(timeline=2))
     archive._asked -= 3600
     fill = AsyncMock(side_effect=Unavailable("the store does not answer"))
     archive._instance.server = SimpleNamespace(fill=fill)  # type: ignore[assignment]  # all it needs
@@ -225,7 +231,7 @@ async def test_a_copy_that_the_source_left_is_made_anew_where_no_host_will_come(
 ) -> None:
     wish = {"enabled": False, "promotion": "forced"} if forced else {}
     follower, clone = follows(monkeypatch, replica={**BOTH, **wish})
-    follower._says, follower._by_archive = source.Source("7", 3, (Switch(2, 1, 100), Switch(3, 2, 600))), True
+    follower._says, follower._by_archive = source.SourceStatus("7", 3, (Switch(2, 1, 100), Switch(3, 2, 600))), True
     await follower._decide(FOLLOWS)
     assert clone.await_count == forced
     assert ("it is taken back when orders-rw.prod.svc answers" in follower._error) is not forced
@@ -234,11 +240,11 @@ async def test_a_copy_that_the_source_left_is_made_anew_where_no_host_will_come(
 async def test_a_key_is_asked_for_before_a_new_copy(monkeypatch: pytest.MonkeyPatch) -> None:
     follower, _ = follows(monkeypatch, replica=BOTH)
     follower._instance.following = follower.key
-    follower._says, follower._streamed = source.Source("7", 2, (Switch(2, 1, 100),)), boottime() - 2 * GONE_AFTER
-    follower.archive._told, follower.archive._told_at = TrailReport(error="The key is wrong."), time.monotonic()
+    follower._says, follower._streamed = source.SourceStatus("7", 2, (Switch(2, 1, 100),)), boottime() - 2 * GONE_AFTER
+    follower.archive._told, follower.archive._told_at = FollowerReport(error="The key is wrong."), time.monotonic()
     await follower._decide(FOLLOWS)
     assert follower._error == "The key is wrong."
-    follower.archive._told = TrailReport()
+    follower.archive._told = FollowerReport()
     await follower._decide(FOLLOWS)
     assert "answers and sends no WAL" in follower._error
 

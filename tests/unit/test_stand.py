@@ -10,7 +10,7 @@ import pytest
 
 from matriarch.agent import voting
 from matriarch.agent.beat import PeerView
-from matriarch.agent.candidate import NotNow, stand, suspicion, taken_from_peer
+from matriarch.agent.candidate import ElectionDeferred, run_election, should_start_election, taken_from_peer
 from matriarch.agent.clock import SECOND
 from matriarch.decide import leasetext
 from matriarch.decide.election import ASYNC_LEASE, LEASE, MOST_BEHIND, T_FENCE
@@ -23,10 +23,10 @@ from tests.unit.herd import ASYNC, QUORUM, WAL, A, Api, B, C, Herd
 async def test_in_mode_async_nobody_stands_before_the_lease_is_over(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, ASYNC)
     herd.now += ASYNC_LEASE - 1
-    assert not suspicion(herd.b).yes
+    assert not should_start_election(herd.b).yes
     herd.now += 1
-    assert suspicion(herd.b).yes
-    won = await stand(herd.b)
+    assert should_start_election(herd.b).yes
+    won = await run_election(herd.b)
     assert won is not None
     assert won.door_not_before == herd.now
     assert herd.api.state.holder == B
@@ -43,10 +43,10 @@ async def test_after_an_outage_of_the_api_server_the_holder_comes_first(monkeypa
         with pytest.raises(Unavailable):
             await herd.b.leases.read()
     herd.api.down = False
-    with pytest.raises(NotNow, match="the Lease was renewed a moment ago"):
-        await stand(herd.b)
+    with pytest.raises(ElectionDeferred, match="the Lease was renewed a moment ago"):
+        await run_election(herd.b)
     herd.now += ASYNC_LEASE
-    assert await stand(herd.b) is not None
+    assert await run_election(herd.b) is not None
 
 
 async def test_one_read_that_failed_is_no_outage(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -56,15 +56,15 @@ async def test_one_read_that_failed_is_no_outage(monkeypatch: pytest.MonkeyPatch
     with pytest.raises(Unavailable):
         await herd.b.leases.read()
     herd.api.down = False
-    assert await stand(herd.b) is not None
+    assert await run_election(herd.b) is not None
 
 
 async def test_a_renewal_that_was_not_seen_is_found_by_the_read(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, ASYNC)
     herd.now += ASYNC_LEASE
     herd.api.write(replace(ASYNC, wal=WalPosition(1, WAL + 8)), "t1")  # its watch hangs
-    with pytest.raises(NotNow):
-        await stand(herd.b)
+    with pytest.raises(ElectionDeferred):
+        await run_election(herd.b)
     assert herd.api.state.holder == A
 
 
@@ -72,17 +72,17 @@ async def test_a_renewal_right_before_the_swap_makes_it_void(monkeypatch: pytest
     herd = Herd(monkeypatch, ASYNC)
     herd.now += ASYNC_LEASE
     herd.api.before = lambda: herd.api.write(ASYNC, "t1")
-    with pytest.raises(NotNow):
-        await stand(herd.b)
+    with pytest.raises(ElectionDeferred):
+        await run_election(herd.b)
     assert herd.api.state.holder == A
 
 
 async def test_who_holds_more_wins_although_another_begins(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, ASYNC, b=WAL - 4096, c=WAL)
     herd.now += ASYNC_LEASE
-    with pytest.raises(NotNow, match="orders-3 was asked to stand"):
-        await stand(herd.b)
-    assert await stand(herd.c) is not None
+    with pytest.raises(ElectionDeferred, match="orders-3 was asked to stand"):
+        await run_election(herd.b)
+    assert await run_election(herd.c) is not None
     assert herd.api.state.holder == C
 
 
@@ -90,8 +90,8 @@ async def test_who_saw_the_last_renewal_a_little_later_is_waited_for(monkeypatch
     herd = Herd(monkeypatch, ASYNC, b=WAL - 4096, c=WAL)
     herd.now += ASYNC_LEASE
     herd.c.leases.renewal_seen += SECOND // 100
-    with pytest.raises(NotNow, match="orders-3 holds more") as why:
-        await stand(herd.b)
+    with pytest.raises(ElectionDeferred, match="orders-3 holds more") as why:
+        await run_election(herd.b)
     assert why.value.wait == pytest.approx(0.01)
 
 
@@ -100,8 +100,8 @@ async def test_who_lacks_too_much_is_not_elected_and_says_so(monkeypatch: pytest
     herd.silent = {"orders-3"}
     herd.b.heartbeat.hear(c=PeerView("orders-3", heard=herd.now))  # type: ignore[attr-defined]
     herd.now += ASYNC_LEASE
-    with pytest.raises(NotNow) as why:
-        await stand(herd.b)
+    with pytest.raises(ElectionDeferred) as why:
+        await run_election(herd.b)
     assert str(why.value) == (
         "no quorum: 0 of 1 voters would promise; orders-2: it lacks 16 MiB of WAL; orders-3 last seen 15 s ago"
     )
@@ -124,8 +124,8 @@ async def test_in_mode_quorum_one_that_is_silent_is_named(monkeypatch: pytest.Mo
     herd.silent = {"orders-3"}
     herd.b.heartbeat.hear(c=PeerView("orders-3", heard=herd.now - 10 * SECOND))  # type: ignore[attr-defined]
     herd.now += 2 * SECOND
-    with pytest.raises(NotNow) as why:
-        await stand(herd.b)
+    with pytest.raises(ElectionDeferred) as why:
+        await run_election(herd.b)
     assert str(why.value) == "no quorum: 1 of 2 voters answered; orders-3 last seen 12 s ago"
 
 
@@ -133,8 +133,8 @@ async def test_a_lease_of_which_a_voter_knows_a_newer_one_elects_nobody(monkeypa
     herd = Herd(monkeypatch, QUORUM)
     herd.c.leases.state = replace(QUORUM, epoch=9, holder=C, voters=(A, B), claimed=4)
     herd.now += 10 * SECOND
-    with pytest.raises(NotNow, match="epoch 9 is known elsewhere"):
-        await stand(herd.b)
+    with pytest.raises(ElectionDeferred, match="epoch 9 is known elsewhere"):
+        await run_election(herd.b)
     assert herd.b.promised == 0, "half an election costs a good standby"
     assert herd.api.state.holder == A
 
@@ -142,7 +142,7 @@ async def test_a_lease_of_which_a_voter_knows_a_newer_one_elects_nobody(monkeypa
 async def test_in_mode_quorum_two_win_as_ever(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, QUORUM)
     herd.now += 10 * SECOND
-    assert await stand(herd.b) is not None
+    assert await run_election(herd.b) is not None
     assert herd.api.state.holder == B
     assert herd.c.promised == herd.b.promised == 6
     assert herd.api.state.loss is None
@@ -158,7 +158,7 @@ async def test_with_durability_preferred_a_replica_that_answers_is_kept_as_a_vot
     herd.silent |= set(silent)
     herd.b.config = replace(herd.b.config, number=2, asynchronous=False)  # type: ignore[type-var]
     herd.now += 10 * SECOND
-    won = await stand(herd.b)
+    won = await run_election(herd.b)
     assert won is not None
     assert (herd.api.state.mode, won.ended) == (mode, A)
 
@@ -168,7 +168,7 @@ async def test_reads_wait_for_a_renewal_that_came_right_before_the_swap(monkeypa
     herd = Herd(monkeypatch, QUORUM)
     herd.now += 10 * SECOND
     herd.api.before = lambda: herd.api.write(QUORUM, "t1")
-    won = await stand(herd.b)
+    won = await run_election(herd.b)
     assert won is not None
     assert won.door_not_before == herd.now + LEASE
 
@@ -176,7 +176,7 @@ async def test_reads_wait_for_a_renewal_that_came_right_before_the_swap(monkeypa
 async def test_a_swap_is_no_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, QUORUM)
     herd.now += 10 * SECOND
-    won = await stand(herd.b)
+    won = await run_election(herd.b)
     assert won is not None
     assert won.door_not_before == herd.now
 
@@ -189,9 +189,9 @@ async def test_one_that_cannot_reach_the_api_server_is_not_waited_for_for_ever(m
     herd.b.leases.kube = away  # type: ignore[assignment]
     herd.b.kube = away  # type: ignore[assignment]
     herd.now += 10 * SECOND
-    with pytest.raises(NotNow, match="orders-2 was asked to stand"):
-        await stand(herd.c)
-    assert await stand(herd.c) is not None
+    with pytest.raises(ElectionDeferred, match="orders-2 was asked to stand"):
+        await run_election(herd.c)
+    assert await run_election(herd.c) is not None
     assert herd.api.state.holder == C
 
 
@@ -203,8 +203,8 @@ async def test_one_that_holds_more_is_never_passed_over(monkeypatch: pytest.Monk
     herd.b.kube = away  # type: ignore[assignment]
     herd.now += 10 * SECOND
     for _ in range(4):
-        with pytest.raises(NotNow):
-            await stand(herd.c)
+        with pytest.raises(ElectionDeferred):
+            await run_election(herd.c)
     assert herd.api.state.holder == A
 
 
@@ -220,8 +220,8 @@ async def test_who_would_promise_and_then_does_not_elects_nobody(monkeypatch: py
         return await post(to, path, body, timeout=timeout)
 
     monkeypatch.setattr(herd, "post", deaf)
-    with pytest.raises(NotNow, match="only 0 of 1 promised epoch 6"):
-        await stand(herd.b)
+    with pytest.raises(ElectionDeferred, match="only 0 of 1 promised epoch 6"):
+        await run_election(herd.b)
     assert (herd.api.state.holder, herd.b.promised) == (A, 0)
 
 
@@ -254,7 +254,7 @@ async def test_reads_wait_for_a_beat_answered_right_before_the_promise(monkeypat
         return True
 
     monkeypatch.setattr(c, "in_force", in_force)
-    won = await stand(herd.b)
+    won = await run_election(herd.b)
     assert won is not None
     assert won.door_not_before == herd.now + LEASE
 
@@ -263,6 +263,6 @@ async def test_with_durability_required_a_lone_winner_waits_for_its_voter(monkey
     herd = Herd(monkeypatch, replace(QUORUM, voters=(B,)))
     herd.b.config = replace(herd.b.config, number=1, required=True, asynchronous=False)  # type: ignore[type-var]
     herd.now += 10 * SECOND
-    won = await stand(herd.b)
+    won = await run_election(herd.b)
     assert won is not None
     assert (herd.api.state.mode, herd.api.state.voters, won.ended) == ("quorum", (A,), None)

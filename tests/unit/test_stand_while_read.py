@@ -11,7 +11,7 @@ import pytest
 
 from matriarch.agent import candidate
 from matriarch.agent.beat import PeerView
-from matriarch.agent.candidate import NotNow, stand
+from matriarch.agent.candidate import ElectionDeferred, run_election
 from matriarch.agent.clock import SECOND
 from matriarch.decide.election import ASYNC_LEASE
 from matriarch.decide.lease import CleanStop, LeaseState
@@ -57,7 +57,7 @@ async def test_after_a_holder_that_said_it_is_fenced_the_voters_are_asked_while_
         return await real(*args, **options)
 
     monkeypatch.setattr(herd.api, "get", slow)
-    assert await stand(herd.b) is not None
+    assert await run_election(herd.b) is not None
     assert (herd.api.state.holder, order) == (B, ["/v1/prevote", "get", "/v1/promise"])
 
 
@@ -68,8 +68,8 @@ async def test_an_heir_that_no_watch_told_of_yet_is_left_to_take_over(monkeypatc
         member.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
     named = replace(QUORUM, heir=C, clean_stop=CleanStop(1, WAL - 100))
     herd.api.write(named, "t1")
-    with pytest.raises(NotNow, match="another by now"):
-        await stand(herd.b)
+    with pytest.raises(ElectionDeferred, match="another by now"):
+        await run_election(herd.b)
     assert (herd.b.promised, herd.c.promised, herd.api.state) == (
         0,
         0,
@@ -82,10 +82,10 @@ async def test_a_lease_that_is_another_by_then_is_not_swapped(monkeypatch: pytes
     for member in herd.members.values():
         member.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
     herd.api.write(replace(QUORUM, leaving=("orders-3",)), "t1")  # and no watch told of it yet
-    with pytest.raises(NotNow, match="another by now"):
-        await stand(herd.b)
+    with pytest.raises(ElectionDeferred, match="another by now"):
+        await run_election(herd.b)
     assert (herd.api.state.holder, herd.b.promised, herd.c.promised) == (A, 0, 0)
-    assert await stand(herd.b) is not None
+    assert await run_election(herd.b) is not None
 
 
 async def test_who_hears_of_the_fence_a_little_later_is_asked_again_when_the_lease_was_read(
@@ -105,7 +105,7 @@ async def test_who_hears_of_the_fence_a_little_later_is_asked_again_when_the_lea
         return await real(*args, **options)
 
     monkeypatch.setattr(herd.api, "get", slow)
-    assert await stand(herd.b) is not None
+    assert await run_election(herd.b) is not None
 
 
 async def test_who_still_hears_a_holder_that_is_final_is_asked_again_soon(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -114,8 +114,8 @@ async def test_who_still_hears_a_holder_that_is_final_is_asked_again_soon(monkey
     herd.c.heartbeat.view = replace(  # type: ignore[misc]
         herd.c.heartbeat.view, granted_until=herd.now + SECOND, granted_epoch=5
     )
-    with pytest.raises(NotNow, match="orders-3: the holder was heard a moment ago") as why:
-        await stand(herd.b)
+    with pytest.raises(ElectionDeferred, match="orders-3: the holder was heard a moment ago") as why:
+        await run_election(herd.b)
     assert why.value.wait <= candidate.SOON
 
 
@@ -127,5 +127,5 @@ async def test_after_a_holder_that_is_only_silent_it_is_read(
     herd.now += 10 * SECOND + ASYNC_LEASE
     order = reads(herd, monkeypatch)
     posts(herd, monkeypatch, order)
-    assert await stand(herd.b) is not None
+    assert await run_election(herd.b) is not None
     assert order[:2] == ["get", "/v1/prevote"]

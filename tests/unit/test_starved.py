@@ -10,17 +10,17 @@ from typing import Any
 import pytest
 
 from matriarch.agent import doctor as module
-from matriarch.agent.doctor import Doctor
+from matriarch.agent.doctor import ReplicaRepair
 from matriarch.agent.status import is_ready
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
 from matriarch.decide.space import Space
-from matriarch.decide.starved import RENEWED_WITHIN, SECOND, STARVED_FOR, Seen, since, starves
+from matriarch.decide.starved import RENEWED_WITHIN, SECOND, STARVED_FOR, StallFacts, since, starves
 from matriarch.errors import Unavailable
 from matriarch.postgres.timeline import WalPosition
 
 NOW = 1000 * SECOND
-LEFT_OUT = Seen(NOW, waits=True, renewed=NOW - SECOND, holder_serves=True, has_readers=False)
+LEFT_OUT = StallFacts(NOW, waits=True, renewed=NOW - SECOND, holder_serves=True, has_readers=False)
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B,), k=1, opened=True)
 
@@ -35,7 +35,7 @@ LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voter
         pytest.param(replace(LEFT_OUT, has_readers=True), False, id="the primary starts again"),
     ],
 )
-def test_only_a_primary_that_serves_leaves_a_standby_out(seen: Seen, left_out: bool) -> None:
+def test_only_a_primary_that_serves_leaves_a_standby_out(seen: StallFacts, left_out: bool) -> None:
     assert since(0, seen) == (NOW if left_out else 0)
     assert since(7, seen) == (7 if left_out else 0)
 
@@ -67,7 +67,7 @@ class _Standby:
         )  # fmt: skip
         instance.__dict__.update(more)
         self.instance = instance
-        self.doctor = Doctor(instance, again=away, stop=away, clone=away)
+        self.doctor = ReplicaRepair(instance, again=away, stop=away, clone=away)
 
     async def ready_after(self, seconds: int, *, renews: bool = True, streams: bool = False) -> bool:
         receiver = SimpleNamespace(status="streaming") if streams else None

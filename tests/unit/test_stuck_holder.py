@@ -13,13 +13,13 @@ import pytest
 
 from matriarch.agent import candidate, instance, leases, loop, renewals, settings, stepdown, stepup
 from matriarch.agent.beat import HeartbeatState, HeartbeatView
-from matriarch.agent.candidate import suspicion
+from matriarch.agent.candidate import should_start_election
 from matriarch.agent.clock import MILLISECOND, SECOND
 from matriarch.agent.config import ClusterConfig
 from matriarch.agent.instance import Instance, ServerRole
 from matriarch.agent.leases import Leases
 from matriarch.agent.loop import Loop
-from matriarch.agent.pulse import Pulse
+from matriarch.agent.pulse import FailureDetector
 from matriarch.agent.stepup import Holder
 from matriarch.decide.guard import RESTART
 from matriarch.decide.lease import LeaseState, Promotion
@@ -34,7 +34,7 @@ class Beats:
     """The heartbeat's rules, without its process."""
 
     def __init__(self, now: int) -> None:
-        self.pulse, self.sequence = Pulse(secrets.token_bytes(8), now), 0
+        self.pulse, self.sequence = FailureDetector(secrets.token_bytes(8), now), 0
 
     @property
     def view(self) -> HeartbeatView:
@@ -100,7 +100,7 @@ class Cluster:
 async def hangs(**_: object) -> None: ...
 
 
-def pulse(member: Instance) -> Pulse:
+def pulse(member: Instance) -> FailureDetector:
     assert isinstance(member.heartbeat, Beats)
     return member.heartbeat.pulse
 
@@ -116,9 +116,9 @@ async def test_a_holder_that_does_not_come_up_leaves_the_lead_to_others(
     """pg_control can't be read; the start hangs or takes long; the winner of an election hangs before its promotion."""
     cluster = Cluster(monkeypatch, lease, role)
     await cluster.live(RESTART / SECOND - 1)
-    assert not suspicion(cluster.members["2"]).yes, "a start may take a while"
+    assert not should_start_election(cluster.members["2"]).yes, "a start may take a while"
     await cluster.live(4)
-    assert suspicion(cluster.members["2"]).yes
+    assert should_start_election(cluster.members["2"]).yes
 
 
 async def test_where_nobody_else_is_elected_it_leads_again(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -126,7 +126,7 @@ async def test_where_nobody_else_is_elected_it_leads_again(monkeypatch: pytest.M
     await cluster.live(RESTART / SECOND + 3)
     cluster.a.server_role = "primary"  # the recovery ended
     await cluster.live(2)
-    assert not suspicion(cluster.members["2"]).yes
+    assert not should_start_election(cluster.members["2"]).yes
     assert cluster.a.answering(SECOND) == 2
 
 
@@ -140,7 +140,7 @@ async def test_a_winner_that_replays_what_it_received_keeps_the_lead(monkeypatch
 
     monkeypatch.setattr(cluster.a.server, "status", status)
     await cluster.live(3 * RESTART / SECOND)
-    assert not suspicion(cluster.members["2"]).yes
+    assert not should_start_election(cluster.members["2"]).yes
 
 
 async def test_who_stands_still_for_a_restore_goes_on_at_once_after_it(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -158,9 +158,9 @@ async def test_an_agent_that_restarted_beside_a_server_that_hangs_does_not_beat_
     await cluster.live(1)
     cluster.a.server_role, cluster.a.status, cluster.a._sent = "starting", None, None
     await cluster.live(RESTART / SECOND - 1)
-    assert not suspicion(cluster.members["2"]).yes
+    assert not should_start_election(cluster.members["2"]).yes
     await cluster.live(4)
-    assert suspicion(cluster.members["2"]).yes
+    assert should_start_election(cluster.members["2"]).yes
 
 
 class Crashed(Postgres):

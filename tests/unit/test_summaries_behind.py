@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from matriarch.agent.summaries import EVERY, PAUSE, Summaries
+from matriarch.agent.summaries import EVERY, PAUSE, SummarizerLag
 from matriarch.errors import Unavailable
 
 
@@ -20,7 +20,7 @@ class Server:
         self.away = False
         self.free = asyncio.Event()
         self.free.set()
-        self.told = Summaries(self.ask, lambda: self.now)
+        self.told = SummarizerLag(self.ask, lambda: self.now)
 
     async def ask(self) -> int | None:
         self.asked += 1

@@ -17,18 +17,18 @@ from matriarch.decide.actions import Announce, CreateClaim, CreatePod, TakeOver
 from matriarch.decide.conditions import of_cluster
 from matriarch.decide.lease import UNKNOWN, LeaseState, Loss, Promotion
 from matriarch.decide.member import Member
-from matriarch.decide.takeover import SECOND, SILENCE, Facts, Other
+from matriarch.decide.takeover import SECOND, SILENCE, OtherInstance, TakeoverFacts
 from matriarch.decide.topology import decide
-from matriarch.decide.transitions import Illegal, Seen, lease_event
-from matriarch.decide.verdict import Standing
-from matriarch.decide.voters import Wish, standby_names
+from matriarch.decide.transitions import IllegalTransition, LeaseSnapshot, lease_event
+from matriarch.decide.verdict import Readiness
+from matriarch.decide.voters import DesiredQuorum, standby_names
 from matriarch.errors import Refused, Unavailable
 from matriarch.postgres.standbynames import NOBODY
 from matriarch.postgres.timeline import Switch, WalPosition
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from cluster_world import World, world
+from tests.unit.cluster_world import World, world
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 BACK = replace(A, incarnation="b" * 12)  # A's volume under a new claim
@@ -38,7 +38,7 @@ ALONE = LeaseState(
 )  # fmt: skip
 QUORUM = replace(ALONE, mode="quorum", voters=(B, C), k=1, wal=None)
 AT = WalPosition(3, 500)
-MAY = Facts(7, B, ALONE, AT, SILENCE)
+MAY = TakeoverFacts(7, B, ALONE, AT, SILENCE)
 
 
 @pytest.mark.parametrize(
@@ -51,25 +51,31 @@ MAY = Facts(7, B, ALONE, AT, SILENCE)
         (replace(MAY, lease=replace(ALONE, mode="follow")), "promote it by spec.replica"),
         (replace(MAY, me=A), "orders-1 is the primary already"),
         (replace(MAY, me=A, outdated=True, silent=0), ""),
-        (replace(MAY, me=A, outdated=True, others=[Other(C, WalPosition(3, 501), True)]), "name orders-3 instead"),
-        (replace(MAY, others=[Other(A, WalPosition(3, 400), True, outdated=True)]), ""),
+        (
+            replace(MAY, me=A, outdated=True, others=[OtherInstance(C, WalPosition(3, 501), True)]),
+            "name orders-3 instead",
+        ),
+        (replace(MAY, others=[OtherInstance(A, WalPosition(3, 400), True, outdated=True)]), ""),
         (replace(MAY, unable="orders-2 is cloning"), "orders-2 is cloning: wait"),
         (replace(MAY, silent=SILENCE - 1), "ask again in 1 s"),
         (replace(MAY, silent=4 * SECOND), "ask again in 11 s"),
-        (replace(MAY, others=[Other(A, holds_data=True)]), "orders-1 answers, with its data"),
-        (replace(MAY, others=[Other(replace(A, incarnation="new"))]), ""),
-        (replace(MAY, others=[Other(C, AT, True, streaming=True)]), "orders-3 streams from orders-1"),
-        (replace(MAY, others=[Other(C, AT, True)]), ""),
-        (replace(MAY, me=BACK, others=[Other(C, AT, True, streaming=True)]), ""),
-        (replace(MAY, me=BACK, others=[Other(C, WalPosition(3, 501), True, streaming=True)]), "name orders-3 instead"),
-        (replace(MAY, others=[Other(C, AT, True, streaming=True), Other(BACK, AT, True)]), ""),
-        (replace(MAY, others=[Other(C, WalPosition(3, 501), True)]), "name orders-3 instead"),
-        (replace(MAY, others=[Other(C, WalPosition(4, 10), True)]), "name orders-3 instead"),
-        (replace(MAY, others=[Other(C, WalPosition(2, 900), True)]), ""),
-        (replace(MAY, others=[Other(C, None, True)]), "orders-3 answers and may hold more"),
+        (replace(MAY, others=[OtherInstance(A, holds_data=True)]), "orders-1 answers, with its data"),
+        (replace(MAY, others=[OtherInstance(replace(A, incarnation="new"))]), ""),
+        (replace(MAY, others=[OtherInstance(C, AT, True, streaming=True)]), "orders-3 streams from orders-1"),
+        (replace(MAY, others=[OtherInstance(C, AT, True)]), ""),
+        (replace(MAY, me=BACK, others=[OtherInstance(C, AT, True, streaming=True)]), ""),
+        (
+            replace(MAY, me=BACK, others=[OtherInstance(C, WalPosition(3, 501), True, streaming=True)]),
+            "name orders-3 instead",
+        ),
+        (replace(MAY, others=[OtherInstance(C, AT, True, streaming=True), OtherInstance(BACK, AT, True)]), ""),
+        (replace(MAY, others=[OtherInstance(C, WalPosition(3, 501), True)]), "name orders-3 instead"),
+        (replace(MAY, others=[OtherInstance(C, WalPosition(4, 10), True)]), "name orders-3 instead"),
+        (replace(MAY, others=[OtherInstance(C, WalPosition(2, 900), True)]), ""),
+        (replace(MAY, others=[OtherInstance(C, None, True)]), "orders-3 answers and may hold more"),
     ],
 )
-def test_when_it_may_be(facts: Facts, why: str) -> None:
+def test_when_it_may_be(facts: TakeoverFacts, why: str) -> None:
     said = takeover.refusal(facts)
     assert (why in said) if why else not said
 
@@ -81,20 +87,22 @@ def test_what_it_writes(state: LeaseState, wal: WalPosition) -> None:
     assert forced.claimed == 5, "above every claim, real or not (I6)"
     assert forced.loss == Loss(9, A, wal, AT, forced=True)
     assert leasetext.decode(leasetext.encode(forced)) == forced
-    assert lease_event(Seen.of(state), Seen.of(forced)) == "force"
-    with pytest.raises(Illegal):
-        lease_event(Seen.of(state), Seen.of(replace(forced, loss=None, mode="quorum", voters=(C,), k=1)))
+    assert lease_event(LeaseSnapshot.of(state), LeaseSnapshot.of(forced)) == "force"
+    with pytest.raises(IllegalTransition):
+        lease_event(
+            LeaseSnapshot.of(state), LeaseSnapshot.of(replace(forced, loss=None, mode="quorum", voters=(C,), k=1))
+        )
     for wrong in (7, 6):
         with pytest.raises(ValueError, match="not above"):
             leasechanges.forced_over(state, B, wrong, AT, "n")
     again = leasechanges.forced_over(state, A, 9, AT, "n")  # its volume was put back
     assert (again.holder, again.voters, again.promoting) == (A, (), Promotion(5, 3, 500))
-    assert lease_event(Seen.of(state), Seen.of(again)) == "force"
+    assert lease_event(LeaseSnapshot.of(state), LeaseSnapshot.of(again)) == "force"
 
 
 def test_clients_wait_where_replicas_are_required_and_not_where_they_are_preferred() -> None:
     forced = leasechanges.forced_over(QUORUM, B, 9, AT, "n")
-    wish = Wish(("orders-1", "orders-2"), 1, required=True)
+    wish = DesiredQuorum(("orders-1", "orders-2"), 1, required=True)
     assert standby_names(forced, wish) == NOBODY
     assert standby_names(forced, replace(wish, required=False)) == ""
 
@@ -106,7 +114,7 @@ def test_the_lost_primary_comes_back_as_a_replica_that_is_rewound(state: LeaseSt
     )
     with pytest.raises(ValueError, match="nobody is elected in mode alone"):
         leasechanges.taken_over(forced, A, 10, WalPosition(3, 900), "n")
-    back = attach.Facts(A, WalPosition(3, 900), forced, promised=0, confirmed=())
+    back = attach.AttachFacts(A, WalPosition(3, 900), forced, promised=0, confirmed=())
     assert attach.verdict(back).kind == "rewind"
     assert attach.verdict(replace(back, position=WalPosition(3, 400))).kind == "attach"
 
@@ -126,7 +134,7 @@ def test_a_primary_tells_how_far_it_is(state: LeaseState) -> None:
 def dead_end() -> World:
     """Two instances: the primary went on alone, and is lost with its volume."""
     w = world(2, number=1, required=False)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert w.lease is not None
     w.lease = leasechanges.voters_set(w.lease, "alone", (), 0)
     del w.pods["orders-1"], w.claims["orders-1"], w.members["orders-1"]
@@ -147,7 +155,7 @@ def test_the_way_out_is_said_and_the_volume_s_place_is_kept() -> None:
     w.tick()
     w.tick()
     verdict = w.reconcile().verdict
-    assert (verdict.standing, verdict.reason) == (Standing.STALLED, "PrimaryMissing")
+    assert (verdict.standing, verdict.reason) == (Readiness.STALLED, "PrimaryMissing")
     assert "`matriarch promote orders orders-2 --force`" in verdict.message
 
 
@@ -170,7 +178,7 @@ def test_a_request_is_handed_on_once_and_the_cluster_heals() -> None:
     assert not any(isinstance(a, TakeOver) for a in w.reconcile().actions)
     w.lease = leasechanges.forced_over(w.lease, Member("orders-2", w.members["orders-2"]), epoch + 1, AT, "n")
     plan = w.settle()
-    assert plan.verdict.standing is Standing.READY, plan.verdict
+    assert plan.verdict.standing is Readiness.READY, plan.verdict
     assert CreateClaim("orders-1") in w.log
     assert w.memory.switchover is not None
     assert w.memory.switchover.state == "done"
@@ -217,7 +225,7 @@ def test_a_cluster_that_serves_refuses_it_and_does_not_remember_it_for_a_worse_d
 @pytest.mark.parametrize("count", [1, 2])
 def test_the_volume_of_who_led_alone_under_a_new_claim_leads_again_when_somebody_says_so(count: int) -> None:
     w = world(count, required=False)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert w.lease is not None
     w.lease = leasechanges.voters_set(w.lease, "alone", (), 0)
     w.claims["orders-1"] = replace(w.claims["orders-1"], uid="new")
@@ -225,7 +233,7 @@ def test_the_volume_of_who_led_alone_under_a_new_claim_leads_again_when_somebody
     for _ in range(3):
         plan = w.reconcile()
         w.tick()
-    assert (plan.verdict.standing, plan.verdict.reason) == (Standing.STALLED, "PrimaryMissing")
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "PrimaryMissing")
     assert "claim orders-1, UID new" in plan.verdict.message
     assert "`matriarch promote orders orders-1 --force`" in plan.verdict.message
     epoch = w.lease.epoch
@@ -235,7 +243,7 @@ def test_the_volume_of_who_led_alone_under_a_new_claim_leads_again_when_somebody
     assert w.memory.switchover is not None
     assert w.memory.switchover.state == "running", "the Lease names the lost volume still"
     w.lease = leasechanges.forced_over(w.lease, BACK, epoch + 1, AT, "n")
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert w.memory.switchover.state == "done"
     ask(w, f"orders-1@{epoch + 1}")
     assert not any(isinstance(a, TakeOver) for a in w.reconcile().actions)

@@ -20,7 +20,7 @@ from matriarch.postgres.timeline import WalPosition
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from herd import QUORUM, WAL, A, B, Herd
+from tests.unit.herd import QUORUM, WAL, A, B, Herd
 
 ALONE = replace(QUORUM, mode="alone", voters=(), k=0, system_identifier="7", wal=WalPosition(1, WAL + 4096))
 

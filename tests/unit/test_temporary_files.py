@@ -11,7 +11,7 @@ import pytest
 
 from matriarch.agent import space as module
 from matriarch.agent.clock import SECOND
-from matriarch.agent.space import Volume
+from matriarch.agent.space import DiskSpaceMonitor
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
 from matriarch.decide.space import GB, Space
@@ -41,7 +41,7 @@ class Primary:
         reserve: Any = SimpleNamespace(
             look=lambda: (100 * GB, self.free * GB, 0), make=lambda _: None, keep_crumb=lambda: None
         )
-        self.volume = Volume(instance, reserve, AsyncMock())
+        self.volume = DiskSpaceMonitor(instance, reserve, AsyncMock())
 
     def sorts(self, size: int) -> None:
         with self.query.open("wb") as file:

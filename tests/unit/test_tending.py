@@ -17,7 +17,7 @@ from matriarch.decide.tending import (
     STARVED,
     Expiry,
     LastRun,
-    TendingFacts,
+    MaintenanceFacts,
     due,
     expiry_verdict,
 )
@@ -25,7 +25,7 @@ from matriarch.decide.tending import (
 NOW = datetime(2026, 11, 25, tzinfo=UTC)
 MINUTE, HOUR = timedelta(minutes=1), timedelta(hours=1)
 RAN = LastRun(started=NOW - HOUR, finished=NOW - 50 * MINUTE)
-FACTS = TendingFacts(now=NOW, filled=True, newest_backup=NOW - 2 * HOUR, busy=False, last=RAN)
+FACTS = MaintenanceFacts(now=NOW, filled=True, newest_backup=NOW - 2 * HOUR, busy=False, last=RAN)
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import zlib
 
 import pytest
 
-from matriarch.backup.textroot import TextRoot
+from matriarch.backup.textroot import TextDigest
 
 
 @pytest.mark.parametrize("size", [0, 1, (1 << 20) - 1, 1 << 20, (1 << 20) + 1, 3 << 20])
@@ -16,7 +16,7 @@ def test_it_is_the_sha256_over_the_crc32_of_each_mib(size: int, cut: int) -> Non
     text = bytes(range(251)) * (size // 251 + 1)
     text = text[:size]
     sums = b"".join(zlib.crc32(text[at : at + (1 << 20)]).to_bytes(4, "big") for at in range(0, size, 1 << 20))
-    root = TextRoot()
+    root = TextDigest()
     for at in range(0, size, cut):
         root.update(text[at : at + cut])
         root.hexdigest()  # asking changes nothing

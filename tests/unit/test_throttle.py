@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.throttle import Throttle
 from matriarch.errors import Unavailable
 
@@ -95,8 +95,8 @@ def test_threads_share_it() -> None:
 
 
 def test_who_is_told_to_stop_waits_no_longer() -> None:
-    stop = Stop()
-    tracker = Tracker(throttle=Throttle(MIB, stop.sleep))
+    stop = StopFlag()
+    tracker = ProgressTracker(throttle=Throttle(MIB, stop.sleep))
     tracker.add(3600 * MIB)
     threading.Timer(0.2, stop.set).start()
     began = time.monotonic()
@@ -109,7 +109,7 @@ def test_who_is_told_to_stop_waits_no_longer() -> None:
 def test_what_is_counted_is_held_up_and_told(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = Clock()
     monkeypatch.setattr("matriarch.backup.progress.time.monotonic", lambda: clock.now)
-    tracker = Tracker(throttle=Throttle(10 * MIB, clock.sleep, lambda: clock.now))
+    tracker = ProgressTracker(throttle=Throttle(10 * MIB, clock.sleep, lambda: clock.now))
     tracker.step("Dumping", bytes_total=100 * MIB)
     tracker.read()
     for _ in range(41):

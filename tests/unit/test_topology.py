@@ -23,14 +23,14 @@ from matriarch.decide.actions import (
     MakePassword,
     Resume,
 )
-from matriarch.decide.facts import Claim, Memory, Switchover
+from matriarch.decide.facts import Claim, SavedState, Switchover
 from matriarch.decide.leasechanges import filled, resumed, suspended
 from matriarch.decide.topology import decide
-from matriarch.decide.verdict import Standing
+from matriarch.decide.verdict import Readiness
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from cluster_world import SIZE, START, names, ready, world
+from tests.unit.cluster_world import SIZE, START, names, ready, world
 
 
 def test_everything_is_made_in_one_round_and_the_lease_before_any_volume() -> None:
@@ -57,10 +57,10 @@ def test_while_a_restore_brings_the_data_there_is_a_volume_and_no_instance() -> 
         CreateLease("orders-1", restore="r1"),
         CreateClaim("orders-1"),
     ]
-    assert (plan.verdict.standing, plan.verdict.reason) == (Standing.WORKING, "Restoring")
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "Restoring")
     assert w.reconcile().actions == ()
     gone = decide(replace(w.facts(), restore_problem="Restore back, which was to bring the data, failed."), START)
-    assert (gone.verdict.standing, gone.verdict.reason, gone.actions) == (Standing.STALLED, "RestoreFailed", ())
+    assert (gone.verdict.standing, gone.verdict.reason, gone.actions) == (Readiness.STALLED, "RestoreFailed", ())
     w.wish = replace(w.wish, restore="", restore_name="")  # the annotation counts for the Lease's making only
     assert w.reconcile().actions == ()
     assert w.lease is not None
@@ -77,7 +77,7 @@ def test_a_restore_in_place_ends_the_primary_first_and_starts_nobody() -> None:
     plan = w.reconcile()
     assert [a.instance for a in plan.actions if isinstance(a, DeletePod)] == ["orders-1"]
     assert {type(a) for a in plan.actions} == {DeletePod}, "nothing else is begun"
-    assert (plan.verdict.standing, plan.verdict.reason) == (Standing.WORKING, "Restoring")
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "Restoring")
     w.tick()
     assert {a.instance for a in w.reconcile().actions if isinstance(a, DeletePod)} == {"orders-2", "orders-3"}
     w.tick()
@@ -87,7 +87,7 @@ def test_a_restore_in_place_ends_the_primary_first_and_starts_nobody() -> None:
     assert [a for a in given_up.actions if not isinstance(a, Announce)] == [Resume("r1")]
     assert "data that it had" in given_up.verdict.message
     w.lease = resumed(w.lease, "r1")
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert w.lease is not None
     assert (w.lease.epoch, w.lease.system_identifier) == (before.epoch, before.system_identifier)
 
@@ -106,7 +106,7 @@ def test_what_a_restore_in_place_brought_takes_the_place_of_everybody_s(stop: in
     w.lease = filled(w.lease, "r1")
     assert {type(a) for a in decide(w.facts(), w.now).actions} == {CreatePod}
     w.reconcile(stop)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert w.lease is not None
     assert w.lease.replaced == ("sysid",)
     assert len(w.lease.voters) == 2
@@ -121,10 +121,10 @@ def test_restored_data_that_is_lost_before_anybody_ran_on_it_is_said_and_no_empt
     kept = w.claims.pop("orders-1")
     plan = decide(w.facts(), w.now)
     assert not any(isinstance(a, CreateClaim | CreatePod) for a in plan.actions)
-    assert (plan.verdict.standing, plan.verdict.reason) == (Standing.STALLED, "RestoredDataMissing")
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "RestoredDataMissing")
     w.claims["orders-1"] = kept
     plan = decide(w.facts(), w.now)
-    assert (plan.verdict.standing, plan.verdict.reason) == (Standing.WORKING, "StartingRestored")
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "StartingRestored")
     assert "elect" not in plan.verdict.message
 
 
@@ -166,7 +166,7 @@ def test_an_invalid_spec_changes_nothing() -> None:
     facts = replace(ready(3).facts(), refusals=("spec.version: unknown",))
     plan = decide(facts, START)
     assert plan.actions == ()
-    assert (plan.verdict.standing, plan.verdict.reason) == (Standing.STALLED, "InvalidSpec")
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "InvalidSpec")
     assert "spec.version: unknown" in plan.verdict.message
 
 
@@ -174,7 +174,7 @@ def test_a_cluster_is_kept_by_the_last_spec_that_was_taken() -> None:
     w = ready(3)
     rejected = replace(w.facts(), rejected=("spec.parameters: work_men is not known",))
     plan = decide(rejected, START)
-    assert (plan.verdict.standing, plan.verdict.reason) == (Standing.STALLED, "InvalidSpec")
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "InvalidSpec")
     assert "work_men" in plan.verdict.message
     lost = replace(
         rejected, instances=tuple(replace(i, pod=None) if i.name == "orders-3" else i for i in rejected.instances)
@@ -191,12 +191,12 @@ def test_nothing_is_initialised_while_anything_shows_that_data_existed(trace: st
     if trace == "claim":
         w.claims["orders-2"] = Claim("u", SIZE)
     else:
-        w.memory = Memory(system_identifier="7711")
+        w.memory = SavedState(system_identifier="7711")
     plan = decide(w.facts(), START)
     assert plan.actions == ((CreatePod("orders-2"),) if trace == "claim" else ()), "its copy of the Lease may be there"
     assert plan.verdict.reason == "LeaseLost"
     later = decide(replace(w.facts(), memory=replace(w.memory, not_ready_since=START)), START + timedelta(minutes=2))
-    assert (later.verdict.standing, later.verdict.reason) == (Standing.STALLED, "LeaseLost")
+    assert (later.verdict.standing, later.verdict.reason) == (Readiness.STALLED, "LeaseLost")
 
 
 def test_a_lease_that_cannot_be_read_stops_everything() -> None:
@@ -220,7 +220,7 @@ def test_one_lost_volume_is_made_anew() -> None:
     actions = decide(w.facts(), w.now).actions
     assert CreateClaim("orders-3") in actions
     assert CreatePod("orders-3") in actions
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
 
 
 def test_a_volume_is_as_large_as_those_that_somebody_enlarged() -> None:
@@ -245,7 +245,7 @@ def test_a_finished_pod_is_replaced() -> None:
     w.pods["orders-2"] = replace(w.pods["orders-2"], finished=True, ready=False, running=False)
     uid = w.pods["orders-2"].uid
     assert any(isinstance(a, DeletePod) and a.uid == uid for a in decide(w.facts(), w.now).actions)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
 
 
 def test_volumes_grow() -> None:

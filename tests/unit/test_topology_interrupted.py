@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from matriarch.decide.actions import BeginSwitchover, DeletePod, RestartPostgres
 from matriarch.decide.topology import decide
-from matriarch.decide.verdict import Standing
+from matriarch.decide.verdict import Readiness
 from tests.unit.cluster_world import World, names, world
 
 _STEPS = st.lists(
@@ -93,9 +93,9 @@ def test_whatever_is_interrupted_it_ends_as_wished(count: int, steps: list[tuple
         _checked(w, None)
         w.tick()
         plan = decide(w.facts(), w.now)
-        if plan.verdict.standing is Standing.READY and not plan.actions:
+        if plan.verdict.standing is Readiness.READY and not plan.actions:
             break
-    assert plan.verdict.standing is Standing.READY, (plan, w.lease)
+    assert plan.verdict.standing is Readiness.READY, (plan, w.lease)
     assert sorted(w.pods) == list(w.wish.instances)
     assert sorted(w.claims) == list(w.wish.instances)
     assert {p.hash for p in w.pods.values()} == {w.image}
@@ -110,5 +110,5 @@ def test_whatever_is_interrupted_it_ends_as_wished(count: int, steps: list[tuple
 def test_creation_may_stop_after_any_step(stop: int) -> None:
     w = world(3)
     w.reconcile(stop)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     assert w.holder == "orders-1"

@@ -10,7 +10,7 @@ from typing import Any
 from matriarch.controller import actions
 from matriarch.controller.queue import Key
 from matriarch.controller.settings import Settings
-from matriarch.controller.trials import LONGEST, Trials
+from matriarch.controller.trials import LONGEST, ImageCanary
 from matriarch.kube.client import Object
 
 NOW = datetime(2026, 3, 1, tzinfo=UTC)
@@ -26,7 +26,7 @@ def pod(image: str, *, ready: bool) -> Object:
 
 
 def test_the_others_wait_until_a_pod_is_ready_with_it() -> None:
-    trials = Trials()
+    trials = ImageCanary()
     assert trials.tried_by(TWO, "new", NOW) == ""
     assert trials.begin(ONE, "new", NOW)
     assert trials.begin(ONE, "new", NOW), "it goes on"
@@ -42,7 +42,7 @@ def test_the_others_wait_until_a_pod_is_ready_with_it() -> None:
 
 
 def test_a_replica_that_serves_while_it_catches_up_proves_its_image() -> None:
-    trials = Trials()
+    trials = ImageCanary()
     assert trials.begin(ONE, "new", NOW)
     trials.seen([pod("new", ready=False)], {"old-1"})
     assert not trials.begin(TWO, "new", NOW)
@@ -51,7 +51,7 @@ def test_a_replica_that_serves_while_it_catches_up_proves_its_image() -> None:
 
 
 def test_one_that_comes_to_no_end_does_not_hold_them_up_for_ever() -> None:
-    trials = Trials()
+    trials = ImageCanary()
     assert trials.begin(ONE, "new", NOW)
     assert not trials.begin(TWO, "new", NOW + LONGEST - timedelta(seconds=1))
     assert trials.begin(TWO, "new", NOW + LONGEST)
@@ -72,7 +72,7 @@ def cluster(name: str, phase: str = "Ready", **spec: object) -> Object:
 
 
 async def begins(
-    trials: Trials, key: Key, instances: int, now: datetime, *others: Object, serving: bool = True
+    trials: ImageCanary, key: Key, instances: int, now: datetime, *others: Object, serving: bool = True
 ) -> bool:
     """Whether it may replace a Pod by one of the operator's new image."""
     names = tuple(f"{key.name}-{i}" for i in range(instances))
@@ -90,11 +90,11 @@ async def test_a_single_instance_lets_a_cluster_with_a_replica_begin() -> None:
         cluster("ill", "QuorumLost"),
     )
     others = (*unfit, cluster("shop"))
-    trials = Trials()
+    trials = ImageCanary()
     assert not await begins(trials, TWO, 1, NOW, *others)
     assert trials.tried_by(TWO, "new", NOW) == "prod/shop"
     assert await begins(trials, Key("DatabaseCluster", "prod", "shop"), 3, NOW, *others)
     assert not await begins(trials, TWO, 1, NOW, *others)
     assert await begins(trials, TWO, 1, NOW + LONGEST, *others)
-    assert await begins(Trials(), TWO, 1, NOW, *unfit), "there is none that could"
-    assert await begins(Trials(), TWO, 1, NOW, *others, serving=False), "one that is down has nothing to lose"
+    assert await begins(ImageCanary(), TWO, 1, NOW, *unfit), "there is none that could"
+    assert await begins(ImageCanary(), TWO, 1, NOW, *others, serving=False), "one that is down has nothing to lose"

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.backup import turns
-from matriarch.backup.turns import TableRows, Turns
+from matriarch.backup.turns import InterleavedWriter, TableRows
 
 _PIECE = re.compile(rb"COPY (\w+) FROM stdin;\n((?:[^\\\n]*\n)*)\\\.\n\n\n")
 
@@ -34,10 +34,10 @@ def read(text: bytes) -> dict[str, bytes]:
     return dict(found)
 
 
-def write(wanted: dict[str, list[bytes]]) -> tuple[bytes, Turns]:
+def write(wanted: dict[str, list[bytes]]) -> tuple[bytes, InterleavedWriter]:
     """Each table by a thread of its own; pieces are as long as they come."""
     taken: list[bytes] = []
-    text = Turns(lambda piece: taken.append(bytes(piece)))
+    text = InterleavedWriter(lambda piece: taken.append(bytes(piece)))
     begin = threading.Barrier(len(wanted))
 
     def one(name: str, pieces: list[bytes]) -> None:
@@ -79,7 +79,7 @@ def test_an_empty_table_is_in_the_text() -> None:
 
 
 def test_whoever_fails_within_a_large_row_gives_the_turn_back() -> None:
-    text = Turns(lambda piece: None)
+    text = InterleavedWriter(lambda piece: None)
 
     def begin() -> None:
         with TableRows(text, "t") as rows:
@@ -94,7 +94,7 @@ def test_whoever_fails_within_a_large_row_gives_the_turn_back() -> None:
 
 def test_a_row_without_an_end_holds_up_nobody() -> None:
     taken: list[bytes] = []
-    text = Turns(lambda piece: taken.append(bytes(piece)))
+    text = InterleavedWriter(lambda piece: taken.append(bytes(piece)))
     with TableRows(text, "t") as rows:
         rows.take(memoryview(b"x" * 30))
         rows.finish()

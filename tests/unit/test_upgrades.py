@@ -13,14 +13,14 @@ from matriarch.controller.queue import Key
 from matriarch.controller.settings import from_environment
 from matriarch.controller.upgrades import LONGEST, Upgrades
 from matriarch.decide.actions import Apply, DeletePod
-from matriarch.decide.facts import Facts, Pooler, Ref
+from matriarch.decide.facts import ClusterSnapshot, Pooler, Ref
 from matriarch.decide.topology import decide
-from matriarch.decide.verdict import Standing
+from matriarch.decide.verdict import Readiness
 from matriarch.errors import Refused
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from cluster_world import World, world
+from tests.unit.cluster_world import World, world
 
 NOW = datetime(2026, 3, 1, tzinfo=UTC)
 DEPLOYMENT = Ref("Deployment", "orders-pooler-rw")
@@ -28,12 +28,12 @@ DEPLOYMENT = Ref("Deployment", "orders-pooler-rw")
 
 def upgraded(count: int = 3) -> World:
     w = world(count)
-    assert w.settle().verdict.standing is Standing.READY
+    assert w.settle().verdict.standing is Readiness.READY
     w.image = "v2"
     return w
 
 
-def gone(facts: Facts) -> list[DeletePod]:
+def gone(facts: ClusterSnapshot) -> list[DeletePod]:
     return [a for a in decide(facts, NOW).actions if isinstance(a, DeletePod)]
 
 
@@ -44,7 +44,7 @@ def test_it_waits_for_others_and_is_as_its_spec_wants_it(others: dict[str, objec
     facts = replace(w.facts(), missing=(DEPLOYMENT, Ref("Service", "orders-rw")), poolers=(pooler,))
     plan = decide(replace(facts, **others), w.now)  # type: ignore[arg-type]  # fields by name
     assert plan.actions == (Apply(Ref("Service", "orders-rw")),)
-    assert plan.verdict.standing is Standing.READY
+    assert plan.verdict.standing is Readiness.READY
     assert "when it is its turn" in plan.verdict.message
     absent = decide(replace(facts, poolers=(), **others), w.now)  # type: ignore[arg-type]
     assert Apply(DEPLOYMENT) in absent.actions, "one that is not there waits for nobody"

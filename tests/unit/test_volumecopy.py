@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from matriarch.agent import volumecopy
-from matriarch.agent.volumecopy import VolumeCopy
+from matriarch.agent.volumecopy import BackgroundFileWriter
 from matriarch.errors import Unavailable
 
 
@@ -37,7 +37,7 @@ def test_a_write_that_fails_is_tried_again(error: Exception) -> None:
             raise failures.pop()
         written.append(content)
 
-    copy = VolumeCopy("the Lease", write)
+    copy = BackgroundFileWriter("the Lease", write)
     copy.keep({"epoch": 1})
     assert until(lambda: written == [{"epoch": 1}])
     copy.keep({"epoch": 2})
@@ -53,7 +53,7 @@ def test_what_is_old_by_now_is_left_out_and_the_newest_is_last() -> None:
         disk.wait(20)
         written.append(content["epoch"])
 
-    copy = VolumeCopy("the Lease", write)
+    copy = BackgroundFileWriter("the Lease", write)
     copy.keep({"epoch": 1})
     assert begun.wait(20)
     for epoch in range(2, 50):

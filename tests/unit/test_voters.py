@@ -18,9 +18,9 @@ from matriarch.decide.voters import (
     DEGRADE_AFTER,
     REMOVE_AFTER,
     STEPS,
-    Change,
+    DesiredQuorum,
     Stream,
-    Wish,
+    VoterChange,
     names_if_elected,
     next_change,
     standby_names,
@@ -31,8 +31,8 @@ from matriarch.postgres.standbynames import NOBODY
 M = [Member(f"orders-{i}", f"{i:012x}") for i in range(1, 7)]
 A, B, C, D, E = M[:5]
 NAMES = tuple(m.instance for m in M)
-THREE = Wish(NAMES[:3], 1, required=True)
-TWO_OF_THREE = Wish(NAMES[:3], 2, required=False)
+THREE = DesiredQuorum(NAMES[:3], 1, required=True)
+TWO_OF_THREE = DesiredQuorum(NAMES[:3], 2, required=False)
 
 
 def state(mode: str = "quorum", voters: tuple[Member, ...] = (B, C), k: int = 1, **more: object) -> LeaseState:
@@ -44,15 +44,17 @@ def stream(*members: Member, lag: int = 0) -> list[Stream]:
 
 
 ALONE = state("alone", (), 0)
-ASYNC_WISH = Wish(NAMES[:3], 0, required=False, asynchronous=True)
+ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
 
 
 @pytest.mark.parametrize(
     ("lease", "wish", "streams", "away", "kind", "voters"),
     [
-        pytest.param(ALONE, Wish(NAMES[:1], 0, True), stream(B), {}, None, (), id="a single instance has no voters"),
+        pytest.param(
+            ALONE, DesiredQuorum(NAMES[:1], 0, True), stream(B), {}, None, (), id="a single instance has no voters"
+        ),
         pytest.param(ALONE, THREE, stream(B), {}, "to-quorum", (B,), id="the first standby is enough for k 1"),
-        pytest.param(ALONE, Wish(NAMES[:5], 2, True), stream(B), {}, None, (), id="k 2 waits for two"),
+        pytest.param(ALONE, DesiredQuorum(NAMES[:5], 2, True), stream(B), {}, None, (), id="k 2 waits for two"),
         pytest.param(ALONE, THREE, stream(B, lag=SEGMENT_SIZE), {}, None, (), id="not while it is far behind"),
         pytest.param(state(voters=(B,)), THREE, stream(B, C), {}, "add", (B, C), id="the next standby joins"),
         pytest.param(state(), THREE, stream(B, C), {}, None, (), id="all is well"),
@@ -61,7 +63,7 @@ ASYNC_WISH = Wish(NAMES[:3], 0, required=False, asynchronous=True)
         pytest.param(state(voters=(B,)), THREE, [], {B: REMOVE_AFTER}, None, (), id="the last voter stays: required"),
         pytest.param(
             state(voters=(B,)),
-            Wish(NAMES[:2], 1, False),
+            DesiredQuorum(NAMES[:2], 1, False),
             [],
             {B: DEGRADE_AFTER},
             "to-alone",
@@ -110,17 +112,17 @@ ASYNC_WISH = Wish(NAMES[:3], 0, required=False, asynchronous=True)
         pytest.param(state(leaving=("orders-3",)), THREE, stream(B, C), {}, "remove", (B,), id="leaving"),
         pytest.param(
             state(leaving=("orders-3",)),
-            Wish(NAMES[:2], 1, False),
+            DesiredQuorum(NAMES[:2], 1, False),
             stream(C),
             {B: REMOVE_AFTER},
             "remove",
             (C,),
             id="the one that leaves has to stay: the one that is away goes",
         ),
-        pytest.param(state(), Wish(NAMES[:1], 0, True), stream(B, C), {}, "to-alone", (), id="scaled to one"),
+        pytest.param(state(), DesiredQuorum(NAMES[:1], 0, True), stream(B, C), {}, "to-alone", (), id="scaled to one"),
         pytest.param(
             state(),
-            Wish(NAMES[1:2], 0, True),
+            DesiredQuorum(NAMES[1:2], 0, True),
             stream(B, C),
             {},
             "remove",
@@ -128,14 +130,26 @@ ASYNC_WISH = Wish(NAMES[:3], 0, required=False, asynchronous=True)
             id="scaled to one that is not the holder",
         ),
         pytest.param(
-            state(voters=(B,)), Wish(NAMES[1:2], 0, True), stream(B), {}, None, (), id="it goes when it has handed over"
+            state(voters=(B,)),
+            DesiredQuorum(NAMES[1:2], 0, True),
+            stream(B),
+            {},
+            None,
+            (),
+            id="it goes when it has handed over",
         ),
         pytest.param(
-            ALONE, Wish(NAMES[1:2], 0, True), stream(B), {}, "to-quorum", (B,), id="alone already: somebody has to vote"
+            ALONE,
+            DesiredQuorum(NAMES[1:2], 0, True),
+            stream(B),
+            {},
+            "to-quorum",
+            (B,),
+            id="alone already: somebody has to vote",
         ),
         pytest.param(
             state(voters=(B, C, D), k=1),
-            Wish(NAMES[:4], 2, True),
+            DesiredQuorum(NAMES[:4], 2, True),
             stream(B, C, D),
             {},
             "raise-k",
@@ -144,7 +158,7 @@ ASYNC_WISH = Wish(NAMES[:3], 0, required=False, asynchronous=True)
         ),
         pytest.param(
             state(voters=(B, C, D), k=2),
-            Wish(NAMES[:4], 1, True),
+            DesiredQuorum(NAMES[:4], 1, True),
             stream(B, C, D),
             {},
             "lower-k",
@@ -181,11 +195,17 @@ ASYNC_WISH = Wish(NAMES[:3], 0, required=False, asynchronous=True)
         pytest.param(state("async", (B, C), 0), THREE, stream(B, C), {}, "to-quorum", (B, C), id="back to quorum"),
         pytest.param(state("async", (B, C), 0), THREE, [], {}, None, (), id="not before enough stream"),
         pytest.param(
-            state("async", (B,), 0), Wish(NAMES[:1], 0, False), stream(B), {}, "to-alone", (), id="async: scaled to one"
+            state("async", (B,), 0),
+            DesiredQuorum(NAMES[:1], 0, False),
+            stream(B),
+            {},
+            "to-alone",
+            (),
+            id="async: scaled to one",
         ),
         pytest.param(
             state("async", (B,), 0),
-            Wish(NAMES[:1], 0, False, asynchronous=True),
+            DesiredQuorum(NAMES[:1], 0, False, asynchronous=True),
             stream(B),
             {},
             "to-alone",
@@ -240,7 +260,7 @@ ASYNC_WISH = Wish(NAMES[:3], 0, required=False, asynchronous=True)
     ],
 )
 def test_next_change(
-    lease: LeaseState, wish: Wish, streams: list[Stream], away: dict[Member, int], kind: str | None,
+    lease: LeaseState, wish: DesiredQuorum, streams: list[Stream], away: dict[Member, int], kind: str | None,
     voters: tuple[Member, ...],
 ) -> None:  # fmt: skip
     change = next_change(lease, wish, streams, away)
@@ -252,7 +272,7 @@ def test_next_change(
 def test_names_are_never_empty_before_the_first_client_of_a_required_cluster() -> None:
     assert standby_names(ALONE, THREE) == "ANY 1 (nobody)"
     assert standby_names(state("alone", (), 0, opened=True), THREE) == ""  # it grows from one instance, with clients
-    assert standby_names(ALONE, Wish(NAMES[:2], 1, required=False)) == ""
+    assert standby_names(ALONE, DesiredQuorum(NAMES[:2], 1, required=False)) == ""
     assert standby_names(state(), THREE) == f'ANY 1 ("{B}", "{C}")'
 
 
@@ -296,7 +316,7 @@ def test_at_every_step_of_every_change_acknowledging_and_electing_sets_meet(
     lease = state(voters=voters, k=min(k, len(voters)))
     postgres = (lease.voters, lease.k)
     for streaming, wanted, number, required, broken_after in rounds:
-        wish = Wish((A.instance, *(m.instance for m in wanted)), min(number, len(wanted)), required)
+        wish = DesiredQuorum((A.instance, *(m.instance for m in wanted)), min(number, len(wanted)), required)
         away = {v: REMOVE_AFTER for v in lease.voters if v not in streaming}
         if postgres != (lease.voters, lease.k):
             postgres = (lease.voters, lease.k)  # the holder names what the Lease says before it asks for a change
@@ -317,7 +337,7 @@ def test_at_every_step_of_every_change_acknowledging_and_electing_sets_meet(
 
 
 def test_a_delayed_replica_never_votes() -> None:
-    wish = Wish(NAMES[:3], 1, True, nonvoting=(C.instance,))
+    wish = DesiredQuorum(NAMES[:3], 1, True, nonvoting=(C.instance,))
     change = next_change(state(voters=(B,)), wish, stream(B, C), {})
     assert change is None, "it is not added"
     change = next_change(state(voters=(B, C)), wish, stream(B, C), {})
@@ -340,7 +360,7 @@ def test_preferred_waits_for_as_many_as_are_there_and_for_all_when_they_are_back
 
 
 def test_preferred_counts_on_each_replica_that_comes() -> None:
-    lease, wish, seen = ALONE, Wish(NAMES[:4], 3, required=False), []
+    lease, wish, seen = ALONE, DesiredQuorum(NAMES[:4], 3, required=False), []
     for streaming in ((B,), (B,), (B, C), (B, C), (B, C), (B, C, D), (B, C, D), (B, C, D)):
         change = next_change(lease, wish, stream(*streaming), {})
         if change is not None:
@@ -350,9 +370,11 @@ def test_preferred_counts_on_each_replica_that_comes() -> None:
 
 
 def test_a_change_never_leaves_fewer_voters_than_k() -> None:
-    change = next_change(state(voters=(B, C, D), k=2), Wish(NAMES[:4], 2, True), stream(B, C), {D: REMOVE_AFTER})
-    assert change == Change("remove", "quorum", (B, C), 2, "orders-4 has not streamed for 10 s")
-    assert next_change(state(k=2), Wish(NAMES[:3], 2, True), stream(B), {C: REMOVE_AFTER}) is None
+    change = next_change(
+        state(voters=(B, C, D), k=2), DesiredQuorum(NAMES[:4], 2, True), stream(B, C), {D: REMOVE_AFTER}
+    )
+    assert change == VoterChange("remove", "quorum", (B, C), 2, "orders-4 has not streamed for 10 s")
+    assert next_change(state(k=2), DesiredQuorum(NAMES[:3], 2, True), stream(B), {C: REMOVE_AFTER}) is None
 
 
 def weakest(lease: LeaseState) -> tuple[bool, bool]:
@@ -362,11 +384,11 @@ def weakest(lease: LeaseState) -> tuple[bool, bool]:
 
 @given(
     st.sampled_from([("alone", (), 0), ("quorum", (B, C), 1), ("async", (B, C), 0)]),
-    st.sampled_from([ASYNC_WISH, THREE, Wish(NAMES[:1], 0, False)]),
+    st.sampled_from([ASYNC_WISH, THREE, DesiredQuorum(NAMES[:1], 0, False)]),
     st.booleans(),
 )
 def test_while_the_mode_changes_the_holder_obeys_the_rules_of_both(
-    before: tuple[Mode, tuple[Member, ...], int], wish: Wish, landed: bool
+    before: tuple[Mode, tuple[Member, ...], int], wish: DesiredQuorum, landed: bool
 ) -> None:
     """The write of the new Lease may land at any time after the first step, whatever the holder knows of it."""
     lease = state(*before)

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from matriarch.decide.recovery import Base, Segment, recovery
+from matriarch.decide.recovery import BaseBackup, Segment, recovery
 from matriarch.decide.wal_retention import WAIT, Archive, Mark, PhysicalFact, Step, WalFact, next_step, plan_wal
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch, history_file
@@ -140,7 +140,7 @@ def test_mark_wait_delete() -> None:
 
 
 @st.composite
-def worlds(draw: st.DrawFn) -> tuple[Archive, dict[int, tuple[Switch, ...]], list[Base]]:
+def worlds(draw: st.DrawFn) -> tuple[Archive, dict[int, tuple[Switch, ...]], list[BaseBackup]]:
     """Timelines that branch off anywhere, holes, backups anywhere on them."""
     count = draw(st.integers(1, 5))
     lines: dict[int, tuple[Switch, ...]] = {1: ()}
@@ -163,7 +163,7 @@ def worlds(draw: st.DrawFn) -> tuple[Archive, dict[int, tuple[Switch, ...]], lis
         stop = start + draw(st.integers(1, 2 * SEGMENT_SIZE))
         good = n == 0 or draw(st.booleans())
         facts.append(PhysicalFact(id=f"b{n}", timeline=timeline, start=start, finished=NOW - DAY, good=good))
-        bases.append(Base(id=f"b{n}", timeline=timeline, stop=stop, finished=NOW - DAY))
+        bases.append(BaseBackup(id=f"b{n}", timeline=timeline, stop=stop, finished=NOW - DAY))
     readable = {int(f.name[:8], 16) for f in files if f.end is None}
     return archive(*files, backups=tuple(facts)), {t: lines[t] for t in readable}, bases
 
@@ -171,7 +171,7 @@ def worlds(draw: st.DrawFn) -> tuple[Archive, dict[int, tuple[Switch, ...]], lis
 @given(worlds(), st.integers(0, 99), st.integers(0, 20))
 @settings(max_examples=300, deadline=None)
 def test_no_backup_reaches_less_far_after_any_part_of_the_deletion(
-    world: tuple[Archive, dict[int, tuple[Switch, ...]], list[Base]], done: int, marked: int
+    world: tuple[Archive, dict[int, tuple[Switch, ...]], list[BaseBackup]], done: int, marked: int
 ) -> None:
     before, histories, bases = world
     plan = plan_wal(before, None)

@@ -19,7 +19,7 @@ from matriarch.web.orders import backup_for, read_order, restore_for
 NOW = datetime(2026, 3, 1, 2, 0, 0, tzinfo=UTC)
 
 
-def order(query: dict[str, str] | None = None, key: str | None = None, **body: Any) -> orders.Order:
+def order(query: dict[str, str] | None = None, key: str | None = None, **body: Any) -> orders.ResourceRequest:
     return read_order(json.dumps(body).encode(), query or {}, key)
 
 

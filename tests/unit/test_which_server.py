@@ -8,7 +8,7 @@ from typing import Any, cast
 import pytest
 
 from matriarch.backup import server as module
-from matriarch.backup.server import MAX_REPLAY_DELAY, Facts, Prefer, Server, choose
+from matriarch.backup.server import MAX_REPLAY_DELAY, Prefer, Server, ServerFacts, choose
 from matriarch.errors import Unavailable
 
 LATE = MAX_REPLAY_DELAY + 1
@@ -36,8 +36,8 @@ class Found:
 
 @pytest.fixture(autouse=True)
 def answers(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def look(session: Found) -> Facts:
-        return Facts("17.6", 170006, "7", 1, cast(Any, session.role), None, None, False, session.delay)
+    async def look(session: Found) -> ServerFacts:
+        return ServerFacts("17.6", 170006, "7", 1, cast(Any, session.role), None, None, False, session.delay)
 
     monkeypatch.setattr(module, "look", look)
 

@@ -14,11 +14,11 @@ from hypothesis import strategies as st
 
 from matriarch.archive import rotation
 from matriarch.archive.keyring import Keyring
-from matriarch.archive.vault import Vault
+from matriarch.archive.vault import WalRepository
 from matriarch.backup import catalog, opening, ownership, sealedbox
 from matriarch.backup.format import Opener, seal
 from matriarch.backup.keys import Dek, Kek, LocalKey, PrivateKey, PublicKey, open_slots
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.storespec import LocalStore
 from matriarch.errors import Corrupt, Refused
 from tests.unit.archive_world import CLUSTER, named, wal
@@ -37,9 +37,9 @@ SLOT = {
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> Local:
+def store(tmp_path: Path) -> LocalDirectory:
     (tmp_path / "store").mkdir()
-    found = Local(LocalStore(path=str(tmp_path / "store")))
+    found = LocalDirectory(LocalStore(path=str(tmp_path / "store")))
     ownership.claim(found, None, SYSTEM, "now")
     return found
 
@@ -95,7 +95,7 @@ def test_the_forms_of_a_pair() -> None:
             Kek.parse(text, origin="x")
 
 
-def test_a_writer_of_backups_reads_none(store: Local) -> None:
+def test_a_writer_of_backups_reads_none(store: LocalDirectory) -> None:
     made = add(store, 1, key=PAIR.public)
     with pytest.raises(Refused, match="only the public half"):
         opening.open_manifest(store, made, [PAIR.public])
@@ -107,11 +107,11 @@ def test_a_writer_of_backups_reads_none(store: Local) -> None:
         opening.open_own(store, add(store, 1), PAIR.public)
 
 
-def test_from_a_key_to_a_pair_and_back(store: Local) -> None:
+def test_from_a_key_to_a_pair_and_back(store: LocalDirectory) -> None:
     add(store, 2)
     add(store, 1, key=PAIR.public)
     name = named("000000010000000000000001")
-    Vault(store, Keyring([KEY], lambda: 0.0), system=int(SYSTEM), cluster=CLUSTER).put(
+    WalRepository(store, Keyring([KEY], lambda: 0.0), system=int(SYSTEM), cluster=CLUSTER).put(
         name, wal(1, 1, system=int(SYSTEM))
     )
     before = files(store)

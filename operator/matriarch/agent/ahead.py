@@ -63,7 +63,7 @@ def door_of_standby(instance: Instance) -> Door:
     """What becomes of a standby's clients now."""
     now = boottime()
     return standby_door.door(
-        standby_door.Facts(
+        standby_door.StandbyAccessFacts(
             now=now,
             follows=instance.follows_line,
             clients_expected_until=instance.clients_expected_until,

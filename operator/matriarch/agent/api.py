@@ -20,7 +20,7 @@ from matriarch.agent.probes import PORT as PROBES
 from matriarch.agent.probes import Probes
 from matriarch.agent.status import instance_status, is_counted, is_ready
 from matriarch.agent.stepdown import check_heir
-from matriarch.agent.summaries import Summaries
+from matriarch.agent.summaries import SummarizerLag
 from matriarch.agent.takeover import take_over
 from matriarch.agent.tls import Tls, common_name
 from matriarch.decide.member import Member
@@ -46,14 +46,14 @@ class Api:
         tls: Tls,
         *,
         elect: Callable[[], None],
-        won: Callable[[candidate.Won], None],
+        won: Callable[[candidate.ElectionResult], None],
         switchover: Callable[[Member], None],
         restart: Callable[[], None],
     ) -> None:
         self._instance = instance
         self._tls = tls
         self._elect, self._won, self._switchover, self._restart = elect, won, switchover, restart
-        self._summaries = Summaries(instance.server.unsummarized)
+        self._summaries = SummarizerLag(instance.server.unsummarized)
         self._runner: web.AppRunner | None = None
         self._probes: Probes | None = None
 

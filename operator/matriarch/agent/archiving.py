@@ -16,7 +16,7 @@ import sys
 import time
 from typing import Any
 
-from matriarch.agent.config import ArchiveWish
+from matriarch.agent.config import ArchiveSettings
 from matriarch.agent.instance import Instance
 from matriarch.agent.rhythm import rest
 from matriarch.archive.config import ENVIRONMENT, KEY_FOLDER, SOCKET, STORE_FOLDER, ArchiveConfig
@@ -39,13 +39,13 @@ LAST_WORDS = 5.0  # when the Pod ends: for what PostgreSQL finished as it stoppe
 _LINE = 1 << 16
 
 
-class Archiving:
+class ArchiverProcess:
     """One for each agent; `socket` is for tests."""
 
     def __init__(self, instance: Instance, socket: str = SOCKET) -> None:
         self._instance, self._socket = instance, socket
         self._process: asyncio.subprocess.Process | None = None
-        self._wish: ArchiveWish | None = None
+        self._wish: ArchiveSettings | None = None
         self._woken: int | None = None
         self._stored_last = ""  # the token of the demotion whose last segment is stored
 
@@ -119,7 +119,7 @@ class Archiving:
                 process.kill()
             await process.wait()
 
-    async def _start(self, wish: ArchiveWish) -> None:
+    async def _start(self, wish: ArchiveSettings) -> None:
         environment = {**os.environ, ENVIRONMENT: config_for(self._instance, wish, self._socket).to_json()}
         try:
             self._process = await asyncio.create_subprocess_exec(
@@ -162,7 +162,7 @@ class Archiving:
 
 
 def config_for(
-    instance: Instance, wish: ArchiveWish, socket: str = SOCKET, credentials: str = STORE_FOLDER
+    instance: Instance, wish: ArchiveSettings, socket: str = SOCKET, credentials: str = STORE_FOLDER
 ) -> ArchiveConfig:
     """What the archiver is told. Credentials and keys are files of the Pod."""
     env, paths = instance.env, instance.server.paths
@@ -182,7 +182,7 @@ def config_for(
     )
 
 
-def _store(wish: ArchiveWish, credentials: str) -> StoreSpec:
+def _store(wish: ArchiveSettings, credentials: str) -> StoreSpec:
     if wish.kind == "gcs":
         return StoreSpec(
             gcs=GcsStore(

@@ -8,7 +8,7 @@ from typing import Any
 
 from matriarch.agent.clock import boottime
 from matriarch.agent.instance import Instance
-from matriarch.decide.election import SECOND, Evidence, Reply, best, no_quorum, shortfall
+from matriarch.decide.election import SECOND, Evidence, PreVoteReply, best, no_quorum, shortfall
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
 from matriarch.postgres.timeline import WalPosition
@@ -68,11 +68,11 @@ def too_few(instance: Instance, lease: LeaseState, ballots: Sequence[Ballot], la
     for m in lease.voters:
         if (ballot := said.get(m)) is not None:
             why = lacking.get(m) or ballot.why
-            replies.append(Reply(m.instance, yes=ballot.yes and m not in lacking, why=why))
+            replies.append(PreVoteReply(m.instance, yes=ballot.yes and m not in lacking, why=why))
         else:
             peer = instance.peer(m.instance)
             heard = peer.heard if peer is not None else None
-            replies.append(Reply(m.instance, age=None if heard is None else now - heard))
+            replies.append(PreVoteReply(m.instance, age=None if heard is None else now - heard))
     return no_quorum(lease.election_quorum, replies)
 
 

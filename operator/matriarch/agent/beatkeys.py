@@ -16,7 +16,7 @@ _SPEAK_OLD = 180 * SECOND
 _ACCEPT_OLD = 600 * SECOND
 
 
-class BeatKeys:
+class HeartbeatKeys:
     """Reads `path` (hex) when asked to: a Secret volume is memory, so that waits for no disk."""
 
     def __init__(self, path: str) -> None:

@@ -10,12 +10,12 @@ import logging
 
 from matriarch.agent import stepdown
 from matriarch.agent.clock import SECOND, boottime
-from matriarch.agent.frozen import Knocks
+from matriarch.agent.frozen import ConnectionProbe
 from matriarch.agent.instance import Instance
-from matriarch.agent.postgres.attempt import Attempt
+from matriarch.agent.postgres.attempt import BackgroundQuery
 from matriarch.agent.rhythm import TURN, next_turn
 from matriarch.decide import canary
-from matriarch.decide.canary import DEADLINE, EVERY, MOST_WAITING, STARVED, Seen
+from matriarch.decide.canary import DEADLINE, EVERY, MOST_WAITING, STARVED, CanaryFacts
 from matriarch.errors import MatriarchError
 
 log = logging.getLogger(__name__)
@@ -31,13 +31,13 @@ class Canary:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._attempts: dict[Attempt, int] = {}
+        self._attempts: dict[BackgroundQuery, int] = {}
         self._succeeded = self._begun = boottime()
         self._failed = self._starved = 0
         self._out_of_ids = False
         self._primary_since = self._begun
         self._restarted = self._begun - HELPED - 1
-        self._knocks = Knocks(instance)
+        self._knocks = ConnectionProbe(instance)
 
     async def watch(self) -> None:
         try:
@@ -88,7 +88,7 @@ class Canary:
 
     async def _act(self, now: int) -> None:
         instance = self._instance
-        seen = Seen(now, self._succeeded, tuple(self._attempts.values()), self._failed, self._starved)
+        seen = CanaryFacts(now, self._succeeded, tuple(self._attempts.values()), self._failed, self._starved)
         match canary.verdict(seen):
             case "good":
                 instance.warnings.pop("canary", None)

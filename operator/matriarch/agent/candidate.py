@@ -18,13 +18,13 @@ from matriarch.agent import voting
 from matriarch.agent.ballots import Ballot, ballot_of, more_to_come, near_enough, too_few, winner_of
 from matriarch.agent.clock import boottime
 from matriarch.agent.instance import Instance
-from matriarch.agent.leases import Lost, new_nonce
+from matriarch.agent.leases import LeaseChanged, new_nonce
 from matriarch.agent.rhythm import TURN
 from matriarch.decide import leasechanges, leasetext
 from matriarch.decide.election import (
     LONG_REPLAY,
-    Answer,
     Candidate,
+    VoteResponse,
     door_waits_until,
     lease_is_over,
     may_stand,
@@ -50,7 +50,7 @@ BACK_OFF = 0.15  # s, times the rank, doubled with each failed attempt up to 2 s
 
 
 @dataclass(frozen=True, slots=True)
-class Won:
+class ElectionResult:
     """The Lease names this member: what the door needs to know of the predecessor."""
 
     epoch: int
@@ -58,7 +58,7 @@ class Won:
     ended: Member | None = None  # the predecessor, where it is known to be away: its Pod ends, or it was lost
 
 
-class NotNow(MatriarchError):  # noqa: N818 - reads as the outcome it is
+class ElectionDeferred(MatriarchError):  # noqa: N818 - reads as the outcome it is
     """This attempt ended; `wait` (s) is how long the next one should wait at least."""
 
     def __init__(self, message: str, wait: float) -> None:
@@ -66,29 +66,29 @@ class NotNow(MatriarchError):  # noqa: N818 - reads as the outcome it is
         self.wait = wait
 
 
-def suspicion(instance: Instance, others_answering: int = 0) -> Answer:
+def should_start_election(instance: Instance, others_answering: int = 0) -> VoteResponse:
     """Whether this member has reason to stand now. Cheap: called at every beat."""
     voter = instance.voter()
     if voter is None or voter.me not in voter.lease.voters or voter.lease.mode == "alone":
-        return Answer(yes=False, why="not a voter")
+        return VoteResponse(yes=False, why="not a voter")
     if voter.unable:
-        return Answer(yes=False, why=voter.unable)
+        return VoteResponse(yes=False, why=voter.unable)
     left = instance.courtesy_until - boottime()
     if left > 0 and instance.promised > voter.lease.epoch:
-        return Answer(yes=False, why=f"epoch {instance.promised} was promised to another", wait=left)
+        return VoteResponse(yes=False, why=f"epoch {instance.promised} was promised to another", wait=left)
     left = instance.leases.renewal_seen + HEIR_FIRST - boottime()
     if voter.lease.heir is not None and left > 0:
-        return Answer(yes=False, why=f"{voter.lease.heir.instance} is the heir", wait=left)
+        return VoteResponse(yes=False, why=f"{voter.lease.heir.instance} is the heir", wait=left)
     return may_stand(Candidate(voter, others_answering))
 
 
-def next_look(answer: Answer, *, leads: bool) -> float:
+def next_look(answer: VoteResponse, *, leads: bool) -> float:
     """Seconds until the next look at the latest. Each view of the heartbeat brings one, so this is for a heartbeat that
     hangs, and for reasons that pass with time. Who leads has nothing to look for."""
     return 5 * TURN if leads else min(max((answer.wait or 0) / 1e9, TURN), 5 * TURN)
 
 
-def refusal(instance: Instance, answer: Answer) -> str:
+def refusal(instance: Instance, answer: VoteResponse) -> str:
     """Why this member does not stand although the holder is not heard; empty when there is no reason to stand."""
     lease = instance.lease
     if answer.yes or lease is None or lease.holder is None or instance.is_holder or lease.mode in ("alone", "follow"):
@@ -96,7 +96,7 @@ def refusal(instance: Instance, answer: Answer) -> str:
     return "" if instance.sight().evidence(lease) == "fresh" else answer.why
 
 
-async def stand(instance: Instance) -> Won | None:
+async def run_election(instance: Instance) -> ElectionResult | None:
     """One attempt. None: another, better voter was asked to go on.
 
     Raises:
@@ -110,7 +110,7 @@ async def stand(instance: Instance) -> Won | None:
             # Questions without effect go out meanwhile: the reading takes time in which clients wait.
             early = await _asked(instance, known.state)
             if plain((await reading).state) != plain(known.state):
-                raise NotNow("the Lease is another by now", 0.02)
+                raise ElectionDeferred("the Lease is another by now", 0.02)
         base = await reading
     finally:
         reading.cancel()
@@ -122,28 +122,32 @@ async def stand(instance: Instance) -> Won | None:
     epoch, ballots = early
     newest = max(instance.epoch_heard, *(b.epoch for b in ballots))
     if newest > lease.epoch:
-        raise NotNow(f"epoch {newest} is known elsewhere, and the Lease is at {lease.epoch}: it was restored", 0.5)
+        raise ElectionDeferred(
+            f"epoch {newest} is known elsewhere, and the Lease is at {lease.epoch}: it was restored", 0.5
+        )
     yes = [b for b in ballots if b.yes]
     yes, lacking = near_enough(lease, yes)
     if len(yes) < lease.election_quorum:
         waits = [b.wait for b in ballots if b.wait is not None]
         said = too_few(instance, lease, ballots, lacking)
         wait = min(waits, default=int(BACK_OFF * 1e9)) / 1e9
-        raise NotNow(said, min(wait, SOON) if waits and _is_final(instance, lease) else wait)
-    again = suspicion(instance, others_answering=len(ballots) - 1)
+        raise ElectionDeferred(said, min(wait, SOON) if waits and _is_final(instance, lease) else wait)
+    again = should_start_election(instance, others_answering=len(ballots) - 1)
     if not again.yes:
-        raise NotNow(again.why, (again.wait or 100_000_000) / 1e9)
+        raise ElectionDeferred(again.why, (again.wait or 100_000_000) / 1e9)
     assert instance.me is not None
     if (more := more_to_come(lease, yes, ballots)) is not None:
-        raise NotNow(f"{more.member.instance} holds more and may be elected in a moment", (more.wait or 0) / 1e9)
+        raise ElectionDeferred(
+            f"{more.member.instance} holds more and may be elected in a moment", (more.wait or 0) / 1e9
+        )
     held = {b.member: b.position for b in yes}
     replayed = {b.member: b.replayed for b in yes}
     favourite = winner_of(instance, held, replayed)
     if favourite != instance.me and not _idle(instance, lease, favourite, held) and await _ask(instance, favourite):
         instance.asked_to_stand = (lease.epoch, favourite)
-        raise NotNow(f"{favourite.instance} was asked to stand", 0.25 + random.random() * 0.1)  # noqa: S311 - jitter
+        raise ElectionDeferred(f"{favourite.instance} was asked to stand", 0.25 + random.random() * 0.1)  # noqa: S311 - jitter
     if why := await _replays_first(instance):
-        raise NotNow(why, 1.0)
+        raise ElectionDeferred(why, 1.0)
     return await _elect(instance, base, epoch, replayed)
 
 
@@ -160,7 +164,9 @@ async def _replays_first(instance: Instance) -> str:
     return f"{instance.env.instance} has {left >> 20} MiB of WAL to replay before it can lead"
 
 
-async def _elect(instance: Instance, base: LeaseRead, epoch: int, replayed: Mapping[Member, int]) -> Won | None:
+async def _elect(
+    instance: Instance, base: LeaseRead, epoch: int, replayed: Mapping[Member, int]
+) -> ElectionResult | None:
     """Promises, the choice, and the swap or the hand-over. `replayed`: of the voters to ask, as they said before."""
     lease = base.state
     assert instance.me is not None
@@ -172,9 +178,9 @@ async def _elect(instance: Instance, base: LeaseRead, epoch: int, replayed: Mapp
         answers = await asyncio.gather(*(_promise_of(instance, m, epoch) for m in others))
         promised = [b for b in answers if b is not None]
         if instance.lease is None or instance.lease.epoch != lease.epoch or instance.promised > epoch:
-            raise NotNow("another was elected meanwhile", _jitter())
+            raise ElectionDeferred("another was elected meanwhile", _jitter())
         if len(promised) + 1 < lease.election_quorum:
-            raise NotNow(f"only {len(promised)} of {len(others)} promised epoch {epoch}", _jitter())
+            raise ElectionDeferred(f"only {len(promised)} of {len(others)} promised epoch {epoch}", _jitter())
         own = await (early or _own_promise(instance, epoch))
     finally:
         if early is not None:
@@ -183,7 +189,7 @@ async def _elect(instance: Instance, base: LeaseRead, epoch: int, replayed: Mapp
             early.cancelled() or early.exception()
     ballots, lacking = near_enough(lease, [*promised, own])
     if not ballots:
-        raise NotNow("; ".join(f"{m.instance}: {why}" for m, why in lacking.items()), _jitter())
+        raise ElectionDeferred("; ".join(f"{m.instance}: {why}" for m, why in lacking.items()), _jitter())
     positions = {b.member: b.position for b in ballots}
     winner = winner_of(instance, positions, replayed)
     signs = [b.last_sign for b in ballots if b.last_sign is not None]
@@ -209,12 +215,12 @@ async def _own_promise(instance: Instance, epoch: int) -> Ballot:
     try:
         return ballot_of(await voting.promise(instance, epoch, to_another=False), instance.me)
     except Refused as e:
-        raise NotNow(str(e), _jitter()) from None
+        raise ElectionDeferred(str(e), _jitter()) from None
 
 
 async def take(
     instance: Instance, base: LeaseRead, epoch: int, *, position: WalPosition, others: int, last_sign: int
-) -> Won:
+) -> ElectionResult:
     """The swap. `others`: how many voters beside this one promised. `last_sign`: boot-time instant here."""
     lease, me, config = base.state, instance.me, instance.config
     assert me is not None
@@ -223,16 +229,16 @@ async def take(
     evidence = instance.sight().evidence(lease)
     async with instance.control:
         if instance.promised != epoch:
-            raise NotNow(f"epoch {instance.promised} was promised meanwhile", _jitter())
+            raise ElectionDeferred(f"epoch {instance.promised} was promised meanwhile", _jitter())
         try:
             wanted = led(lease, me, epoch, position, new_nonce())
             await instance.leases.swap(base, wanted, through_renewals=lease.mode != "async")
-        except Lost as e:
-            raise NotNow(str(e), _jitter()) from None
+        except LeaseChanged as e:
+            raise ElectionDeferred(str(e), _jitter()) from None
     log.info("epoch %d is held by this instance (%s)", epoch, evidence)
     # In mode async the old holder's time was over before the swap, with writes and reads alike.
     strict = lease.mode == "quorum" and (config is None or config.strict_reads)
-    return Won(
+    return ElectionResult(
         epoch,
         door_waits_until(
             evidence=evidence,
@@ -248,9 +254,9 @@ async def take(
 
 async def _asked(instance: Instance, lease: LeaseState) -> tuple[int, list[Ballot]]:
     """The epoch to stand for, and what the voters say to it."""
-    answer = suspicion(instance, others_answering=len(lease.voters) - 1)
+    answer = should_start_election(instance, others_answering=len(lease.voters) - 1)
     if not answer.yes:
-        raise NotNow(f"the suspicion is gone: {answer.why}", 0.1)
+        raise ElectionDeferred(f"the suspicion is gone: {answer.why}", 0.1)
     epoch = next_epoch(lease, instance.promised, instance.promise_heard)
     ballots = await _prevotes(instance, lease, epoch)
     higher = max((b.promised for b in ballots), default=0)
@@ -277,8 +283,8 @@ async def _read(instance: Instance) -> LeaseRead:
     """Step 2: a consistent read. Without the API server nobody is elected."""
     try:
         return await instance.leases.read(wait=1.0)
-    except Lost as e:
-        raise NotNow(str(e), 1.0) from None
+    except LeaseChanged as e:
+        raise ElectionDeferred(str(e), 1.0) from None
 
 
 async def _prevotes(instance: Instance, lease: LeaseState, epoch: int) -> list[Ballot]:
@@ -322,10 +328,10 @@ async def _hand_over(
     try:
         await instance.peers.post(winner.instance, "/v1/lead", body, timeout=1.0)
     except (Unavailable, Refused) as e:
-        raise NotNow(f"{winner.instance} holds most and did not take over: {e}", _jitter()) from None
+        raise ElectionDeferred(f"{winner.instance} holds most and did not take over: {e}", _jitter()) from None
 
 
-async def taken_from_peer(instance: Instance, body: dict[str, Any]) -> Won:
+async def taken_from_peer(instance: Instance, body: dict[str, Any]) -> ElectionResult:
     """The receiving end of a hand-over: the same checks as an own election, from a Lease read anew.
 
     Raises Refused when the promises that are handed over do not fit what is seen here.

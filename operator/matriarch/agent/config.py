@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from matriarch.decide import promotion
-from matriarch.decide.voters import Wish
+from matriarch.decide.voters import DesiredQuorum
 from matriarch.errors import Refused
 from matriarch.postgres.conninfo import Upstream
 from matriarch.postgres.outside import SOURCE_ROLE
@@ -71,7 +71,7 @@ class Environment:
 
 
 @dataclass(frozen=True, slots=True)
-class ArchiveWish:
+class ArchiveSettings:
     """Where finished WAL is stored, by this cluster or by the one that it follows."""
 
     bucket: str
@@ -87,7 +87,7 @@ class ArchiveWish:
     name: str = ""  # what the spec calls it
 
     @classmethod
-    def parse(cls, doc: Mapping[str, Any] | None) -> ArchiveWish | None:
+    def parse(cls, doc: Mapping[str, Any] | None) -> ArchiveSettings | None:
         """Raises KeyError, TypeError or ValueError."""
         if doc is None:
             return None
@@ -118,7 +118,7 @@ class ReplicaConfig:
     secret: str = ""  # the name of the one that opens `host`
     token: str = ""
     forced: bool = False
-    archive: ArchiveWish | None = None
+    archive: ArchiveSettings | None = None
 
     @property
     def name(self) -> str:
@@ -126,8 +126,8 @@ class ReplicaConfig:
         return self.host or (f"the archive {self.archive.prefix}" if self.archive is not None else "nothing")
 
     @property
-    def wish(self) -> promotion.Wish:
-        return promotion.Wish(self.enabled, self.token, self.forced)
+    def wish(self) -> promotion.PromotionRequest:
+        return promotion.PromotionRequest(self.enabled, self.token, self.forced)
 
     def upstream(self, env: Environment) -> Upstream:
         """The source as this instance reaches it."""
@@ -158,7 +158,7 @@ class ReplicaConfig:
             secret=str(doc.get("secret") or ""),
             token=str(doc.get("promotion_token") or ""),
             forced=doc.get("promotion") == "forced",
-            archive=ArchiveWish.parse(doc.get("archive")),
+            archive=ArchiveSettings.parse(doc.get("archive")),
         )
 
 
@@ -184,15 +184,15 @@ class ClusterConfig:
     pooler_pause: float | None = None
     """Seconds that a switchover waits for poolers to pause; None: there are none."""
     replica: ReplicaConfig | None = None
-    archive: ArchiveWish | None = None
+    archive: ArchiveSettings | None = None
     archive_ready: bool = False
     """PostgreSQL is started so that archiving can begin, and nothing is archived yet."""
     closed_by: str = ""  # uid of the Restore in place for which clients are refused
     forget: tuple[str, ...] = ()  # Restores in place whose replaced data nobody needs any more, by uid
 
     @property
-    def wish(self) -> Wish:
-        return Wish(self.instances, self.number, self.required, self.nonvoting, self.asynchronous)
+    def wish(self) -> DesiredQuorum:
+        return DesiredQuorum(self.instances, self.number, self.required, self.nonvoting, self.asynchronous)
 
     @property
     def nonvoting(self) -> tuple[str, ...]:
@@ -222,7 +222,7 @@ class ClusterConfig:
                 uid=str(doc.get("uid") or ""),
                 pooler_pause=doc["pooler_pause"] / 1000 if doc.get("pooler_pause") else None,
                 replica=ReplicaConfig.parse(doc.get("replica")),
-                archive=ArchiveWish.parse(doc.get("archive")),
+                archive=ArchiveSettings.parse(doc.get("archive")),
                 archive_ready=bool(doc.get("archive_ready", False)),
                 closed_by=str(doc.get("closed_by") or ""),
                 forget=tuple(map(str, doc.get("forget_replaced") or ())),

@@ -29,7 +29,7 @@ _CREDENTIALS = struct.Struct("iII")  # struct ucred: pid, uid, gid
 class Connection:
     """One connection; `pid` of the process that made it."""
 
-    def __init__(self, control: Control, connection: socket.socket, pid: int) -> None:
+    def __init__(self, control: ControlSocket, connection: socket.socket, pid: int) -> None:
         self.pid = pid
         self._control, self._socket = control, connection
         self._outbox: deque[bytes] = deque()
@@ -105,7 +105,7 @@ class Connection:
         self._socket.close()
 
 
-class Control:
+class ControlSocket:
     """Listens at `path`. `greet` runs for each new connection, `serve` for each message."""
 
     def __init__(

@@ -121,7 +121,7 @@ async def see_clients_off(instance: Instance, others: int) -> None:
     routing, ended = instance.routing, boottime()
     while True:
         now = boottime()
-        facts = departure.Facts(now=now, ended=ended, led_here=routing.led_here(now), others=others)
+        facts = departure.ShutdownFacts(now=now, ended=ended, led_here=routing.led_here(now), others=others)
         if not departure.stays(facts):
             return
         await asyncio.sleep(0.1)

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from matriarch.agent.clock import boottime
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import WalSender
-from matriarch.agent.readers import Readers
-from matriarch.agent.relayed import Relayed
+from matriarch.agent.readers import ReadableReplicas
+from matriarch.agent.relayed import CascadedReplicas
 from matriarch.agent.routing import endpoints
 from matriarch.decide.joining import Joined, joined
 from matriarch.decide.lease import LeaseState
@@ -31,8 +31,8 @@ class Destinations:
     ) -> None:
         self.instance, self.routing = instance, routing
         self._leads, self._due = leads, due
-        self._readable = Readers(instance)
-        self._relayed = Relayed(instance)
+        self._readable = ReadableReplicas(instance)
+        self._relayed = CascadedReplicas(instance)
         self._routed: tuple[frozenset[str], frozenset[str]] | None = None
         self._joined: Joined | None = None
         self._addresses: dict[str, str] = {}

@@ -17,13 +17,13 @@ from typing import Any
 from matriarch.agent import ranwith, upstream
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.config import ClusterConfig
-from matriarch.agent.events import Notices
+from matriarch.agent.events import EventReporter
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import ServerStatus
 from matriarch.agent.rewinds import Rewinds
 from matriarch.decide import doctor as rules
 from matriarch.decide import starved
-from matriarch.decide.doctor import Case, Diagnosis, Remedy, Signs, Source
+from matriarch.decide.doctor import Diagnosis, PrimaryReport, Remedy, RepairHistory, StandbyObservation
 from matriarch.errors import Corrupt, MatriarchError, Unavailable
 from matriarch.postgres.lsn import segment_start
 
@@ -35,7 +35,7 @@ GIVE_UP_AFTER = 60 * SECOND
 """A copy that was decided on and cannot begin for so long is given up, so that this member may vote again."""
 
 
-class Doctor:
+class ReplicaRepair:
     """`again`: attach once more. `stop`: PostgreSQL, for the loop to start. `clone`: a new copy, or Unavailable."""
 
     def __init__(
@@ -48,12 +48,12 @@ class Doctor:
     ) -> None:
         self._instance = instance
         self._again, self._stop, self._clone = again, stop, clone
-        self._notices = Notices(instance)
-        self._signs = Signs(boottime(), "stopped")
+        self._notices = EventReporter(instance)
+        self._signs = StandbyObservation(boottime(), "stopped")
         self._looked_at = 0
         self._asked_at = 0
         self._asking: asyncio.Task[None] | None = None
-        self._source: Source | None = None
+        self._source: PrimaryReport | None = None
         self._well_since = 0
         self._left_out_since = 0
         self._startup = ("", 0.0)  # as last seen to get on: its title, and the seconds that it had computed
@@ -61,7 +61,7 @@ class Doctor:
         self._goal = 0  # the holder's flush at the last answer: what should arrive here
         self._config: ClusterConfig | None = None  # as it was at the last look
         self._decided: tuple[Diagnosis, int] | None = None  # a new copy, since when
-        self._case: Case | None = None
+        self._case: RepairHistory | None = None
         self._said = ""
         self.rewinds = Rewinds()
         self.waits = False  # see Signs
@@ -103,7 +103,7 @@ class Doctor:
         left = rules.start_pause([end for end, led in self._instance.ends if not led], now) / SECOND
         return left if left > 0 else None
 
-    async def _see_well(self, case: Case, now: int) -> None:
+    async def _see_well(self, case: RepairHistory, now: int) -> None:
         if self._signs.server != "standby" or self._signs.no_stream_since:
             self._well_since = 0
             return
@@ -211,7 +211,7 @@ class Doctor:
         holder = lease.holder if lease is not None else None
         if lease is None or holder is None:
             return
-        seen = starved.Seen(
+        seen = starved.StallFacts(
             now=now,
             waits=self._signs.no_stream_since > 0,
             renewed=instance.leases.renewal_seen,
@@ -237,7 +237,7 @@ class Doctor:
 
     async def _ask_holder(self) -> None:
         lease = self._instance.lease
-        found: Source | None = None
+        found: PrimaryReport | None = None
         if lease is not None and lease.holder is not None and lease.holder != self._instance.me:
             found = await upstream.ask(self._instance, lease.holder)
         self._source = found
@@ -245,7 +245,7 @@ class Doctor:
 
     # --- remedies ---------------------------------------------------------------------------------------------
 
-    async def _treat(self, found: Diagnosis, case: Case, now: int) -> float | None:
+    async def _treat(self, found: Diagnosis, case: RepairHistory, now: int) -> float | None:
         instance = self._instance
         treatment = rules.treat(found, case, self._signs, time.time())
         self._tell_state(found, treatment.remedy, treatment.why)
@@ -327,7 +327,7 @@ class Doctor:
         """A copy in place of data that was here is whole."""
         self.rewinds = Rewinds()
         self._instance.ends = []
-        self._signs = Signs(boottime(), "stopped", space=self._instance.space)
+        self._signs = StandbyObservation(boottime(), "stopped", space=self._instance.space)
         with contextlib.suppress(MatriarchError):
             await self._join(done=True)  # another may begin now and not only when the permit ends
         await self._note(rules.clone_finished(await self._known_case(), time.time()))
@@ -341,7 +341,7 @@ class Doctor:
                 await self._join(again=True)
 
     @property
-    def source(self) -> Source | None:
+    def source(self) -> PrimaryReport | None:
         return self._source
 
     @property
@@ -367,13 +367,13 @@ class Doctor:
 
     # --- what is remembered and said --------------------------------------------------------------------------
 
-    async def _known_case(self) -> Case:
+    async def _known_case(self) -> RepairHistory:
         if self._case is None:
             self._case = _parse(await asyncio.to_thread(self._instance.files.doctor))
         self._case = rules.by_now(self._case, time.time())  # each time, for a clock is set right while this runs, too
         return self._case
 
-    async def _note(self, case: Case) -> None:
+    async def _note(self, case: RepairHistory) -> None:
         if case == self._case:
             return
         self._case = case
@@ -399,10 +399,12 @@ class Doctor:
         self._said = said
 
 
-def _parse(doc: dict[str, Any] | None) -> Case:
+def _parse(doc: dict[str, Any] | None) -> RepairHistory:
     """What was written; anything else is a standby that nothing was tried on."""
     try:
         doc = dict(doc or {})
-        return Case(**{**doc, "tried": tuple(doc.get("tried") or ()), "clones": tuple(doc.get("clones") or ())})
+        return RepairHistory(
+            **{**doc, "tried": tuple(doc.get("tried") or ()), "clones": tuple(doc.get("clones") or ())}
+        )
     except (TypeError, ValueError):
-        return Case()
+        return RepairHistory()

@@ -11,7 +11,7 @@ from matriarch.kube.events import Recorder
 log = logging.getLogger(__name__)
 
 
-class Notices:
+class EventReporter:
     """Never fails its caller, and never waits longer than the API's own time limit."""
 
     def __init__(self, instance: Instance) -> None:

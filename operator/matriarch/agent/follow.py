@@ -9,7 +9,7 @@ import logging
 from matriarch.agent import upstream
 from matriarch.agent.ahead import door_of_standby
 from matriarch.agent.clock import SECOND, boottime
-from matriarch.agent.doctor import Doctor
+from matriarch.agent.doctor import ReplicaRepair
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import CloneProgress, RewindResult, ServerStatus
 from matriarch.agent.relay import Relay
@@ -17,9 +17,9 @@ from matriarch.agent.rewinds import Rewinds
 from matriarch.agent.settings import apply_config
 from matriarch.agent.space import park
 from matriarch.agent.transitions import note
-from matriarch.agent.unready import Unready
+from matriarch.agent.unready import OfflineWalPosition
 from matriarch.decide import attach
-from matriarch.decide.doctor import Source
+from matriarch.decide.doctor import PrimaryReport
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.logical import waited_for_if_elected
 from matriarch.decide.member import Member
@@ -46,9 +46,9 @@ class Follower:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self.doctor = Doctor(instance, again=self._again, stop=self._stop_in_turn, clone=self._clone_anew)
+        self.doctor = ReplicaRepair(instance, again=self._again, stop=self._stop_in_turn, clone=self._clone_anew)
         self._relay = Relay(instance)
-        self._unready = Unready(instance)
+        self._unready = OfflineWalPosition(instance)
         self._copies_slots = True  # as it was when it was attached
         self._streamed = boottime()
         self._made_from: Member | None = None  # a clone or rewind of it needs its WAL to become consistent
@@ -163,7 +163,7 @@ class Follower:
         if instance.epoch_heard > lease.epoch:
             instance.reason = f"a peer knows epoch {instance.epoch_heard}, the Lease is at {lease.epoch}"
             return 0.1
-        facts = attach.Facts(
+        facts = attach.AttachFacts(
             me=me,
             position=end or await instance.position(),
             lease=lease,
@@ -372,7 +372,7 @@ class Follower:
             )
         await server.assert_no_tablespaces()
 
-    def _both_fit(self, source: Source | None) -> bool:
+    def _both_fit(self, source: PrimaryReport | None) -> bool:
         """Whether the volume takes the copy beside what is there: as long as it does, a broken copy costs nothing."""
         return source is None or not source.used_bytes or self._instance.space.free_bytes > source.used_bytes
 

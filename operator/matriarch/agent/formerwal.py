@@ -18,7 +18,7 @@ BACKLOG = 2
 """So many finished files may wait for the archive."""
 
 
-class FormerWal:
+class OldTimelineCleanup:
     """`keep` runs beside the loop."""
 
     def __init__(self, instance: Instance) -> None:

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from matriarch.agent.instance import Instance
 from matriarch.decide import frozen
-from matriarch.decide.frozen import KNOCK_EVERY, Knock
+from matriarch.decide.frozen import KNOCK_EVERY, ProbeAttempt
 
 
-class Knocks:
+class ConnectionProbe:
     """To be asked about twice a second. It waits for nothing, and every five seconds PostgreSQL has a connection to
     take, from which nothing comes."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._knock: Knock | None = None
+        self._knock: ProbeAttempt | None = None
         self._begun = 0
 
     def look(self, now: int) -> int:
@@ -27,5 +27,5 @@ class Knocks:
             self._begun = now
             turns = server.turns()  # first, for it may answer at once
             if turns is not None and server.knock():
-                self._knock = Knock(turns, now, now)
+                self._knock = ProbeAttempt(turns, now, now)
         return frozen.frozen_since(self._knock)

@@ -19,13 +19,13 @@ from typing import Any, NoReturn
 
 from matriarch.agent import fuse
 from matriarch.agent.beatcodec import state_of, view_fields
-from matriarch.agent.beatkeys import BeatKeys
+from matriarch.agent.beatkeys import HeartbeatKeys
 from matriarch.agent.clock import MILLISECOND, boottime
 from matriarch.agent.console import Console, refuse
-from matriarch.agent.control import Connection, Control
+from matriarch.agent.control import Connection, ControlSocket
 from matriarch.agent.presence import Presence
 from matriarch.agent.presence_port import PORT as PRESENCE_PORT
-from matriarch.agent.pulse import BEAT, Outgoing, Pulse
+from matriarch.agent.pulse import BEAT, FailureDetector, OutgoingPacket
 from matriarch.agent.turn import on_signals, turn
 from matriarch.agent.wire import MAX_PACKET, PORT, SESSION_BYTES, Context, decode, encode
 from matriarch.decide.election import SUSPECT
@@ -71,9 +71,9 @@ class Heartbeat:
         now = boottime()
         self._console, self._context, self._port = console, settings.context, int(settings.port)
         self._selector = selectors.DefaultSelector()
-        self._keys = BeatKeys(settings.key)
+        self._keys = HeartbeatKeys(settings.key)
         self._read_keys(now)
-        self._pulse = Pulse(os.urandom(SESSION_BYTES), now)
+        self._pulse = FailureDetector(os.urandom(SESSION_BYTES), now)
         self._presence = Presence(
             self._selector,
             heard=lambda: self._pulse.heard(self._presence.instance),
@@ -95,7 +95,7 @@ class Heartbeat:
         self._udp.settimeout(0)
         self._udp.bind((settings.address, self._port))
         self._selector.register(self._udp, selectors.EVENT_READ, self._receive)
-        self._control = Control(
+        self._control = ControlSocket(
             self._selector, console, f"{settings.run}/heartbeat.sock", greet=self._greet, serve=self._serve
         )
         on_signals(self._selector, [(signal.SIGTERM, self._stop), (signal.SIGINT, self._stop)])
@@ -166,7 +166,7 @@ class Heartbeat:
         heard = self._pulse.heard(instance)
         return heard is not None and now - heard >= SUSPECT
 
-    def _send(self, packets: Sequence[Outgoing], now: int) -> None:
+    def _send(self, packets: Sequence[OutgoingPacket], now: int) -> None:
         speaking = self._keys.speaking(now)
         for out in packets:
             key = out.key or speaking

@@ -25,7 +25,7 @@ from matriarch.agent.postgres.facts import ServerStatus
 from matriarch.agent.postgres.server import Server
 from matriarch.agent.routing import Routing
 from matriarch.agent.supervisor_client import SupervisorClient
-from matriarch.decide.election import Sight, Voter
+from matriarch.decide.election import LeaderLiveness, Voter
 from matriarch.decide.frozen import BELIEVED_FOR
 from matriarch.decide.guard import Guard, gives_way, guard_of
 from matriarch.decide.lease import LeaseState, plain
@@ -233,7 +233,7 @@ class Instance:
 
     # --- voting -----------------------------------------------------------------------------------------------
 
-    def sight(self) -> Sight:
+    def sight(self) -> LeaderLiveness:
         """What this member sees of the Lease's holder."""
         lease, view = self.lease, self.view
         assert lease is not None
@@ -245,7 +245,7 @@ class Instance:
         if self._beats_due is None or self._beats_due[:2] != (due, (lease.epoch, holder)):
             # Where nothing was seen before, the heartbeat's own start says since when it listens.
             self._beats_due = (due, (lease.epoch, holder), 0 if self._beats_due is None else now)
-        return Sight(
+        return LeaderLiveness(
             now=now,
             since=self._beats_due[2],
             started=view.started or self.quiet_since,

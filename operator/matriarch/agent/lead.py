@@ -15,11 +15,11 @@ from matriarch.agent.clock import MILLISECOND, SECOND, boottime
 from matriarch.agent.config import ClusterConfig
 from matriarch.agent.destinations import Destinations
 from matriarch.agent.instance import Instance
-from matriarch.agent.leases import Lost
+from matriarch.agent.leases import LeaseChanged
 from matriarch.agent.postgres.facts import WalSender
 from matriarch.agent.postgres.slots import foreign
 from matriarch.agent.settings import apply_config
-from matriarch.agent.streams import Places
+from matriarch.agent.streams import ReplicaAddresses
 from matriarch.agent.voters import Voters
 from matriarch.decide import ageing, leasechanges, lowered
 from matriarch.decide.lease import LeaseState
@@ -92,12 +92,12 @@ class Leadership:
 
         def checked(state: LeaseState) -> LeaseState:
             if state.epoch != epoch or state.holder != instance.me:
-                raise Lost(f"epoch {state.epoch} is held by {state.holder}")
+                raise LeaseChanged(f"epoch {state.epoch} is held by {state.holder}")
             return derive(state)
 
         try:
             await instance.leases.change(checked)
-        except Lost as e:
+        except LeaseChanged as e:
             instance.nudge()
             raise Unavailable(str(e)) from e
 
@@ -238,7 +238,7 @@ class Leadership:
         """Nobody but the cluster's own pods may count as a voter (S7)."""
         if not self._due("foreign", 2.0):
             return
-        places = Places(self.instance.addresses)
+        places = ReplicaAddresses(self.instance.addresses)
         if not foreign(senders, places):
             return
         ended = await self.instance.server.terminate_foreign_walsenders(places)

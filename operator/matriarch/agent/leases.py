@@ -28,7 +28,7 @@ BLIND = 3 * SECOND
 """After the API server was away for so long it says nothing of who renewed meanwhile, or would have."""
 
 
-class Lost(MatriarchError):  # noqa: N818 - reads as the outcome it is
+class LeaseChanged(MatriarchError):  # noqa: N818 - reads as the outcome it is
     """The Lease says something else by now: what was planned on the old one is void."""
 
 
@@ -129,7 +129,7 @@ class Leases:
             raise
         self._answered()
         if manifest is None:
-            raise Lost(f"Lease {self.cluster} does not exist; nobody may lead without it")
+            raise LeaseChanged(f"Lease {self.cluster} does not exist; nobody may lead without it")
         try:
             version = manifest["metadata"]["resourceVersion"]
             if version.isdecimal() and int(version) < before:
@@ -138,9 +138,9 @@ class Leases:
             self.seen(manifest)
             read = leasetext.from_manifest(manifest)
         except ValueError as e:
-            raise Lost(f"Lease {self.cluster} can't be read ({e}); nobody may lead by it") from e
+            raise LeaseChanged(f"Lease {self.cluster} can't be read ({e}); nobody may lead by it") from e
         if self.state is not None and is_older(read.state, self.state):
-            raise Lost(f"Lease {self.cluster} was rolled back to epoch {read.state.epoch}; it is void")
+            raise LeaseChanged(f"Lease {self.cluster} was rolled back to epoch {read.state.epoch}; it is void")
         return read
 
     def _answered(self) -> None:
@@ -188,7 +188,7 @@ class Leases:
             try:
                 written = await self.kube.replace(manifest, timeout=wait)
             except NotFound as e:
-                raise Lost(f"Lease {self.cluster} was deleted") from e
+                raise LeaseChanged(f"Lease {self.cluster} was deleted") from e
             except (Conflict, Unavailable):
                 read = await self._settle(wait, attempt)
                 # That it says what was to be written proves no renewal: it said so before. Only its time does.
@@ -197,7 +197,7 @@ class Leases:
                     return self._won(base, wanted, read.manifest, sent if renewed else None)
                 void = not through_renewals and read.renew_time != base.renew_time
                 if void or plain(read.state) != plain(base.state):
-                    raise Lost(f"Lease {self.cluster} changed: epoch {read.state.epoch} now") from None
+                    raise LeaseChanged(f"Lease {self.cluster} changed: epoch {read.state.epoch} now") from None
                 continue
             return self._won(base, wanted, written, sent)
         raise Unavailable(f"Lease {self.cluster} could not be written in {tries} attempts")
@@ -210,7 +210,7 @@ class Leases:
         """
         known = self.known
         if known is not None:
-            with contextlib.suppress(Lost, ValueError):
+            with contextlib.suppress(LeaseChanged, ValueError):
                 wanted = derive(known.state)
                 if wanted != known.state:
                     return await self.swap(known, wanted, wait=wait)

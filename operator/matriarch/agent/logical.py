@@ -11,7 +11,7 @@ from matriarch.agent.instance import Instance
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.logical import ends_consumers, missing_slots, waited_for, waited_for_after
 from matriarch.decide.member import Member
-from matriarch.decide.voters import Change
+from matriarch.decide.voters import VoterChange
 from matriarch.errors import MatriarchError, Refused, Unavailable
 from matriarch.postgres.conninfo import slot_name
 
@@ -22,7 +22,7 @@ COPIES_WAIT = 10 * SECOND
 """A planned switchover waits so long for the heir's copies of logical slots."""
 
 
-class Consumers:
+class LogicalConsumers:
     """What consumers of logical slots wait for, during one leadership."""
 
     def __init__(self, instance: Instance, lease: LeaseState) -> None:
@@ -44,7 +44,7 @@ class Consumers:
         await self._set(wanted)
         self._again_at = 0
 
-    async def before(self, change: Change, streaming: Collection[Member]) -> None:
+    async def before(self, change: VoterChange, streaming: Collection[Member]) -> None:
         """The list comes before the names, as every rule that becomes stricter; the barrier that follows covers both.
 
         Raises Unavailable when a consumer under an older list is left: then the Lease must not follow.

@@ -133,7 +133,7 @@ class Loop:
         }
         return await acts[step.kind]()
 
-    async def _facts(self) -> role.Facts:
+    async def _facts(self) -> role.RoleFacts:
         instance = self._instance
         if instance.server_role == "starting":
             await instance.look()
@@ -145,7 +145,7 @@ class Loop:
                 data = await self._data()
         await self._see_outdated(data)
         config = instance.config
-        return role.Facts(
+        return role.RoleFacts(
             instance=instance.env.instance,
             me=instance.me,
             data=data,
@@ -187,7 +187,7 @@ class Loop:
             # WAL before the last checkpoint may be gone in order.
             past = lease.wal is None or lease.wal.lsn <= control.checkpoint
             reaches = past or (lease.wal is not None and await instance.server.reaches(lease.wal.lsn))
-            found = outdated.why(outdated.Facts(lease, timeline, reaches))
+            found = outdated.why(outdated.VolumeFacts(lease, timeline, reaches))
         if found != instance.outdated:
             instance.outdated = found
             log.warning("%s", found or "the volume's age does not matter any more")

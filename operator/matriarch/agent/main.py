@@ -13,13 +13,13 @@ from collections.abc import Coroutine
 
 from matriarch.agent import candidate, departure, sites, stepdown, unheard
 from matriarch.agent.api import Api
-from matriarch.agent.archiving import Archiving
+from matriarch.agent.archiving import ArchiverProcess
 from matriarch.agent.canary import Canary
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.clockjump import watch_clock
 from matriarch.agent.config import ClusterConfig, Environment
-from matriarch.agent.events import Notices
-from matriarch.agent.formerwal import FormerWal
+from matriarch.agent.events import EventReporter
+from matriarch.agent.formerwal import OldTimelineCleanup
 from matriarch.agent.heartbeat_client import HeartbeatClient
 from matriarch.agent.instance import Instance
 from matriarch.agent.leases import Leases
@@ -32,10 +32,10 @@ from matriarch.agent.postgres.server import Server
 from matriarch.agent.pulse import MISSED
 from matriarch.agent.renewals import keep_renewing
 from matriarch.agent.replaced import ReplacedData
-from matriarch.agent.reserve import Reserve
+from matriarch.agent.reserve import Ballast
 from matriarch.agent.rhythm import TURN, rest
 from matriarch.agent.routing import Routing
-from matriarch.agent.space import Volume
+from matriarch.agent.space import DiskSpaceMonitor
 from matriarch.agent.summarizer import Summarizer
 from matriarch.agent.supervisor_client import ProcessExit, SupervisorClient, TerminationRequested
 from matriarch.agent.tls import Tls
@@ -85,7 +85,7 @@ class Agent:
         self.work.add(task)
         task.add_done_callback(self.work.discard)
 
-    def _won(self, won: candidate.Won) -> None:
+    def _won(self, won: candidate.ElectionResult) -> None:
         self.loop.holder.won = won
         self.instance.nudge()
 
@@ -95,7 +95,7 @@ class Agent:
         instance.kept_data = await _kept(instance)  # before anybody can ask: who keeps nothing may be deleted
         await self.api.start()
         loop = asyncio.create_task(self.loop.run())
-        archiving = Archiving(instance)
+        archiving = ArchiverProcess(instance)
         jobs = {
             "watch of the Lease": lambda: watch_lease(instance),
             "watch of the configuration": lambda: watch_config(instance),
@@ -111,9 +111,9 @@ class Agent:
             "designated primary": lambda: sites.keep_designated(instance),
             "archive of the source": self.loop.source_archive.keep,
             "archive": archiving.keep,
-            "room of the volume": Volume(instance, Reserve(), Notices(instance)).keep,
+            "room of the volume": DiskSpaceMonitor(instance, Ballast(), EventReporter(instance)).keep,
             "replaced data": ReplacedData(instance).keep,
-            "WAL of former timelines": FormerWal(instance).keep,
+            "WAL of former timelines": OldTimelineCleanup(instance).keep,
             "WAL summarizer": Summarizer(instance).keep,
         }
         tasks = [asyncio.create_task(restarting(name, work)) for name, work in jobs.items()]  # type: ignore[arg-type]
@@ -174,7 +174,7 @@ class Agent:
         while True:
             await instance.heartbeat.next_view(wait)
             self.elect_now.clear()
-            answer = candidate.suspicion(instance, others_answering=1)
+            answer = candidate.should_start_election(instance, others_answering=1)
             wait = candidate.next_look(answer, leads=instance.is_holder)
             if instance.is_holder and instance.lease and instance.answering(MISSED) < len(instance.lease.voters):
                 instance.nudge()  # its stream may have ended
@@ -188,14 +188,14 @@ class Agent:
             try:
                 if await unheard.only_beats_are_lost(instance):
                     instance.warnings["heartbeats"] = unheard.message(instance)
-                    raise candidate.NotNow(instance.warnings["heartbeats"], 1.0)
-                won = await candidate.stand(instance)
+                    raise candidate.ElectionDeferred(instance.warnings["heartbeats"], 1.0)
+                won = await candidate.run_election(instance)
                 if won is not None:
                     self._won(won)
                     failures = 0
                     continue
                 pause = 0.3
-            except candidate.NotNow as e:
+            except candidate.ElectionDeferred as e:
                 log.info("no election now: %s", e)
                 instance.refusal, pause = str(e), e.wait
             except (Unavailable, MatriarchError) as e:
@@ -252,7 +252,7 @@ class Agent:
 
 async def connect(env: Environment) -> tuple[Instance, Tls]:
     """Everything that the agent stands on. Raises MatriarchError when the pod lacks something."""
-    reserve = Reserve()
+    reserve = Ballast()
     postgres_files.RESERVE = reserve
     files = await asyncio.to_thread(MemberFiles, reserve=reserve)
     supervisor = await SupervisorClient.connect()

@@ -17,8 +17,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from matriarch.agent.reserve import Reserve
-from matriarch.agent.volumecopy import VolumeCopy
+from matriarch.agent.reserve import Ballast
+from matriarch.agent.volumecopy import BackgroundFileWriter
 from matriarch.errors import Corrupt, Refused
 
 FOLDER = Path("/var/lib/matriarch/member")
@@ -43,13 +43,13 @@ class Incarnation:
 class MemberFiles:
     """The member's files in `folder`, which is made when it is absent (its parent must exist)."""
 
-    def __init__(self, folder: Path = FOLDER, reserve: Reserve | None = None) -> None:
+    def __init__(self, folder: Path = FOLDER, reserve: Ballast | None = None) -> None:
         self.folder = folder
         self._reserve = reserve
         self._epochs = threading.Lock()
-        self._lease_copy = VolumeCopy("the Lease", self.write_lease)
-        self._config_copy = VolumeCopy("the configuration", self.write_config)
-        self._settings_copy = VolumeCopy("PostgreSQL's settings", self.write_settings)
+        self._lease_copy = BackgroundFileWriter("the Lease", self.write_lease)
+        self._config_copy = BackgroundFileWriter("the configuration", self.write_config)
+        self._settings_copy = BackgroundFileWriter("PostgreSQL's settings", self.write_settings)
         if not folder.is_dir():
             folder.mkdir(mode=0o700)
             _fsync_folder(folder.parent)

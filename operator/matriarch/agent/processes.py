@@ -88,7 +88,7 @@ def reap() -> tuple[list[tuple[int, int]], bool]:
         ended.append((pid, os.waitstatus_to_exitcode(status)))
 
 
-class Helper:
+class ManagedProcess:
     """A process of our own that is started again whenever it ends or says nothing for `silence`: heartbeat, agent."""
 
     def __init__(self, name: str, *, longest_pause: int, silence: int) -> None:

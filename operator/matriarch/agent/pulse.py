@@ -57,7 +57,7 @@ class Peer:
 
 
 @dataclass(frozen=True, slots=True)
-class Outgoing:
+class OutgoingPacket:
     """`packet` for `address`; `key`: the one to use, None for the current one."""
 
     packet: Packet
@@ -65,7 +65,7 @@ class Outgoing:
     key: bytes | None = None
 
 
-class Pulse:
+class FailureDetector:
     """One process's memory. `session` must be random and new for each process."""
 
     def __init__(self, session: bytes, started: int) -> None:
@@ -126,7 +126,7 @@ class Pulse:
         ages = _MISSED if beats else _SILENT
         return peer.heard + ages[peer.missed] if peer.heard is not None and peer.missed < len(ages) else None
 
-    def tick(self, now: int) -> list[Outgoing]:
+    def tick(self, now: int) -> list[OutgoingPacket]:
         for peer in self._peers.values():
             while (at := self._told_at(peer)) is not None and now >= at:
                 peer.missed += 1
@@ -150,7 +150,7 @@ class Pulse:
         # A beat wakes both at one instant: not both are early, or each would answer the other as well.
         return _last_word(peer) + PROBE - (_EARLY if state.me.instance < peer.instance else 0)
 
-    def receive(self, packet: Packet, address: str, key: bytes, now: int) -> list[Outgoing]:
+    def receive(self, packet: Packet, address: str, key: bytes, now: int) -> list[OutgoingPacket]:
         """An authentic packet that came from `address`, protected with `key`."""
         state = self._state
         if state is None or packet.receiver != state.me.instance or packet.sender == state.me.instance:
@@ -178,7 +178,7 @@ class Pulse:
             goes_on = packet.epoch == self._granted_epoch and now < (self._granted_until or 0)
             self.changed = self.changed or not goes_on
             self._granted_until, self._granted_epoch = now + T_FENCE, packet.epoch
-        return [Outgoing(self._packet(state, Kind.ANSWER, peer, granted=granted), address, key)]
+        return [OutgoingPacket(self._packet(state, Kind.ANSWER, peer, granted=granted), address, key)]
 
     def view(self, sequence: int) -> HeartbeatView:
         """Without presence, which `presence.py` knows."""
@@ -249,13 +249,13 @@ class Pulse:
 
     def _challenge(
         self, state: HeartbeatState, peer: Peer, packet: Packet, *, now: int, to: tuple[str, bytes]
-    ) -> list[Outgoing]:
+    ) -> list[OutgoingPacket]:
         """Not known to be fresh: nothing of it counts, and the answer lets its sender prove itself."""
         if now < peer.challenged + _CHALLENGE:
             return []
         peer.challenged = now
         answer = self._packet(state, Kind.ANSWER, peer, echo=(packet.session, packet.number))
-        return [Outgoing(answer, *to)]
+        return [OutgoingPacket(answer, *to)]
 
     def _learn(self, peer: Peer, packet: Packet, now: int) -> None:
         news = packet.promised > peer.promised or packet.fenced > peer.fenced or packet.epoch > peer.epoch
@@ -266,16 +266,16 @@ class Pulse:
         peer.fenced = max(peer.fenced, packet.fenced)
         peer.epoch = max(peer.epoch, packet.epoch)
 
-    def _beat(self, state: HeartbeatState, peer: Peer, now: int) -> Outgoing:
+    def _beat(self, state: HeartbeatState, peer: Peer, now: int) -> OutgoingPacket:
         packet = self._packet(state, Kind.BEAT, peer)
         peer.sent[packet.number] = (now, state.epoch)
         if len(peer.sent) > _REMEMBERED:
             peer.sent.popitem(last=False)
-        return Outgoing(packet, peer.address)
+        return OutgoingPacket(packet, peer.address)
 
-    def _probe(self, state: HeartbeatState, peer: Peer, now: int) -> Outgoing:
+    def _probe(self, state: HeartbeatState, peer: Peer, now: int) -> OutgoingPacket:
         peer.probed = now
-        return Outgoing(self._packet(state, Kind.PROBE, peer), peer.address)
+        return OutgoingPacket(self._packet(state, Kind.PROBE, peer), peer.address)
 
     def _packet(
         self,

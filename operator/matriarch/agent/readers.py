@@ -21,7 +21,7 @@ ASK_EVERY = SECOND
 ASK_WITHIN = 1.0  # seconds
 
 
-class Readers:
+class ReadableReplicas:
     """What a primary knows of its replicas' doors."""
 
     def __init__(self, instance: Instance) -> None:

@@ -26,9 +26,11 @@ class Relay:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._way = relay.Way()
+        self._way = relay.RelayState()
         self._name = ""
-        self._told: tuple[relay.Told, int, int] | None = None  # when it was asked, and how far the WAL here reached
+        self._told: tuple[relay.RelayStatus, int, int] | None = (
+            None  # when it was asked, and how far the WAL here reached
+        )
         self._asked_at = 0
         self._asking: asyncio.Task[None] | None = None
 
@@ -36,7 +38,7 @@ class Relay:
         """Of a replica that does not cascade nothing is decided."""
         instance, now = self._instance, boottime()
         if instance.config is None or not instance.cascades:
-            self._way, self._told = relay.Way(), None
+            self._way, self._told = relay.RelayState(), None
             return
         own = instance.env.instance
         name = relay.chosen(instance.config.cascading[own], own, lease, self._name)
@@ -47,7 +49,7 @@ class Relay:
         before = self._way
         self._way = relay.after(
             before,
-            relay.Look(
+            relay.RelayObservation(
                 now=now,
                 lease=lease,
                 told=told[0] if told is not None else None,
@@ -87,7 +89,9 @@ class Relay:
         try:
             said = await self._instance.peers.get(name, "/v1/status")
             member = Member(name, str(said["incarnation"]))
-            told = relay.Told(member, int(said["epoch"]), str(said.get("upstream") or ""), parse_lsn(said["lsn"]))
+            told = relay.RelayStatus(
+                member, int(said["epoch"]), str(said.get("upstream") or ""), parse_lsn(said["lsn"])
+            )
         except (Unavailable, Refused, KeyError, ValueError):
             return  # what it said before counts for a moment
         if name == self._name:

@@ -32,7 +32,7 @@ class _Heard:
     caught_up: bool  # once, in this epoch: as PostgreSQL says "streaming" of one that got so far
 
 
-class Relayed:
+class CascadedReplicas:
     """Of one epoch."""
 
     def __init__(self, instance: Instance) -> None:

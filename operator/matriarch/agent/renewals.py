@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
-from matriarch.agent.leases import Lost
+from matriarch.agent.leases import LeaseChanged
 from matriarch.agent.rhythm import next_turn
 from matriarch.decide.guard import guard_of
 from matriarch.decide.lease import LeaseState
@@ -109,7 +109,7 @@ async def keep_renewing(instance: Instance) -> None:
         try:
             await instance.leases.renew(no_voters=no_voters, wal=wal, wait=1.0)
             await instance.sync_beats()
-        except Lost as e:
+        except LeaseChanged as e:
             log.info("renewal: %s", e)
             instance.nudge()
         except MatriarchError as e:

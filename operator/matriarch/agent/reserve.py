@@ -22,7 +22,7 @@ CRUMB = 1 << 20  # bytes
 TRIES = 3
 
 
-class Reserve:
+class Ballast:
     """Two files on `volume`, outside of PGDATA. All methods wait for the disk."""
 
     def __init__(self, volume: Path = VOLUME) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from matriarch.agent.clock import SECOND, boottime
-from matriarch.agent.postgres.copying import Copying
+from matriarch.agent.postgres.copying import Cloning
 from matriarch.agent.postgres.facts import RewindResult
 from matriarch.errors import Unavailable
 from matriarch.postgres.conninfo import Upstream
@@ -31,7 +31,7 @@ class Rewinds:
     def failed(self) -> bool:
         return self.failures >= FAILURES
 
-    async def may_begin(self, server: Copying, source: Upstream) -> bool:
+    async def may_begin(self, server: Cloning, source: Upstream) -> bool:
         """Whether the source is ready for one. To be asked while the server runs, which goes on where it is not."""
         try:
             why = await server.awaits_checkpoint(source)

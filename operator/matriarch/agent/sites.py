@@ -16,7 +16,7 @@ from pathlib import Path
 from matriarch.agent import configread, poolers
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
-from matriarch.agent.leases import Lost, new_nonce
+from matriarch.agent.leases import LeaseChanged, new_nonce
 from matriarch.agent.postgres.facts import ServerStatus
 from matriarch.agent.rhythm import rest
 from matriarch.agent.sourcearchive import SourceArchive
@@ -52,7 +52,7 @@ async def change(instance: Instance, derive: Derive) -> LeaseState:
 
     def checked(state: LeaseState) -> LeaseState:
         if state.mode != "follow" or state.holder != me:
-            raise Lost(f"epoch {state.epoch} is {state.mode}, held by {state.holder}")
+            raise LeaseChanged(f"epoch {state.epoch} is {state.mode}, held by {state.holder}")
         return derive(state)
 
     return await instance.leases.change(checked)
@@ -74,7 +74,7 @@ async def promotes(instance: Instance, status: ServerStatus, archive: SourceArch
     wish = config.replica.wish
     rest_of_archive = archive.unfinished(status, wanted=wish.forced and not wish.enabled)
     own = authorities(instance.server.paths.secret) if wish.token else ()
-    here = promotion.Facts(lease, wish, status.position, status.replayed_lsn, rest_of_archive, own)
+    here = promotion.PromotionFacts(lease, wish, status.position, status.replayed_lsn, rest_of_archive, own)
     found = promotion.verdict(here)
     if found.kind != "promote":
         if found.kind != "none":
@@ -100,7 +100,7 @@ async def promotes(instance: Instance, status: ServerStatus, archive: SourceArch
         looked = await instance.look()
         if base.state.holder != instance.me or looked is None:
             return False
-        here = promotion.Facts(base.state, wish, position, looked.replayed_lsn, authorities=own)
+        here = promotion.PromotionFacts(base.state, wish, position, looked.replayed_lsn, authorities=own)
         found = promotion.verdict(here)
         if found.kind != "promote":
             return False
@@ -108,7 +108,7 @@ async def promotes(instance: Instance, status: ServerStatus, archive: SourceArch
         wanted = following.promoted(base.state, epoch, position, new_nonce(), found.token)
         try:
             await instance.leases.swap(base, wanted)
-        except Lost as e:
+        except LeaseChanged as e:
             raise Unavailable(str(e)) from e
         await keep_promise(instance, epoch)  # nobody may win this member for an epoch below the one that it leads
     instance.site.clear()
@@ -199,7 +199,7 @@ class Demotion:
                 epoch = next_epoch(base.state, instance.promised, heard)
                 await instance.leases.swap(base, following.demoted(base.state, epoch, token, new_nonce()))
                 await instance.disarm()
-        except (Lost, ValueError) as e:
+        except (LeaseChanged, ValueError) as e:
             raise Unavailable(f"this cluster could not be demoted: {e}") from e
         finally:
             stopping.close()
@@ -353,7 +353,7 @@ async def hand_on(instance: Instance, to: Member) -> None:
         state = await change(instance, named)
     except BaseException as e:  # whatever it is: one that is said to run refuses every other
         instance.switchover |= {"state": "aborted", "message": str(e) or repr(e)}
-        if isinstance(e, (Lost, ValueError, MatriarchError)):
+        if isinstance(e, (LeaseChanged, ValueError, MatriarchError)):
             raise Unavailable(str(e)) from e
         raise
     instance.switchover["state"] = "done"
@@ -369,12 +369,12 @@ async def take_place(instance: Instance) -> None:
         if s.holder == me:
             return s
         if s.mode != "follow" or s.holder is None or s.holder.instance != me.instance:
-            raise Lost(f"epoch {s.epoch} is {s.mode}, held by {s.holder}")
+            raise LeaseChanged(f"epoch {s.epoch} is {s.mode}, held by {s.holder}")
         return following.designated(s, me, next_epoch(s, instance.promised, instance.promise_heard), new_nonce())
 
     try:
         await instance.leases.change(named)
-    except Lost as e:
+    except LeaseChanged as e:
         raise Unavailable(str(e)) from e
 
 
@@ -407,7 +407,7 @@ async def _stand(instance: Instance) -> None:
     me, config = instance.me, instance.config
     if me is None or config is None:
         return
-    facts = designation.Facts(me, base.state, _silent(instance), standbys, dict(config.priorities))
+    facts = designation.DesignationFacts(me, base.state, _silent(instance), standbys, dict(config.priorities))
     if not designation.stands(facts):
         return
     epoch = next_epoch(base.state, instance.promised, instance.promise_heard)

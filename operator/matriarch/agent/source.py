@@ -18,9 +18,9 @@ from matriarch.agent import sites
 from matriarch.agent.cascade import Cascade
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.config import ReplicaConfig
-from matriarch.agent.events import Notices
+from matriarch.agent.events import EventReporter
 from matriarch.agent.instance import Instance
-from matriarch.agent.leases import Lost, new_nonce
+from matriarch.agent.leases import LeaseChanged, new_nonce
 from matriarch.agent.postgres.facts import CloneProgress, ServerStatus
 from matriarch.agent.rewinds import Rewinds
 from matriarch.agent.settings import apply_config
@@ -57,7 +57,7 @@ class SourceFollower:
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self.archive = SourceArchive(instance)
-        self._says: source.Source | None = None  # the newest word of the source, None while it does not answer
+        self._says: source.SourceStatus | None = None  # the newest word of the source, None while it does not answer
         self._by_archive = False  # that word is what the archive shows
         self._away = ""  # why the server itself says nothing
         self._error = ""
@@ -150,7 +150,7 @@ class SourceFollower:
             f"{instance.env.instance}: the source has more {', '.join(lacks)}, so replay is paused; remedy: restart."
         )
         log.warning("%s", message)
-        await Notices(instance).warn("ReplicaRepair", message)
+        await EventReporter(instance).warn("ReplicaRepair", message)
         await self._stop()
         return True
 
@@ -190,7 +190,7 @@ class SourceFollower:
         except MatriarchError as e:
             self._says, self._error = None, str(e)
 
-    async def _identify(self) -> source.Source:
+    async def _identify(self) -> source.SourceStatus:
         """By the server's own word, or by what the archive shows. Raises Unavailable."""
         self._by_archive, away = False, ""
         if self._config().host:
@@ -287,7 +287,7 @@ class SourceFollower:
     async def _change(self, derive: sites.Derive) -> None:
         try:
             await sites.change(self._instance, derive)
-        except Lost as e:
+        except LeaseChanged as e:
             raise Unavailable(str(e)) from e
 
     # --- copies -----------------------------------------------------------------------------------------------
@@ -350,7 +350,7 @@ class SourceFollower:
             await instance.leases.change(
                 lambda s: following.bootstrapped(s, me, says.system_identifier, says.line, new_nonce())
             )
-        except (Lost, ValueError) as e:
+        except (LeaseChanged, ValueError) as e:
             raise Unavailable(str(e)) from e
         self._made = True
 

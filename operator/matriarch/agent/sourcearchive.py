@@ -19,17 +19,17 @@ from dataclasses import replace
 from pathlib import Path
 
 from matriarch.agent.archiving import config_for
-from matriarch.agent.config import ArchiveWish
+from matriarch.agent.config import ArchiveSettings
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres import files
 from matriarch.agent.postgres.base import DISK
 from matriarch.agent.postgres.facts import CloneProgress, ServerStatus
 from matriarch.agent.rhythm import rest
 from matriarch.archive.config import ENVIRONMENT, MIB, ArchiveConfig
-from matriarch.archive.report import TrailReport
+from matriarch.archive.report import FollowerReport
 from matriarch.backup.jsonclass import decode
 from matriarch.decide import trail
-from matriarch.decide.source import Source, copied_anew, verdict
+from matriarch.decide.source import SourceStatus, copied_anew, verdict
 from matriarch.errors import MatriarchError, Unavailable
 from matriarch.postgres.timeline import Switch
 
@@ -49,15 +49,15 @@ class SourceArchive:
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self._process: asyncio.subprocess.Process | None = None
-        self._wish: ArchiveWish | None = None
-        self._told: TrailReport | None = None
+        self._wish: ArchiveSettings | None = None
+        self._told: FollowerReport | None = None
         self._told_at = 0.0
         self._asked = 0.0  # since when a promotion is asked for
         self._closed = False
         self._read_ahead = True  # an earlier agent's reader may have left some
 
     @property
-    def wish(self) -> ArchiveWish | None:
+    def wish(self) -> ArchiveSettings | None:
         """The archive that the spec names."""
         config = self._instance.config
         return config.replica.archive if config is not None and config.replica is not None else None
@@ -78,7 +78,7 @@ class SourceArchive:
         return f"{CLIENT} --socket {self._socket} --timeout 30 fetch %f %p 2>/dev/null || exit 1"
 
     @property
-    def told(self) -> TrailReport | None:
+    def told(self) -> FollowerReport | None:
         """What its reader said last; None while it says nothing."""
         return self._told if time.monotonic() - self._told_at < 3 * ANSWER else None
 
@@ -96,12 +96,12 @@ class SourceArchive:
             )
         return told.error
 
-    def source(self) -> Source | None:
+    def source(self) -> SourceStatus | None:
         """The source as its archive shows it; None while that is not known."""
         told, system = self.told, self._instance.system_identifier
         if told is None or not told.timeline or not system:
             return None
-        return Source(system, told.timeline, tuple(Switch(*s) for s in told.line))
+        return SourceStatus(system, told.timeline, tuple(Switch(*s) for s in told.line))
 
     # --- the reader -------------------------------------------------------------------------------------------
 
@@ -158,13 +158,13 @@ class SourceArchive:
                 process.kill()
             await process.wait()
 
-    async def _speak(self, line: str) -> TrailReport:
+    async def _speak(self, line: str) -> FollowerReport:
         try:
             async with asyncio.timeout(ANSWER):
                 reader, writer = await asyncio.open_unix_connection(self._socket, limit=_LINE)
                 try:
                     writer.write(f"{line}\n".encode())
-                    self._told = decode(TrailReport, json.loads(await reader.readline()))
+                    self._told = decode(FollowerReport, json.loads(await reader.readline()))
                 finally:
                     writer.close()
         except (OSError, ValueError, TimeoutError) as error:
@@ -185,13 +185,13 @@ class SourceArchive:
         self._asked = self._asked or now
         told, since = self.told, now - self._asked
         if told is None:
-            return trail.rest(trail.Rest(streams, since, failing=since))
+            return trail.rest(trail.FollowerProgress(streams, since, failing=since))
         says, ended = self.source(), told.ended
         found = verdict(status.position, lease, says, says.system_identifier).kind if says is not None else "attach"
         if found != "attach":  # PostgreSQL gets nothing more from there, so the reader never comes to an end
             ended = told.looked if found == "wait" else None
         return trail.rest(
-            trail.Rest(
+            trail.FollowerProgress(
                 streams,
                 since,
                 ended=None if ended is None else ended + now - self._told_at,
@@ -254,7 +254,7 @@ class SourceArchive:
         finally:
             self._asked = 0.0  # the reader was stopped meanwhile, which is no outage
 
-    def _config(self, wish: ArchiveWish) -> ArchiveConfig:
+    def _config(self, wish: ArchiveSettings) -> ArchiveConfig:
         paths = self._instance.server.paths
         return replace(
             config_for(self._instance, wish, self._socket, str(paths.source_store)),

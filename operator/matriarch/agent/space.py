@@ -14,9 +14,9 @@ from typing import Any, TypeVar
 
 from matriarch.agent import stepdown
 from matriarch.agent.clock import SECOND, boottime
-from matriarch.agent.events import Notices
+from matriarch.agent.events import EventReporter
 from matriarch.agent.instance import Instance
-from matriarch.agent.reserve import Reserve
+from matriarch.agent.reserve import Ballast
 from matriarch.agent.rhythm import rest
 from matriarch.decide import space as rules
 from matriarch.decide.space import Space
@@ -31,10 +31,10 @@ HAND_OVER_EVERY = 60 * SECOND
 ENDED_WITHIN = 300 * SECOND
 
 
-class Volume:
+class DiskSpaceMonitor:
     """`keep` runs beside the loop: a disk that hangs holds up nobody else."""
 
-    def __init__(self, instance: Instance, reserve: Reserve, notices: Notices) -> None:
+    def __init__(self, instance: Instance, reserve: Ballast, notices: EventReporter) -> None:
         self._instance = instance
         self._reserve = reserve
         self._notices = notices

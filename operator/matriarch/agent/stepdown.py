@@ -14,7 +14,7 @@ from itertools import pairwise
 from matriarch.agent import ahead, lastsegment, poolers, sites
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
-from matriarch.agent.leases import Lost
+from matriarch.agent.leases import LeaseChanged
 from matriarch.agent.logical import await_copies
 from matriarch.agent.summarizer import quiet
 from matriarch.agent.transitions import note
@@ -330,7 +330,7 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
                     if clean is not None:  # without a deadline by now: it is shorter than what this may take
                         await _see_ended(instance, lease)
         instance.switchover["state"] = "done"
-    except (Lost, ValueError, OSError) as e:
+    except (LeaseChanged, ValueError, OSError) as e:
         instance.switchover |= {"state": "aborted", "message": str(e)}
         raise Unavailable(str(e)) from e
     except BaseException as e:  # whatever it is: one that is said to run refuses every other

@@ -11,11 +11,11 @@ from collections.abc import Awaitable
 from contextlib import ExitStack
 
 from matriarch.agent import configread, ranwith, stepdown, summarizer
-from matriarch.agent.candidate import Won
+from matriarch.agent.candidate import ElectionResult
 from matriarch.agent.clock import MILLISECOND, boottime
 from matriarch.agent.instance import Instance
 from matriarch.agent.lead import Leadership
-from matriarch.agent.leases import Lost, new_nonce
+from matriarch.agent.leases import LeaseChanged, new_nonce
 from matriarch.agent.postgres.facts import Promotion
 from matriarch.agent.settings import apply_anew, apply_config
 from matriarch.agent.sites import Demotion
@@ -42,7 +42,7 @@ class Holder:
         self._instance = instance
         self._demotion = Demotion(instance)
         self.leadership: Leadership | None = None
-        self.won: Won | None = None
+        self.won: ElectionResult | None = None
 
     async def reclaim(self) -> float:
         instance = self._instance
@@ -50,13 +50,13 @@ class Holder:
 
         def again(state: LeaseState) -> LeaseState:
             if state.holder != instance.me:
-                raise Lost(f"epoch {state.epoch} is held by {state.holder}")
+                raise LeaseChanged(f"epoch {state.epoch} is held by {state.holder}")
             return leasechanges.reclaimed(state, heard, new_nonce())
 
         async with instance.control:
             try:
                 state = await instance.leases.change(again)
-            except Lost as e:
+            except LeaseChanged as e:
                 raise Unavailable(str(e)) from e
             await keep_promise(instance, state.epoch)  # nobody may win this member for the epoch it leads
         if instance.switchover.get("state") in ("running", "done"):
@@ -236,10 +236,10 @@ class Holder:
             wanted = leasechanges.heir_takes(base.state, epoch, position, new_nonce())
             try:
                 await instance.leases.swap(base, wanted)
-            except Lost as e:
+            except LeaseChanged as e:
                 raise Unavailable(str(e)) from e
             await instance.server.cut_stream()
-        self.won = Won(epoch, 0, base.state.holder if instance.holder_ends == seen.epoch else None)
+        self.won = ElectionResult(epoch, 0, base.state.holder if instance.holder_ends == seen.epoch else None)
         return 0.0
 
     async def depose(self) -> float:

@@ -19,7 +19,7 @@ def streams_of(senders: Iterable[WalSender], flushed: int) -> list[Stream]:
     ]
 
 
-class Places(Mapping[str, str]):
+class ReplicaAddresses(Mapping[str, str]):
     """From where each application name may stream: any incarnation of an instance, from that instance's Pod."""
 
     def __init__(self, addresses: Mapping[str, str]) -> None:

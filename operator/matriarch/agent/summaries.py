@@ -19,7 +19,7 @@ PAUSE = 300.0
 """Seconds after a question without an answer."""
 
 
-class Summaries:
+class SummarizerLag:
     """`ask` gives bytes, or None where the summarizer is off; raises Unavailable when there is no answer."""
 
     def __init__(self, ask: Callable[[], Awaitable[int | None]], clock: Callable[[], float] = time.monotonic) -> None:

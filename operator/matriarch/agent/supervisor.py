@@ -27,9 +27,9 @@ from typing import Any, NoReturn
 from matriarch.agent import fuse, processes
 from matriarch.agent.clock import MILLISECOND, SECOND, boottime
 from matriarch.agent.console import Console, refuse
-from matriarch.agent.control import Connection, Control
+from matriarch.agent.control import Connection, ControlSocket
 from matriarch.agent.presence_port import PORT, PresencePort
-from matriarch.agent.processes import Helper
+from matriarch.agent.processes import ManagedProcess
 from matriarch.agent.turn import on_signals, turn
 from matriarch.postgres.volumelock import VolumeLock
 
@@ -86,8 +86,8 @@ class Supervisor:
         self._ending_since = 0
         self._told_staying = 0
         # a hung heartbeat is replaced in time for the new one to hear voters before the deadline
-        self._heartbeat = Helper("heartbeat", longest_pause=SECOND, silence=600 * MILLISECOND)
-        self._agent = Helper("agent", longest_pause=5 * SECOND, silence=30 * SECOND)
+        self._heartbeat = ManagedProcess("heartbeat", longest_pause=SECOND, silence=600 * MILLISECOND)
+        self._agent = ManagedProcess("agent", longest_pause=5 * SECOND, silence=30 * SECOND)
         self._postgres: int | None = None
         self._last_exit: dict[str, Any] | None = None
         self._orphaned: set[int] = set()  # sessions of agents that died: their tools go with them
@@ -104,7 +104,7 @@ class Supervisor:
         family = socket.AF_INET6 if settings.ipv6 else socket.AF_INET
         self._presence = PresencePort(self._selector, console, family, int(settings.port))
         self._lock = VolumeLock(settings.lock)
-        self._control = Control(
+        self._control = ControlSocket(
             self._selector, console, f"{settings.run}/supervisor.sock", greet=self._greet, serve=self._serve
         )
         on_signals(

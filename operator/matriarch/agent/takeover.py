@@ -8,13 +8,13 @@ from typing import Any
 
 from matriarch.agent.clock import boottime
 from matriarch.agent.instance import Instance
-from matriarch.agent.leases import Lost, new_nonce
+from matriarch.agent.leases import LeaseChanged, new_nonce
 from matriarch.agent.voting import keep_promise
 from matriarch.decide import leasechanges, takeover
 from matriarch.decide.election import next_epoch
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
-from matriarch.decide.takeover import Other
+from matriarch.decide.takeover import OtherInstance
 from matriarch.errors import Refused, Unavailable
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.postgres.timeline import WalPosition
@@ -38,7 +38,9 @@ async def take_over(instance: Instance, epoch: int) -> int:
     async with instance.control:
         position = await instance.position() if instance.server_role == "standby" else WalPosition(0, 0)
         old = bool(instance.outdated)
-        facts = takeover.Facts(epoch, me, base.state, position, _silent(instance), others, _unable(instance), old)
+        facts = takeover.TakeoverFacts(
+            epoch, me, base.state, position, _silent(instance), others, _unable(instance), old
+        )
         if why := takeover.refusal(facts):
             raise Refused(why, reason="NotNow")
         await instance.server.cut_stream()
@@ -50,7 +52,7 @@ async def take_over(instance: Instance, epoch: int) -> int:
         try:
             # A renewal in between is a sign of the holder.
             await instance.leases.swap(base, wanted, through_renewals=False)
-        except Lost as e:
+        except LeaseChanged as e:
             raise Refused(f"the holder gave a sign of life: {e}", reason="NotNow") from e
         await keep_promise(instance, above)  # nobody may win this member for an epoch below the one that it leads
     instance.nudge()
@@ -85,13 +87,13 @@ async def _answers(instance: Instance) -> list[dict[str, Any]]:
     return [a for a in said if a is not None]
 
 
-def _other(answer: dict[str, Any], lease: LeaseState) -> Other | None:
+def _other(answer: dict[str, Any], lease: LeaseState) -> OtherInstance | None:
     """None for an instance without data, such as one on a new volume."""
     if not answer.get("incarnation"):
         return None
     runs = answer.get("role") in ("primary", "replica")
     holder = lease.holder.instance if lease.holder is not None else ""
-    return Other(
+    return OtherInstance(
         Member(str(answer["instance"]), str(answer["incarnation"])),
         WalPosition(int(answer["timeline"]), parse_lsn(answer["lsn"])) if runs else None,
         holds_data=answer.get("system_identifier") == lease.system_identifier,

@@ -10,7 +10,7 @@ import logging
 from matriarch.agent.instance import Instance
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.leasetext import LeaseRead
-from matriarch.decide.transitions import Illegal, Line, Seen, lease_event, render
+from matriarch.decide.transitions import IllegalTransition, LeaseSnapshot, LoggedTransition, lease_event, render
 
 log = logging.getLogger("matriarch.transition")
 
@@ -22,8 +22,8 @@ def note(instance: Instance, event: str) -> None:
     if lease is None or instance.me is None:
         return  # no member yet
     instance.notes += 1
-    seen = Seen.of(lease)
-    line = Line(
+    seen = LeaseSnapshot.of(lease)
+    line = LoggedTransition(
         member=str(instance.me),
         before=before,
         event=event,
@@ -55,8 +55,8 @@ def note_lease(instance: Instance, known: LeaseState | None, read: LeaseRead) ->
     if known is None:
         return
     try:
-        event = lease_event(Seen.of(known), Seen.of(read.state))
-    except Illegal as e:
+        event = lease_event(LeaseSnapshot.of(known), LeaseSnapshot.of(read.state))
+    except IllegalTransition as e:
         if read.state.revision <= known.revision + 1:
             log.error("the Lease changed as no rule allows: %s", e)
         event = "other"

@@ -24,7 +24,7 @@ AGAIN_AFTER = 10 * SECOND
 """Each try reads two WAL files or more."""
 
 
-class Unready:
+class OfflineWalPosition:
     """What is known from one look to the next."""
 
     def __init__(self, instance: Instance) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
-from matriarch.decide.doctor import Source, permitted
+from matriarch.decide.doctor import PrimaryReport, permitted
 from matriarch.decide.member import Member
 from matriarch.errors import Refused, Unavailable
 from matriarch.postgres.conninfo import STREAM_ROLE, slot_name
@@ -43,14 +43,14 @@ async def tell(instance: Instance, asks: str, *, frozen: bool = False, address: 
     }
 
 
-async def ask(instance: Instance, holder: Member) -> Source | None:
+async def ask(instance: Instance, holder: Member) -> PrimaryReport | None:
     """Standby: what the holder says, None when it does not."""
     try:
         env = instance.env
         body = {"instance": env.instance, "address": env.pod_ip, "frozen": instance.frozen_since > 0}
         told = await instance.peers.post(holder.instance, "/v1/upstream", body, timeout=2.0)
         slot = told["slot"]
-        return Source(
+        return PrimaryReport(
             slot if slot in ("there", "lost") else "missing",
             parse_lsn(told["oldest_lsn"]),
             parse_lsn(told["flushed_lsn"]),

@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 FIRST_PAUSE, LONGEST_PAUSE = 1.0, 30.0  # seconds
 
 
-class VolumeCopy:
+class BackgroundFileWriter:
     """`write` replaces the copy and is durable when it returns. It is called by one thread, with the newest alone."""
 
     def __init__(self, what: str, write: Callable[[dict[str, Any]], None]) -> None:

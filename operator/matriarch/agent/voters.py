@@ -12,8 +12,8 @@ from collections.abc import Awaitable, Callable
 
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
-from matriarch.agent.leases import Lost
-from matriarch.agent.logical import Consumers
+from matriarch.agent.leases import LeaseChanged
+from matriarch.agent.logical import LogicalConsumers
 from matriarch.agent.postgres.facts import WalSender
 from matriarch.agent.streams import streams_of
 from matriarch.decide import leasechanges
@@ -22,7 +22,7 @@ from matriarch.decide.fork import vouches
 from matriarch.decide.guard import Guard, guard_during
 from matriarch.decide.lease import LeaseState, plain
 from matriarch.decide.member import Member
-from matriarch.decide.voters import DEGRADE_AFTER, STEPS, Change, next_change, standby_names
+from matriarch.decide.voters import DEGRADE_AFTER, STEPS, VoterChange, next_change, standby_names
 from matriarch.errors import MatriarchError, Unavailable
 from matriarch.postgres.conninfo import STREAM_ROLE
 from matriarch.postgres.standbynames import NOBODY, parse_names, render_names
@@ -51,7 +51,7 @@ class Voters:
         self._leads, self._change = leads, change
         self._away: dict[Member, int] = {}
         self._quorum_again = 0
-        self.consumers = Consumers(instance, instance.lease) if instance.lease else None
+        self.consumers = LogicalConsumers(instance, instance.lease) if instance.lease else None
         self.streaming: set[Member] = set()
         self.whole: set[Member] = set()  # have `record` and all before it; nothing takes that back
 
@@ -125,7 +125,7 @@ class Voters:
             await instance.leases.renew(no_voters=False)
             await self._vouch_by_lease()
 
-    async def _carry_out(self, lease: LeaseState, change: Change) -> None:
+    async def _carry_out(self, lease: LeaseState, change: VoterChange) -> None:
         """The row's steps in order. Broken off anywhere, the next look finds the rest: each side alone is safe."""
         instance = self.instance
         log.info("voters: %s (%s): %s, k %d", change.kind, change.why, [str(v) for v in change.voters], change.k)
@@ -168,16 +168,16 @@ class Voters:
                             await instance.disarm()  # before anybody may acknowledge without voters
             await self._vouch_by_lease()
 
-    def _barrier_within(self, change: Change) -> float:
+    def _barrier_within(self, change: VoterChange) -> float:
         """Seconds. Commits wait for the new rule meanwhile: with `preferred` not longer than for an absent voter."""
         config = self.instance.config
         spared = change.kind == "raise-k" and config is not None and not config.required
         return DEGRADE_AFTER / SECOND if spared else BARRIER_WITHIN
 
-    def _voters_changed(self, now: LeaseState, planned_on: LeaseState, change: Change) -> LeaseState:
+    def _voters_changed(self, now: LeaseState, planned_on: LeaseState, change: VoterChange) -> LeaseState:
         """The Lease's half of a change. Void when the voters are others by now: PostgreSQL must not follow then."""
         if (now.voters, now.k, now.mode) != (planned_on.voters, planned_on.k, planned_on.mode):
-            raise Lost("the voters are others by now")
+            raise LeaseChanged("the voters are others by now")
         changed = leasechanges.voters_set(now, change.mode, change.voters, change.k)
         wal = self.instance.status.position if self.instance.status is not None else None
         return leasechanges.renewed_with(changed, no_voters=False, wal=wal)

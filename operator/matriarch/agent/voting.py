@@ -14,7 +14,7 @@ from typing import Any
 from matriarch.agent.clock import boottime
 from matriarch.agent.instance import Instance
 from matriarch.agent.transitions import note
-from matriarch.decide.election import T_FENCE, Answer, Sight, would_promise
+from matriarch.decide.election import T_FENCE, LeaderLiveness, VoteResponse, would_promise
 from matriarch.errors import MatriarchError, Refused, Unavailable
 
 log = logging.getLogger(__name__)
@@ -24,12 +24,12 @@ async def prevote(instance: Instance, epoch: int) -> dict[str, Any]:
     """Would this member promise `epoch`, where does its WAL end, and what does it see? Changes nothing."""
     voter = instance.voter()
     if voter is None:
-        answer = Answer(yes=False, why="this instance knows no Lease")
+        answer = VoteResponse(yes=False, why="this instance knows no Lease")
         return _told(answer) | {"promised": instance.promised}
     answer = would_promise(voter, epoch)
     left = instance.courtesy_until - boottime()
     if answer.yes and epoch > instance.promised and left > 0:
-        answer = Answer(yes=False, why=f"epoch {instance.promised} was promised a moment ago", wait=left)
+        answer = VoteResponse(yes=False, why=f"epoch {instance.promised} was promised a moment ago", wait=left)
     told = _told(answer) | {
         "member": [voter.me.instance, voter.me.incarnation],
         "promised": instance.promised,
@@ -103,12 +103,12 @@ async def keep_promise(instance: Instance, epoch: int) -> None:
         raise Unavailable("the heartbeat did not take the promise within 0.5 s")
 
 
-def _sign_age(sight: Sight) -> int:
+def _sign_age(sight: LeaderLiveness) -> int:
     """How long ago (ns) this member last heard the holder. A duration, because instants mean nothing elsewhere."""
     if sight.granted_until is None:
         return -1  # never at this epoch
     return boottime() - (sight.granted_until - T_FENCE)
 
 
-def _told(answer: Answer) -> dict[str, Any]:
+def _told(answer: VoteResponse) -> dict[str, Any]:
     return {"yes": answer.yes, "why": answer.why, "wait": answer.wait}

@@ -10,7 +10,7 @@ from functools import partial
 from matriarch.agent import configread
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
-from matriarch.agent.leases import Lost
+from matriarch.agent.leases import LeaseChanged
 from matriarch.agent.rhythm import next_turn
 from matriarch.errors import MatriarchError
 
@@ -92,7 +92,7 @@ async def read_lease_sometimes(instance: Instance, *, every: float = 5.0, away: 
         try:
             await instance.leases.read(wait=2.0)
             instance.warnings.pop("api", None)
-        except Lost as e:
+        except LeaseChanged as e:
             instance.warnings["api"] = str(e)
         except MatriarchError as e:
             instance.warnings["api"] = f"the API server does not answer ({e}); no failover can happen meanwhile"

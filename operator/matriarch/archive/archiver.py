@@ -25,11 +25,11 @@ from typing import Literal, TypeVar
 
 from matriarch.archive import plan
 from matriarch.archive.names import WalName, parse
-from matriarch.archive.plan import Pause, Seen, next_files, wanted_histories
-from matriarch.archive.report import Reason, Report
+from matriarch.archive.plan import ArchiverState, Backoff, next_files, wanted_histories
+from matriarch.archive.report import ArchiveReason, ArchiverReport
 from matriarch.archive.segment import beginning
-from matriarch.archive.vault import Vault
-from matriarch.archive.walfolder import FileId, WalFolder
+from matriarch.archive.vault import WalRepository
+from matriarch.archive.walfolder import FileId, WalDirectory
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.postgres.lsn import format_lsn
 from matriarch.postgres.timeline import history_file
@@ -45,10 +45,10 @@ RESCAN_AFTER = 0.5  # seconds that one listing may be used while a backlog is wo
 
 _FILE_FAULTS = frozenset(
     {
-        Reason.BAD_SEGMENT,
-        Reason.SPLIT_BRAIN,
-        Reason.FILE_GONE,
-        Reason.OTHER_SYSTEM,
+        ArchiveReason.BAD_SEGMENT,
+        ArchiveReason.SPLIT_BRAIN,
+        ArchiveReason.FILE_GONE,
+        ArchiveReason.OTHER_SYSTEM,
         "ObjectCorrupt",
         "ManifestCorrupt",
     }
@@ -58,7 +58,7 @@ _CREDENTIALS = frozenset({"CredentialsRefused", "CredentialsMissing", "KeyMissin
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class ArchiveResponse:
     """`ok`: it is stored. `no` comes with the reason as a sentence."""
 
     word: Literal["ok", "no"]
@@ -72,9 +72,9 @@ class _State:
     stored: dict[str, FileId] = field(default_factory=dict)
     histories: set[int] = field(default_factory=set)
     extra: dict[WalName, float] = field(default_factory=dict)  # histories that PostgreSQL does not ask for
-    pauses: dict[str, Pause] = field(default_factory=dict)
+    pauses: dict[str, Backoff] = field(default_factory=dict)
     errors: dict[str, str] = field(default_factory=dict)
-    store: Pause = field(default_factory=Pause)
+    store: Backoff = field(default_factory=Backoff)
     running: dict[str, asyncio.Task[None]] = field(default_factory=dict)
 
 
@@ -83,8 +83,8 @@ class Archiver:
 
     def __init__(
         self,
-        folder: WalFolder,
-        open_vault: Callable[[int], Vault],
+        folder: WalDirectory,
+        open_vault: Callable[[int], WalRepository],
         *,
         parallel: int = 4,
         leads: bool | None = None,
@@ -93,7 +93,7 @@ class Archiver:
         self._folder, self._open_vault = folder, open_vault
         self._parallel, self._patience = parallel, patience
         self.leads = leads
-        self._vault: Vault | None = None
+        self._vault: WalRepository | None = None
         self._claimed = False
         self._state = _State()
         self._wake = asyncio.Event()
@@ -124,15 +124,15 @@ class Archiver:
             except TimeoutError:
                 pass
 
-    async def push(self, text: str, device: int, inode: int) -> Answer:
+    async def push(self, text: str, device: int, inode: int) -> ArchiveResponse:
         """What PostgreSQL's archive_command is told. `device` and `inode` of the file that it means."""
         name = parse(text)
         if name is None:
-            return Answer("no", f"{text} is no name of a file that is archived")
+            return ArchiveResponse("no", f"{text} is no name of a file that is archived")
         state, until = self._state, time.monotonic() + self._patience
         known = await self._in_thread(lambda: self._folder.identify(name))
         if known is None or (known.device, known.inode) != (device, inode):
-            return Answer("no", f"{text} is not in the pg_wal that this archiver works for")
+            return ArchiveResponse("no", f"{text} is not in the pg_wal that this archiver works for")
         if state.stored.get(text, known) != known:
             del state.stored[text]  # it was replaced after it had been stored: it is read once more
         if name not in state.ready:
@@ -140,21 +140,23 @@ class Archiver:
         self._wake.set()
         while state.stored.get(text) != known:
             if time.monotonic() >= until or text in state.errors:
-                return Answer("no", state.errors.get(text) or self._error or f"{text} is not stored yet; it goes on")
+                return ArchiveResponse(
+                    "no", state.errors.get(text) or self._error or f"{text} is not stored yet; it goes on"
+                )
             try:
                 async with asyncio.timeout(1.0):
                     async with self._changed:
                         await self._changed.wait()
             except TimeoutError:
                 pass
-        return Answer("ok")
+        return ArchiveResponse("ok")
 
-    async def store_last(self, text: str, lsn: int) -> Answer:
+    async def store_last(self, text: str, lsn: int) -> ArchiveResponse:
         """The segment in which this system stopped for good, up to the record at `lsn`: it will never be full, and who
         follows the archive needs that record to take over."""
         segment, vault = parse(text), self._vault
         if segment is None or segment.kind != "segment" or vault is None:
-            return Answer("no", f"{text} can't be stored now")
+            return ArchiveResponse("no", f"{text} can't be stored now")
         last = WalName(f"{text}.partial", "partial")
 
         def store() -> None:
@@ -165,15 +167,15 @@ class Archiver:
         try:
             await self._in_thread(store)
         except MatriarchError as error:
-            return Answer("no", str(error))
-        return Answer("ok")
+            return ArchiveResponse("no", str(error))
+        return ArchiveResponse("ok")
 
-    def report(self) -> Report:
+    def report(self) -> ArchiverReport:
         state = self._state
         open_files = {n: since for n, since in state.ready.items() if n.text not in state.stored}
         now = time.time()
         last = self._last
-        return Report(
+        return ArchiverReport(
             leads=bool(self.leads),
             system=str(self._system) if self._system else "",
             store=self._vault.address if self._vault is not None else "",
@@ -203,10 +205,10 @@ class Archiver:
         for name in next_files(self._seen(), parallel=self._parallel, now=time.monotonic()):
             state.running[name.text] = asyncio.create_task(self._work(name))
 
-    def _seen(self) -> Seen:
+    def _seen(self) -> ArchiverState:
         state = self._state
         ready = (*state.ready, *(n for n in state.extra if n not in state.ready))
-        return Seen(ready, state.stored, state.running, state.histories, state.pauses, state.store)
+        return ArchiverState(ready, state.stored, state.running, state.histories, state.pauses, state.store)
 
     async def _look(self) -> None:
         """A fresh listing, unless the last one is new and still has work."""
@@ -248,7 +250,7 @@ class Archiver:
             size = await self._in_thread(lambda: self._store(name))
             after = await self._in_thread(lambda: self._folder.identify(name))
             if before is None or before != after:
-                raise Unavailable(f"{name} changed while it was read", reason=Reason.FILE_GONE)
+                raise Unavailable(f"{name} changed while it was read", reason=ArchiveReason.FILE_GONE)
         except MatriarchError as error:
             self._failed(name, error)
         except Exception as error:
@@ -277,7 +279,9 @@ class Archiver:
             if vault.has(after):
                 return 0
             if waited < NEVER_COMES or self._folder.identify(after) is not None:
-                raise Unavailable(f"{name} ends in its middle, and {after} is not stored yet", reason=Reason.NOT_YET)
+                raise Unavailable(
+                    f"{name} ends in its middle, and {after} is not stored yet", reason=ArchiveReason.NOT_YET
+                )
             # It went before there was an archive. All WAL since would wait for this one, until the volume is full.
             name, data = _up_to(name, data, lsn)
             if vault.has(name):
@@ -288,7 +292,7 @@ class Archiver:
                 self._claimed = True
             return vault.put(name, data)
         if not vault.confirm(name, data):
-            raise Unavailable(f"the primary has not stored {name} yet", reason=Reason.NOT_YET)
+            raise Unavailable(f"the primary has not stored {name} yet", reason=ArchiveReason.NOT_YET)
         return 0
 
     def _succeeded(self, name: WalName, identity: FileId, size: int) -> None:
@@ -297,7 +301,7 @@ class Archiver:
         state.pauses.pop(name.text, None)
         state.errors.pop(name.text, None)
         state.extra.pop(name, None)
-        state.store = Pause()
+        state.store = Backoff()
         if name.kind == "history":
             state.histories.add(name.timeline)
         self._count += 1
@@ -311,8 +315,8 @@ class Archiver:
     def _failed(self, name: WalName, error: MatriarchError) -> None:
         state, now = self._state, time.monotonic()
         reason = getattr(error, "reason", "")
-        pause = state.pauses.get(name.text, Pause())
-        if reason == Reason.NOT_YET:
+        pause = state.pauses.get(name.text, Backoff())
+        if reason == ArchiveReason.NOT_YET:
             state.pauses[name.text] = pause.longer(
                 now, first=plan.WAIT_FOR_PRIMARY, longest=plan.LONGEST_WAIT_FOR_PRIMARY
             )

@@ -23,7 +23,7 @@ from pathlib import Path
 
 from matriarch.archive.archiver import Archiver
 from matriarch.archive.fetching import Fetcher
-from matriarch.archive.trail import Trail
+from matriarch.archive.trail import ArchiveFollower
 from matriarch.backup.jsonclass import encode
 
 log = logging.getLogger(__name__)
@@ -70,7 +70,7 @@ async def _answer(line: str, archiver: Archiver | None, fetcher: Fetcher) -> str
             if role:
                 archiver.leads = role == ["leads"]
             return json.dumps(encode(archiver.report()))
-        case ["trail", *word] if isinstance(fetcher, Trail):
+        case ["trail", *word] if isinstance(fetcher, ArchiveFollower):
             if word:
                 fetcher.closed = word == ["closed"]
             return json.dumps(encode(await fetcher.report()))

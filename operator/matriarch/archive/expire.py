@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
-from matriarch.archive.listing import Listing, Stored, read_listing
+from matriarch.archive.listing import ArchivedFile, Listing, read_listing
 from matriarch.backup import catalog, intact, lineage, names, opening, ownership, sharing
 from matriarch.backup.catalog import Catalog
 from matriarch.backup.format import canonical
@@ -22,10 +22,10 @@ from matriarch.backup.storespec import ExpectedStore
 from matriarch.decide.chain import sound
 from matriarch.decide.wal_retention import (
     Archive,
+    ExpiryAction,
     Mark,
     PhysicalFact,
     Step,
-    Turn,
     WalFact,
     WalPlan,
     next_step,
@@ -38,7 +38,7 @@ AT_ONCE = 20_000  # files in one run
 
 
 @dataclass(frozen=True, slots=True)
-class Looked:
+class ArchiveSnapshot:
     archive: Archive
     plan: WalPlan
     mark: Mark | None
@@ -46,7 +46,7 @@ class Looked:
     known: Catalog
 
     @property
-    def turn(self) -> Turn:
+    def turn(self) -> ExpiryAction:
         return next_step(self.plan, self.mark, self.archive)
 
     def size(self, texts: Iterable[str]) -> int:
@@ -98,7 +98,7 @@ def look(
     expected: ExpectedStore | None = None,
     elsewhere: Iterable[int] = (),
     uid: str = "",
-) -> Looked:
+) -> ArchiveSnapshot:
     """Changes nothing. `expected`: what the store is to have; `elsewhere`: LSNs where backups in other stores begin;
     `uid`: of the cluster for which this is, none for a person.
 
@@ -127,10 +127,10 @@ def look(
         shared=sharing.shared(store, uid, now),
         remembered=expected.wal if expected is not None else None,
     )
-    return Looked(archive, plan_wal(archive, window), _read_mark(store), listing, known)
+    return ArchiveSnapshot(archive, plan_wal(archive, window), _read_mark(store), listing, known)
 
 
-def _wal_fact(stored: Stored) -> WalFact:
+def _wal_fact(stored: ArchivedFile) -> WalFact:
     name = stored.name
     end = None if name.kind == "history" else segment_start(name.text) + SEGMENT_SIZE
     return WalFact(name.timeline, end, name.text, stored.modified)
@@ -148,7 +148,7 @@ def _read_mark(store: Store) -> Mark | None:
         return Mark(0, entry.modified)
 
 
-def carry_out(store: Store, looked: Looked) -> Turn:
+def carry_out(store: Store, looked: ArchiveSnapshot) -> ExpiryAction:
     """Take the step that `looked` leads to; what was deleted is in its `gone`, at most AT_ONCE files."""
     turn = looked.turn
     if turn.step is Step.UNMARK:

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Literal, TypeVar
 
 from matriarch.archive.names import WalName, following, parse
-from matriarch.archive.vault import Vault
+from matriarch.archive.vault import WalRepository
 from matriarch.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
@@ -31,7 +31,7 @@ PATIENCE = 300.0  # seconds that a store may be away before the recovery is stop
 
 
 @dataclass(frozen=True, slots=True)
-class Fetched:
+class FetchResult:
     """`missing` is said only after the store itself said so. `reason`: of a "no" that another try does not change."""
 
     word: Literal["ok", "missing", "no"]
@@ -45,7 +45,7 @@ class Fetcher:
 
     def __init__(
         self,
-        open_vault: Callable[[], Vault],
+        open_vault: Callable[[], WalRepository],
         own_system: Callable[[], object],
         spool: Path,
         *,
@@ -56,16 +56,16 @@ class Fetcher:
         self._open_vault, self._own_system, self._spool = open_vault, own_system, spool
         self._ahead = max(0, prefetch // SEGMENT_SIZE)
         self._patience = patience
-        self._vault: Vault | None = None
+        self._vault: WalRepository | None = None
         self._under_way: dict[str, asyncio.Task[bool]] = {}
         self._slots = asyncio.Semaphore(parallel)
         self._threads = ThreadPoolExecutor(parallel + 1, thread_name_prefix="fetch")
         self._ready = False
 
-    async def fetch(self, text: str) -> Fetched:
+    async def fetch(self, text: str) -> FetchResult:
         name = parse(text)
         if name is None:
-            return Fetched("no", f"{text} is no name of a file that is archived")
+            return FetchResult("no", f"{text} is no name of a file that is archived")
         end, pause = time.monotonic() + self._patience, 0.5
         while True:
             try:
@@ -73,18 +73,18 @@ class Fetcher:
             except Unavailable as error:
                 log.warning("%s: %s", name, error)
                 if time.monotonic() + pause > end:
-                    return Fetched("no", str(error))
+                    return FetchResult("no", str(error))
                 await asyncio.sleep(pause)
                 pause = min(2 * pause, 10.0)
                 continue
             except (Refused, Corrupt) as error:
                 log.error("%s: %s", name, error)
-                return Fetched("no", str(error), error.reason)
+                return FetchResult("no", str(error), error.reason)
             if not found:
-                return Fetched("missing", f"{name} is not in the archive")
+                return FetchResult("missing", f"{name} is not in the archive")
             if name.kind == "segment":
                 await self._look_ahead(name)
-            return Fetched("ok", str(self._spool / name.text))
+            return FetchResult("ok", str(self._spool / name.text))
 
     async def _get(self, name: WalName) -> bool:
         await self._prepare()

@@ -9,7 +9,7 @@ from datetime import datetime
 
 from matriarch.archive.keyring import Keyring
 from matriarch.archive.names import ENCRYPTED, PLAIN, WalName, parse
-from matriarch.archive.vault import Vault, system_of
+from matriarch.archive.vault import WalRepository, system_of
 from matriarch.backup.keys import Kek
 from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store
@@ -20,7 +20,7 @@ from matriarch.postgres.timeline import Switch, parse_history
 
 
 @dataclass(frozen=True, slots=True)
-class Stored:
+class ArchivedFile:
     """An archived file as it lies in the store."""
 
     name: WalName
@@ -31,12 +31,12 @@ class Stored:
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    files: tuple[Stored, ...]
+    files: tuple[ArchivedFile, ...]
     strange: tuple[str, ...]
     """Keys below wal/ that are none of ours: shown, never deleted."""
 
     @property
-    def segment_files(self) -> Iterator[Stored]:
+    def segment_files(self) -> Iterator[ArchivedFile]:
         return (s for s in self.files if s.name.kind == "segment")
 
     @property
@@ -55,7 +55,7 @@ def read_listing(store: Store) -> Listing:
         text = entry.key.rpartition("/")[2]
         name = parse(text.removesuffix(ENCRYPTED) if text.endswith(ENCRYPTED) else text.removesuffix(PLAIN))
         if name is not None and entry.key in (name.key(encrypted=True), name.key(encrypted=False)):
-            files.append(Stored(name, entry.key, entry.size, entry.modified))
+            files.append(ArchivedFile(name, entry.key, entry.size, entry.modified))
         else:
             strange.append(entry.key)
     return Listing(tuple(files), tuple(strange))
@@ -77,7 +77,7 @@ def histories(
         if encrypted and not keys:
             unread[stored.name.timeline] = Refused("no key was given", reason=Reason.KEY_MISSING)
             continue
-        vault = Vault(
+        vault = WalRepository(
             store,
             Keyring(keys if encrypted else (), time.time),
             system=system,

@@ -21,13 +21,13 @@ from matriarch.archive.config import ENVIRONMENT, ArchiveConfig
 from matriarch.archive.door import serve
 from matriarch.archive.fetching import Fetcher
 from matriarch.archive.keyring import Keyring
-from matriarch.archive.report import Reason
-from matriarch.archive.trail import Trail
-from matriarch.archive.vault import Vault
-from matriarch.archive.walfolder import WalFolder
+from matriarch.archive.report import ArchiveReason
+from matriarch.archive.trail import ArchiveFollower
+from matriarch.archive.vault import WalRepository
+from matriarch.archive.walfolder import WalDirectory
 from matriarch.backup.keys import Kek
 from matriarch.backup.reasons import Reason as StoreReason
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import open_store
 from matriarch.backup.storespec import StoreSpec
 from matriarch.backup.throttle import Throttle
@@ -43,7 +43,9 @@ _STORE_OUTAGE = 20.0  # seconds that a call waits for a store; the archiver's ow
 _FOLLOWED_OUTAGE = 5.0  # a standby that follows looks at its other sources then
 
 
-def make_vault(config: ArchiveConfig, system: int, stop: Stop, given: tuple[Kek, ...] | None = None) -> Vault:
+def make_vault(
+    config: ArchiveConfig, system: int, stop: StopFlag, given: tuple[Kek, ...] | None = None
+) -> WalRepository:
     """`given`: in place of the keys that the configuration names.
 
     Raises Refused when a key can't be read: nothing is ever stored in the clear because of that.
@@ -64,7 +66,7 @@ def make_vault(config: ArchiveConfig, system: int, stop: Stop, given: tuple[Kek,
     store = open_store(_with_folder(config, system), stop, outage=outage, connections=config.parallel + 2)
     store.check()
     pace = Throttle(config.max_rate, stop.sleep) if config.max_rate else _at_once
-    return Vault(
+    return WalRepository(
         store,
         Keyring(keys, time.time, None if given is not None else read_keys),
         system=system,
@@ -92,14 +94,14 @@ async def _parent_ends(parent: int) -> None:
         await asyncio.sleep(_PARENT_EVERY)
 
 
-async def _other_data_comes(folder: WalFolder) -> None:
+async def _other_data_comes(folder: WalDirectory) -> None:
     """Until the data directory holds another database system. Everything here is of the one that was there: the folder
     of the archive, what was fetched ahead, what is known to be stored."""
     while True:
         try:
             await asyncio.to_thread(folder.own_system)
         except (Unavailable, Corrupt) as error:  # or there is no data, or half a file of it
-            if error.reason == Reason.OTHER_SYSTEM:
+            if error.reason == ArchiveReason.OTHER_SYSTEM:
                 log.info("%s; the archiver ends and is started for that", error)
                 return
         await asyncio.sleep(_DATA_EVERY)
@@ -108,7 +110,7 @@ async def _other_data_comes(folder: WalFolder) -> None:
 async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> None:
     """Until it is told to end, or its parent does. `keys` as for `make_vault`."""
     parent = config.parent or os.getppid()  # which is another one already where it died meanwhile
-    stop, folder = Stop(), WalFolder(Path(config.pgdata))
+    stop, folder = StopFlag(), WalDirectory(Path(config.pgdata))
     ended = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, ended.set)
@@ -121,7 +123,7 @@ async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> N
             leads=config.leads,
             patience=config.patience,
         )
-    fetcher = (Trail if config.mode == "follow" else Fetcher)(
+    fetcher = (ArchiveFollower if config.mode == "follow" else Fetcher)(
         lambda: make_vault(config, folder.own_system(), stop, keys),
         folder.own_system,
         Path(config.spool),

@@ -9,19 +9,19 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 
 from matriarch.archive import expire
-from matriarch.archive.expire import Looked
+from matriarch.archive.expire import ArchiveSnapshot
 from matriarch.archive.listing import histories
 from matriarch.archive.restorable import base_of
 from matriarch.backup import catalog, intact, opening, ownership, sharing
-from matriarch.backup.jobresult import GapResult, Result, TendResult, WalResult
-from matriarch.backup.jobspec import TendTask
+from matriarch.backup.jobresult import GapResult, MaintenanceResult, Result, WalResult
+from matriarch.backup.jobspec import MaintenanceTask
 from matriarch.backup.keys import Kek
 from matriarch.backup.names import timestamp
 from matriarch.backup.progress import size
 from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store
 from matriarch.decide.holes import holes
-from matriarch.decide.wal_retention import Step, Turn
+from matriarch.decide.wal_retention import ExpiryAction, Step
 from matriarch.jobs.runner import Job
 from matriarch.postgres.lsn import format_lsn, parse_lsn
 
@@ -29,19 +29,19 @@ GAPS = 3
 """The newest that are told: a Job's word is short."""
 
 
-def tend(store: Store, keys: tuple[Kek, ...], task: TendTask, uid: str = "") -> TendResult:
+def tend(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, uid: str = "") -> MaintenanceResult:
     """One look, and one step of the expiry, for the cluster of this UID. Raises MatriarchError when the store does not
     answer."""
     store.check()
     if store.get(ownership.OWNER) is None:
         lost = intact.what_is_lost(store, catalog.Catalog((), ()), task.expected)
-        return TendResult(backups=0, head=task.expected.head, lost=lost)
+        return MaintenanceResult(backups=0, head=task.expected.head, lost=lost)
     if uid:
         sharing.note(store, uid)
     if not task.wal:
         known = catalog.read_catalog(store)
         lost = intact.what_is_lost(store, known, task.expected)
-        return TendResult(
+        return MaintenanceResult(
             backups=len(known.manifests),
             head=intact.head(store, known, task.expected.head),
             lost=lost,
@@ -57,7 +57,7 @@ def tend(store: Store, keys: tuple[Kek, ...], task: TendTask, uid: str = "") -> 
     )
     gaps = _gaps(store, keys, looked)
     turn = expire.carry_out(store, looked) if task.delete else looked.turn
-    return TendResult(
+    return MaintenanceResult(
         backups=len(looked.known.manifests),
         head=intact.head(store, looked.known, task.expected.head),
         lost=looked.archive.lost,
@@ -74,7 +74,7 @@ def _lsn(text: str) -> int:
         return 0
 
 
-def _gaps(store: Store, keys: tuple[Kek, ...], looked: Looked) -> tuple[GapResult, ...] | str:
+def _gaps(store: Store, keys: tuple[Kek, ...], looked: ArchiveSnapshot) -> tuple[GapResult, ...] | str:
     """Of the good backups: others lead nowhere, whatever WAL there is."""
     good = {b.id for b in looked.archive.backups if b.good}
     bases = [base_of(m.body) for m in looked.known.manifests if m.body.id in good]
@@ -89,7 +89,9 @@ def _gaps(store: Store, keys: tuple[Kek, ...], looked: Looked) -> tuple[GapResul
     )
 
 
-def _wal(looked: Looked, turn: Turn, task: TendTask, gaps: tuple[GapResult, ...] | str) -> WalResult:
+def _wal(
+    looked: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, gaps: tuple[GapResult, ...] | str
+) -> WalResult:
     plan, files = looked.plan, looked.listing.files
     deleted = turn.gone if task.delete and turn.step is Step.DELETE else ()
     going, taken = set(plan.gone), set(deleted)
@@ -117,13 +119,13 @@ def _wal(looked: Looked, turn: Turn, task: TendTask, gaps: tuple[GapResult, ...]
     )
 
 
-def _rest(turn: Turn, looked: Looked) -> datetime | None:
+def _rest(turn: ExpiryAction, looked: ArchiveSnapshot) -> datetime | None:
     if turn.step is Step.DELETE and len(turn.gone) < len(looked.plan.gone):
         return looked.archive.now
     return turn.until
 
 
-def said(found: TendResult) -> str:
+def said(found: MaintenanceResult) -> str:
     """The result as a sentence."""
     if found.lost:
         return f"The store lacks what it had: {found.lost[0]}"
@@ -141,7 +143,7 @@ def said(found: TendResult) -> str:
     return f"All {wal.kept} files of the archive stay: {wal.because} needs them."
 
 
-def run_maintenance(job: Job, task: TendTask) -> Result:
+def run_maintenance(job: Job, task: MaintenanceTask) -> Result:
     """The Job handler, which `jobs/kinds.py` names."""
     store = job.store
     owner, system = store.get(ownership.OWNER), job.spec.cluster.system_identifier

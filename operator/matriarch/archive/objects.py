@@ -33,7 +33,7 @@ _LIMIT = 1 << 20  # bytes of a header or of slots
 
 
 @dataclass(frozen=True, slots=True)
-class Peeked:
+class ObjectHead:
     """The beginning of an object: its header, its slots, and how many bytes it has in all if it is whole."""
 
     header: Header
@@ -93,7 +93,7 @@ def digest(dek: Dek, data: bytes | bytearray) -> str:
     return hmac.new(key, data, hashlib.sha256).hexdigest()
 
 
-def peek(name: WalName, raw: bytes) -> Peeked:
+def peek(name: WalName, raw: bytes) -> ObjectHead:
     """From the first bytes of an object. Raises Corrupt; nothing of it is authentic before `trust`."""
     try:
         if not raw.startswith(MAGIC):
@@ -110,7 +110,7 @@ def peek(name: WalName, raw: bytes) -> Peeked:
     except (struct.error, ValueError, KeyError, TypeError, RecursionError):
         raise _corrupt(name, "its header or its key slots cannot be read") from None
     chunks = max(1, -(-packed // (1 << header.chunk_log2)))
-    return Peeked(header, slots, length + 4 + slots_length + packed + chunks * TAG)
+    return ObjectHead(header, slots, length + 4 + slots_length + packed + chunks * TAG)
 
 
 def trust(name: WalName, header: Header, dek: Dek, system: int) -> str:

@@ -24,29 +24,29 @@ LONGEST_WAIT_FOR_PRIMARY = 10.0
 
 
 @dataclass(frozen=True, slots=True)
-class Pause:
+class Backoff:
     """After `failures` in a row nothing is tried before `until` (monotonic seconds)."""
 
     failures: int = 0
     until: float = 0.0
 
-    def longer(self, now: float, *, first: float = FIRST_PAUSE, longest: float = LONGEST_PAUSE) -> Pause:
-        return Pause(self.failures + 1, now + min(first * 2 ** min(self.failures, 16), longest))
+    def longer(self, now: float, *, first: float = FIRST_PAUSE, longest: float = LONGEST_PAUSE) -> Backoff:
+        return Backoff(self.failures + 1, now + min(first * 2 ** min(self.failures, 16), longest))
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class ArchiverState:
     """`ready`: what PostgreSQL wants archived; `stored`: of that, what is; `histories`: timelines that have theirs."""
 
     ready: tuple[WalName, ...]
     stored: Collection[str] = ()
     running: Collection[str] = ()
     histories: Collection[int] = ()
-    pauses: Mapping[str, Pause] = field(default_factory=dict)
-    store: Pause = field(default_factory=Pause)
+    pauses: Mapping[str, Backoff] = field(default_factory=dict)
+    store: Backoff = field(default_factory=Backoff)
 
 
-def next_files(seen: Seen, *, parallel: int, now: float) -> tuple[WalName, ...]:
+def next_files(seen: ArchiverState, *, parallel: int, now: float) -> tuple[WalName, ...]:
     """The files to begin with now, in order."""
     if now < seen.store.until:
         return ()
@@ -63,7 +63,7 @@ def next_files(seen: Seen, *, parallel: int, now: float) -> tuple[WalName, ...]:
     return tuple(islice((n for n in due if not _waits(seen, history, n)), free))
 
 
-def wanted_histories(seen: Seen) -> tuple[int, ...]:
+def wanted_histories(seen: ArchiverState) -> tuple[int, ...]:
     """Timelines whose history has to be stored first although PostgreSQL does not ask for it.
 
     It asks once, when the timeline begins; an archive that was switched on later would never have it.
@@ -73,7 +73,7 @@ def wanted_histories(seen: Seen) -> tuple[int, ...]:
     return tuple(sorted(later - asked - set(seen.histories)))
 
 
-def _waits(seen: Seen, history: int | None, name: WalName) -> bool:
+def _waits(seen: ArchiverState, history: int | None, name: WalName) -> bool:
     """For a history that is under way or was refused; its timeline's files and those of later ones stay in order.
     `history`: the first timeline whose history is not stored yet."""
     if name.timeline > 1 and name.timeline not in seen.histories:
@@ -81,6 +81,6 @@ def _waits(seen: Seen, history: int | None, name: WalName) -> bool:
     return history is not None and history <= name.timeline
 
 
-def _paused(seen: Seen, name: WalName, now: float) -> bool:
+def _paused(seen: ArchiverState, name: WalName, now: float) -> bool:
     pause = seen.pauses.get(name.text)
     return pause is not None and now < pause.until

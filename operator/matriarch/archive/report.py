@@ -6,7 +6,7 @@ import enum
 from dataclasses import dataclass
 
 
-class Reason(enum.StrEnum):
+class ArchiveReason(enum.StrEnum):
     """Why a file is not stored, or not given back; beside those of backup/reasons.py, which the store says."""
 
     BAD_SEGMENT = "BadSegment"  # the file is not what its name says
@@ -17,7 +17,7 @@ class Reason(enum.StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Report:
+class ArchiverReport:
     """Times are seconds since the epoch; ages are seconds."""
 
     leads: bool  # stores; else it only confirms what the primary stored
@@ -36,7 +36,7 @@ class Report:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TrailReport:
+class FollowerReport:
     """Ages in seconds. `line` leads to `timeline`, the newest in the archive; 0 while nothing is known."""
 
     store: str = ""

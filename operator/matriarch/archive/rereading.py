@@ -14,14 +14,14 @@ import zstandard
 
 from matriarch.archive import objects, segment
 from matriarch.archive.keyring import Keyring
-from matriarch.archive.listing import Stored
+from matriarch.archive.listing import ArchivedFile
 from matriarch.archive.names import ENCRYPTED
 from matriarch.backup.keys import Kek
 from matriarch.backup.physical.crew import work
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
 from matriarch.backup.rereading import UNOPENED, not_given
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store, beginning
 from matriarch.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE
@@ -31,7 +31,7 @@ _BEGINNING = 1 << 20  # bytes: more than a header with its slots
 
 
 @dataclass(frozen=True, slots=True)
-class Reread:
+class ArchiveVerification:
     """By keys in the store, each with why. `unproven`: in the clear and without a checksum, as they were once written:
     a changed byte behind the first page would not be seen."""
 
@@ -43,14 +43,14 @@ class Reread:
 
 def reread(
     store: Store,
-    files: Iterable[Stored],
+    files: Iterable[ArchivedFile],
     keys: tuple[Kek, ...],
     system: int,
-    tracker: Tracker,
-    stop: Stop,
+    tracker: ProgressTracker,
+    stop: StopFlag,
     *,
     allow_unencrypted: bool = False,
-) -> Reread:
+) -> ArchiveVerification:
     """`system`: whose WAL it has to be. Raises Unavailable when the store is away, which says nothing about a file."""
     files = tuple(files)
     tracker.step("Reading WAL", bytes_total=sum(SEGMENT_SIZE for s in files if s.name.holds_wal))
@@ -63,7 +63,7 @@ class _Reader:
     """Used by several threads; what they add to is changed in one step each."""
 
     def __init__(
-        self, store: Store, keys: tuple[Kek, ...], system: int, tracker: Tracker, *, allow_unencrypted: bool
+        self, store: Store, keys: tuple[Kek, ...], system: int, tracker: ProgressTracker, *, allow_unencrypted: bool
     ) -> None:
         self._store, self._keys, self._system, self._tracker = store, keys, system, tracker
         self._plain_is_well = allow_unencrypted or not keys
@@ -74,7 +74,7 @@ class _Reader:
         self._gone: list[str] = []
         self._unproven: list[str] = []
 
-    def read(self, stored: Stored, *, again: bool = True) -> None:
+    def read(self, stored: ArchivedFile, *, again: bool = True) -> None:
         try:
             if stored.key.endswith(ENCRYPTED):
                 self._read_sealed(stored)
@@ -92,14 +92,14 @@ class _Reader:
             else:
                 self._damaged[stored.key] = fault
 
-    def result(self, listed: int) -> Reread:
+    def result(self, listed: int) -> ArchiveVerification:
         # Files of one data key have the same slot: where others open, this one's was altered.
         altered = {key for key, (_, dek) in self._unopened.items() if dek in self._opened}
         damaged = self._damaged | dict.fromkeys(altered, "Its key slot was altered.")
         unopened = {key: why for key, (why, _) in self._unopened.items() if key not in altered}
-        return Reread(listed - len(self._gone), damaged, unopened, len(self._unproven))
+        return ArchiveVerification(listed - len(self._gone), damaged, unopened, len(self._unproven))
 
-    def _read_sealed(self, stored: Stored) -> None:
+    def _read_sealed(self, stored: ArchivedFile) -> None:
         body = self._store.get(stored.key) if self._keys else beginning(self._store, stored.key, _BEGINNING)
         if body is None:  # retention took it since it was listed
             self._gone.append(stored.key)
@@ -119,7 +119,7 @@ class _Reader:
         self._opened.add(dek.id)
         self._check(stored, objects.unseal(stored.name, body, system=self._system, dek=dek))
 
-    def _read_plain(self, stored: Stored) -> None:
+    def _read_plain(self, stored: ArchivedFile) -> None:
         body = self._store.get(stored.key)
         if body is None:
             self._gone.append(stored.key)
@@ -130,6 +130,6 @@ class _Reader:
         if not self._plain_is_well:
             self._unopened[stored.key] = (UNOPENED[Reason.UNENCRYPTED], "")
 
-    def _check(self, stored: Stored, data: bytes) -> None:
+    def _check(self, stored: ArchivedFile, data: bytes) -> None:
         segment.check(stored.name, data, self._system)
         self._tracker.add(len(data))

@@ -21,8 +21,8 @@ from matriarch.backup.rereading import system_of
 from matriarch.backup.store import Store
 from matriarch.decide.base_choice import choose_accepting
 from matriarch.decide.pitr import Archive, Route, Target, Written, route
-from matriarch.decide.recovery import Base, Recovery, Segment, recovery
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.recovery import BaseBackup, RecoveryWindow, Segment, recovery
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.errors import Corrupt, Refused
 from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
 from matriarch.postgres.timeline import history_file
@@ -32,16 +32,16 @@ from matriarch.postgres.timeline import history_file
 class Restorable:
     """`good`: ids of backups whose data is whole, whose pages were sound and that no key says are forged."""
 
-    recovery: Recovery
+    recovery: RecoveryWindow
     good: frozenset[str]
     segments: int
     strange: tuple[str, ...]
 
 
-def base_of(body: Body) -> Base:
+def base_of(body: Body) -> BaseBackup:
     """A physical backup as decisions take it."""
     assert body.physical is not None
-    return Base(
+    return BaseBackup(
         id=body.id,
         timeline=body.physical.timeline,
         stop=parse_lsn(body.physical.stop_lsn),
@@ -59,7 +59,7 @@ def read_archive(store: Store, keys: tuple[Kek, ...], system: int | None = None)
         # One changed digit of the mark, and every history looks like another system's; the backups name theirs too.
         named, _ = system_of(store, catalog.read_catalog(store))
         lines, unread = histories(store, listing, keys, named or 0)
-    why = {t: Verdict(Standing.STALLED, e.reason, _unread(t, e)) for t, e in (unread or {}).items()}
+    why = {t: Verdict(Readiness.STALLED, e.reason, _unread(t, e)) for t, e in (unread or {}).items()}
     return Archive(histories=lines, segments=listing.segments, unread=why)
 
 

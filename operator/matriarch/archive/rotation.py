@@ -19,14 +19,14 @@ from matriarch.backup import catalog, ownership
 from matriarch.backup.format import Header, canonical
 from matriarch.backup.keys import Dek, Kek, open_slots
 from matriarch.backup.opening import added_slots, slot_key
-from matriarch.backup.store import Exists, Store, beginning
+from matriarch.backup.store import ObjectExists, Store, beginning
 from matriarch.errors import Corrupt, Refused
 
 _BEGINNING = 2 << 20  # bytes: more than any header with its slots
 
 
 @dataclass(frozen=True, slots=True)
-class Holder:
+class DataKeyEntry:
     """One data key: of a backup, or of a stretch of the archive (`what`), and who opens it."""
 
     what: str
@@ -37,19 +37,19 @@ class Holder:
     """Why the new key does not open it, in a rotation."""
 
 
-def holders(store: Store) -> Iterator[Holder]:
+def holders(store: Store) -> Iterator[DataKeyEntry]:
     """Every data key in the store. Reads the beginning of each archived file; raises Corrupt at a damaged one, and
     Refused (BackupNotFound) for a folder that is no cluster's."""
     ownership.require_cluster(store)
     known = catalog.read_catalog(store)
     yield from _broken(known)
     for what, dek_id, own, _ in _each(store, known):
-        yield Holder(what, dek_id, _ids(store, dek_id, own))
+        yield DataKeyEntry(what, dek_id, _ids(store, dek_id, own))
 
 
 def rotate(
     store: Store, old: Iterable[Kek], new: Kek, progress: Callable[[], None] = lambda: None, *, look: bool = False
-) -> list[Holder]:
+) -> list[DataKeyEntry]:
     """Let `new` open all that `old` opens, each proven by opening it from what the store then has.
 
     With `look` nothing is added.
@@ -78,13 +78,13 @@ def rotate(
             prove(_open(store, what, dek_id, own, (new,)))
         except (Refused, Corrupt) as failure:
             error = str(failure)
-        done.append(Holder(what, dek_id, _ids(store, dek_id, own), error))
+        done.append(DataKeyEntry(what, dek_id, _ids(store, dek_id, own), error))
     return done
 
 
-def _broken(known: catalog.Catalog) -> Iterator[Holder]:
+def _broken(known: catalog.Catalog) -> Iterator[DataKeyEntry]:
     for broken in known.broken:
-        yield Holder(broken.key, "", (), str(broken.error))
+        yield DataKeyEntry(broken.key, "", (), str(broken.error))
 
 
 Slots = tuple[Mapping[str, Any], ...]
@@ -124,7 +124,7 @@ def add_slot(store: Store, what: str, dek_id: str, own: Slots, old: tuple[Kek, .
     if any(slot.get("kek") == new.id for slot in own) or store.size(slot_key(dek_id, new.id)) is not None:
         return
     slot = new.wrap(_open(store, what, dek_id, own, old))
-    with contextlib.suppress(Exists):  # another run was faster; what it wrote is proven below
+    with contextlib.suppress(ObjectExists):  # another run was faster; what it wrote is proven below
         store.put(slot_key(dek_id, new.id), canonical(slot), if_absent=True)
 
 

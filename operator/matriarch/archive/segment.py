@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 
 from matriarch.archive.names import WalName
-from matriarch.archive.report import Reason
+from matriarch.archive.report import ArchiveReason
 from matriarch.errors import Refused
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, format_lsn
 from matriarch.postgres.timeline import parse_history
@@ -73,4 +73,4 @@ def _check_history(name: WalName, data: bytes | bytearray) -> None:
 
 
 def _bad(name: WalName, why: str) -> Refused:
-    return Refused(f"{name} is not what its name says: {why}.", reason=Reason.BAD_SEGMENT)
+    return Refused(f"{name} is not what its name says: {why}.", reason=ArchiveReason.BAD_SEGMENT)

@@ -18,11 +18,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Literal
 
-from matriarch.archive.fetching import Fetched, Fetcher
+from matriarch.archive.fetching import Fetcher, FetchResult
 from matriarch.archive.names import WalName, parse
-from matriarch.archive.plan import Pause
-from matriarch.archive.report import Reason, TrailReport
-from matriarch.archive.vault import Vault
+from matriarch.archive.plan import Backoff
+from matriarch.archive.report import ArchiveReason, FollowerReport
+from matriarch.archive.vault import WalRepository
 from matriarch.decide.trail import carries
 from matriarch.errors import MatriarchError, Refused, Unavailable
 from matriarch.postgres.lsn import segment_name
@@ -36,12 +36,12 @@ FIRST_PAUSE, LONGEST_PAUSE = 1.0, 10.0  # between two questions for a segment th
 GAP_AFTER = 60.0  # a later segment is stored first now and then, by seconds
 
 
-class Trail(Fetcher):
+class ArchiveFollower(Fetcher):
     """As Fetcher. `own_system` also says which database system is here."""
 
     def __init__(
         self,
-        open_vault: Callable[[], Vault],
+        open_vault: Callable[[], WalRepository],
         own_system: Callable[[], int],
         spool: Path,
         *,
@@ -57,16 +57,16 @@ class Trail(Fetcher):
         self._line_of: float | None = None  # when the store showed it
         self._looking = asyncio.Lock()
         self._given = ""
-        self._absent: tuple[str, float, Pause] | None = None  # segment, since when, when to ask again
+        self._absent: tuple[str, float, Backoff] | None = None  # segment, since when, when to ask again
         self._at_end: float | None = None
         self._gap = ""
         self._errors: dict[Literal["line", "file"], tuple[MatriarchError, float]] = {}  # the newest, and since when
         self._last = ""  # the segment of which only the beginning is there, and was given
 
-    async def fetch(self, text: str) -> Fetched:
+    async def fetch(self, text: str) -> FetchResult:
         name = parse(text)
         if name is None:
-            return Fetched("no", f"{text} is no name of a file that is archived")
+            return FetchResult("no", f"{text} is no name of a file that is archived")
         found = False
         try:
             async with asyncio.timeout(ANSWER):
@@ -76,10 +76,10 @@ class Trail(Fetcher):
         except MatriarchError as error:
             self._fail("file", error)
         if self.closed or not found:
-            return Fetched("missing", f"{name} is not in the source's archive now")
-        return Fetched("ok", str(self._spool / name.text))
+            return FetchResult("missing", f"{name} is not in the source's archive now")
+        return FetchResult("ok", str(self._spool / name.text))
 
-    async def report(self) -> TrailReport:
+    async def report(self) -> FollowerReport:
         """With a look at the store where the last one is old."""
         with contextlib.suppress(MatriarchError):
             await self._know_line()
@@ -87,7 +87,7 @@ class Trail(Fetcher):
         errors = [error for error, _ in self._errors.values()]
         refusals = [error for error in errors if not isinstance(error, Unavailable)]
         error = next(iter(refusals or errors), None)
-        return TrailReport(
+        return FollowerReport(
             store=self._vault.address if self._vault is not None else "",
             timeline=self._timeline,
             line=tuple((s.timeline, s.parent, s.lsn) for s in self._line),
@@ -124,7 +124,7 @@ class Trail(Fetcher):
             return True
         if not await self._still_carries(name):
             return False
-        since, pause = (absent[1], absent[2]) if absent is not None else (now, Pause())
+        since, pause = (absent[1], absent[2]) if absent is not None else (now, Backoff())
         self._absent = (name.text, since, pause.longer(now, first=FIRST_PAUSE, longest=LONGEST_PAUSE))
         self._at_end = time.monotonic()
         self._errors.pop("file", None)
@@ -192,13 +192,13 @@ class Trail(Fetcher):
             assert name is not None
             self._gap = name.text if self._goes_on_after(vault, name) else ""
 
-    def _goes_on_after(self, vault: Vault, segment: WalName) -> bool:
+    def _goes_on_after(self, vault: WalRepository, segment: WalName) -> bool:
         """Whether WAL behind it is there, of its own timeline or of one that came after it."""
         later = (s.timeline for s in self._line if s.timeline > segment.timeline)
         names = (segment_name(timeline, segment.start) for timeline in (segment.timeline, *later))
         return any(vault.goes_on_after(WalName(name, "segment")) for name in names)
 
-    def _check_owner(self, vault: Vault) -> None:
+    def _check_owner(self, vault: WalRepository) -> None:
         here, there = str(self._system()), vault.owner()
         if there is None:
             raise Refused(f"{vault.address} is no cluster's folder: correct replica.source.archive", reason="NoArchive")
@@ -206,7 +206,7 @@ class Trail(Fetcher):
             raise Refused(
                 f"{vault.address} is of database system {there}, and this cluster is a copy of {here}: correct"
                 " replica.source.archive",
-                reason=Reason.OTHER_SYSTEM,
+                reason=ArchiveReason.OTHER_SYSTEM,
             )
 
     def _fail(self, what: Literal["line", "file"], error: MatriarchError) -> None:

@@ -15,18 +15,18 @@ from typing import Literal
 from matriarch.archive import objects, segment
 from matriarch.archive.keyring import Keyring
 from matriarch.archive.names import ENCRYPTED, PLAIN, WalName, parse
-from matriarch.archive.report import Reason
+from matriarch.archive.report import ArchiveReason
 from matriarch.backup import ownership
 from matriarch.backup.names import timestamp
 from matriarch.backup.reasons import Reason as StoreReason
-from matriarch.backup.store import Exists, Store, beginning
+from matriarch.backup.store import ObjectExists, Store, beginning
 from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import Corrupt, Refused
 
 _BEGINNING = 1 << 20  # bytes: more than a header with its slots
 
 
-class Vault:
+class WalRepository:
     """`system` is the identifier of the database system whose WAL this is."""
 
     def __init__(
@@ -71,7 +71,7 @@ class Vault:
         self._before_put(len(body))
         try:
             self._store.put(name.key(encrypted=self._keys.encrypts), body, if_absent=True)
-        except Exists:
+        except ObjectExists:
             if not self._compare(name, data):
                 raise self._split(name) from None
             return 0
@@ -163,7 +163,7 @@ class Vault:
         return Refused(
             f"{self._store.address} has {name} with other content: two servers write to this archive, or one was set "
             "back. Nothing was overwritten; find out which history is the right one.",
-            reason=Reason.SPLIT_BRAIN,
+            reason=ArchiveReason.SPLIT_BRAIN,
         )
 
 

@@ -10,7 +10,7 @@ from io import FileIO
 from pathlib import Path
 
 from matriarch.archive.names import WalName, parse
-from matriarch.archive.report import Reason
+from matriarch.archive.report import ArchiveReason
 from matriarch.errors import Corrupt, Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch, history_file, history_number, parse_history
@@ -28,7 +28,7 @@ class FileId:
     changed_ns: int
 
 
-class WalFolder:
+class WalDirectory:
     """`pgdata` need not hold anything yet."""
 
     def __init__(self, pgdata: Path) -> None:
@@ -58,7 +58,7 @@ class WalFolder:
             if found != self._own:
                 raise Unavailable(
                     f"the data directory holds database system {found} by now, in place of {self._own}",
-                    reason=Reason.OTHER_SYSTEM,
+                    reason=ArchiveReason.OTHER_SYSTEM,
                 )
         return found
 
@@ -96,7 +96,7 @@ class WalFolder:
                     return file.readall()
                 return self._segment(file)
         except FileNotFoundError:
-            raise Unavailable(f"{name} is not in pg_wal", reason=Reason.FILE_GONE) from None
+            raise Unavailable(f"{name} is not in pg_wal", reason=ArchiveReason.FILE_GONE) from None
 
     def _segment(self, file: FileIO) -> bytes | bytearray:
         """Into memory that the thread has already: 4096 fresh pages for each file cost as much as reading it."""

@@ -5,17 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 
-from matriarch.backup.children import Child
+from matriarch.backup.children import Subprocess
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.errors import Corrupt
 
 _SAID = 2000  # bytes of its output that are kept
 
 
-async def amcheck(options: Sequence[str], environment: Mapping[str, str], what: str, stop: Stop) -> None:
+async def amcheck(options: Sequence[str], environment: Mapping[str, str], what: str, stop: StopFlag) -> None:
     """Check with two jobs. Raises Corrupt (VerificationFailed), which names `what` was checked."""
-    child = Child(["pg_amcheck", "--no-password", "--jobs=2", *options], environment, stdout=True)
+    child = Subprocess(["pg_amcheck", "--no-password", "--jobs=2", *options], environment, stdout=True)
     said = bytearray()
 
     def work() -> int:

@@ -16,23 +16,23 @@ from typing import Literal
 from matriarch.backup import catalog, names, opening, ownership
 from matriarch.backup.children import tool_version
 from matriarch.backup.completing import Marker, complete, discard
-from matriarch.backup.databases import Known, application_databases, left_out, unreadable
+from matriarch.backup.databases import DatabaseInfo, application_databases, left_out, unreadable
 from matriarch.backup.directory import objects
 from matriarch.backup.dump import dump_database, explained
 from matriarch.backup.format import SUITE, Header
 from matriarch.backup.jobspec import BackupTask, Prefer
 from matriarch.backup.keys import Dek, Kek
-from matriarch.backup.manifest import FORMAT, Manifest, Opened, object_context
+from matriarch.backup.manifest import FORMAT, Manifest, OpenedManifest, object_context
 from matriarch.backup.manifestbody import Body, DataObject, Details, Encryption
 from matriarch.backup.names import BackupName
 from matriarch.backup.origin import origin_of
 from matriarch.backup.pipeline import Packer
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
 from matriarch.backup.roles import dump_roles
-from matriarch.backup.server import MAX_REPLAY_DELAY, Facts, NoDatabase, Server, choose, look
-from matriarch.backup.stop import Stop, in_thread
-from matriarch.backup.store import PART_OF_MANY, Exists, Store, beginning, clock_warnings
+from matriarch.backup.server import MAX_REPLAY_DELAY, NoDatabase, Server, ServerFacts, choose, look
+from matriarch.backup.stop import StopFlag, in_thread
+from matriarch.backup.store import PART_OF_MANY, ObjectExists, Store, beginning, clock_warnings
 from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import MatriarchError, Refused, Unavailable
 
@@ -41,7 +41,7 @@ _HEADER = 1 << 20  # bytes: more than an object's header
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Request:
+class BackupRequest:
     """Everything a backup needs. `servers` are tried in order."""
 
     store: Store
@@ -50,11 +50,11 @@ class Request:
     key: Kek | None
     task: BackupTask
     cluster: ClusterIdentity | None = None
-    tracker: Tracker = field(default_factory=Tracker)
-    stop: Stop = field(default_factory=Stop)
+    tracker: ProgressTracker = field(default_factory=ProgressTracker)
+    stop: StopFlag = field(default_factory=StopFlag)
 
 
-async def backup(request: Request) -> tuple[Opened, tuple[str, ...]]:
+async def backup(request: BackupRequest) -> tuple[OpenedManifest, tuple[str, ...]]:
     """Make the backup; returns its manifest and warnings. A name that is complete already is only reported."""
     task, store = request.task, request.store
     if task.encryption and request.key is None:
@@ -88,7 +88,7 @@ def _name(task: BackupTask) -> BackupName:
     return name
 
 
-def _finished(request: Request, name: BackupName) -> Opened | None:
+def _finished(request: BackupRequest, name: BackupName) -> OpenedManifest | None:
     """The manifest of an earlier attempt, if its object is really the one it names. Raises what is wrong with one that
     can't be read: its data has the name that the next attempt would clear."""
     store = request.store
@@ -121,7 +121,7 @@ def is_whole(store: Store, wanted: DataObject) -> bool:
     return Header.parse(head[:length]).object_id == wanted.object_id
 
 
-async def _try(request: Request, name: BackupName, version: tuple[int, int], prefer: Prefer) -> Opened:
+async def _try(request: BackupRequest, name: BackupName, version: tuple[int, int], prefer: Prefer) -> OpenedManifest:
     if request.task.form == "plain":
         return await _attempt(request, name, version, prefer)
     name = names.attempt_of(name)  # a folder of its own: two attempts never meet
@@ -134,7 +134,9 @@ async def _try(request: Request, name: BackupName, version: tuple[int, int], pre
         raise
 
 
-async def _attempt(request: Request, name: BackupName, version: tuple[int, int], prefer: Prefer) -> Opened:
+async def _attempt(
+    request: BackupRequest, name: BackupName, version: tuple[int, int], prefer: Prefer
+) -> OpenedManifest:
     store, task, tracker = request.store, request.task, request.tracker
     server = await choose(request.servers, prefer)
     session = await server.connect()
@@ -224,7 +226,7 @@ async def _attempt(request: Request, name: BackupName, version: tuple[int, int],
                 tracker.step("Completing")
                 request.stop.check()
                 data = await in_thread(packer.finish)
-        except Exists:
+        except ObjectExists:
             raise Unavailable(
                 f"Another attempt wrote {path} at the same time; the next one starts over.",
                 reason=Reason.STORE_UNAVAILABLE,
@@ -271,7 +273,7 @@ def to_store(size: int, *, compression: bool) -> int:
     return size if compression else 2 * size
 
 
-def _preamble(name: BackupName, facts: Facts, roles: str) -> str:
+def _preamble(name: BackupName, facts: ServerFacts, roles: str) -> str:
     return (
         f"-- {name}: roles and databases of PostgreSQL {facts.version}, system {facts.system_identifier}\n"
         "-- For psql as a superuser, into a server that has none of the databases: psql -X -v ON_ERROR_STOP=1\n"
@@ -279,7 +281,7 @@ def _preamble(name: BackupName, facts: Facts, roles: str) -> str:
     )
 
 
-def _warnings(details: Details, known: list[Known]) -> list[str]:
+def _warnings(details: Details, known: list[DatabaseInfo]) -> list[str]:
     warnings = [
         f"Rows of unlogged tables in {d.name} are not in the backup (it was read on a standby): "
         f"{', '.join(d.unlogged_skipped[:5])}."

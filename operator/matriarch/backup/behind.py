@@ -15,7 +15,7 @@ T = TypeVar("T")
 _PIECES = 16
 
 
-class Behind(Generic[T]):
+class BackgroundWriter(Generic[T]):
     """What fails in the thread is raised to whoever feeds it next; what comes after it is not looked at."""
 
     def __init__(self, work: Callable[[T], None], name: str) -> None:

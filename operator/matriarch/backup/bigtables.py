@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from matriarch.backup.fingerprint import Found, quote
+from matriarch.backup.fingerprint import DumpedTable, quote
 from matriarch.backup.native import NATIVE
 from matriarch.backup.server import Session
 
@@ -17,10 +17,10 @@ _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 
 
 @dataclass(frozen=True, slots=True)
-class Apart:
+class LargeTable:
     """A table that is read here. `columns` in the table's order, as pg_dump writes them."""
 
-    table: Found
+    table: DumpedTable
     columns: tuple[str, ...]
 
     @property
@@ -32,7 +32,7 @@ class Apart:
         return f"{self.table.identifier} ({', '.join(quote(c) for c in self.columns)})"
 
 
-async def apart(session: Session, tables: Sequence[Found], most: int | None = None) -> list[Apart]:
+async def apart(session: Session, tables: Sequence[DumpedTable], most: int | None = None) -> list[LargeTable]:
     """Those of `tables`, which the session has locked, that are worth it. The biggest first, and only they where there
     are many.
 
@@ -45,7 +45,7 @@ async def apart(session: Session, tables: Sequence[Found], most: int | None = No
         return []
     rows = await session.fetch(_BIG, [t.schema for t in plain], [t.name for t in plain], LEAST, most or MOST)
     known = {(t.schema, t.name): t for t in plain}
-    return [Apart(known[r["schema"], r["name"]], tuple(r["columns"])) for r in rows]
+    return [LargeTable(known[r["schema"], r["name"]], tuple(r["columns"])) for r in rows]
 
 
 _BIG = """
@@ -74,7 +74,7 @@ _HARMLESS = """
 """
 
 
-def _is_plain(table: Found) -> bool:
+def _is_plain(table: DumpedTable) -> bool:
     """Money is left to pg_dump: its text depends on a setting. So are names that would break a line of the dump, and
     rows that it loads by way of a root."""
     if not table.columns or table.money or table.moves_within:

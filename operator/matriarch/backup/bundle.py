@@ -53,7 +53,7 @@ With Matriarch at hand: `matriarch restore --store ...` with the key that this b
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Known:
+class BundleInfo:
     """What is not secret."""
 
     created: str
@@ -64,7 +64,7 @@ class Known:
     decryptor: str
 
 
-def make(known: Known, key: Kek, sealed: Mapping[str, Any] | None) -> str:
+def make(known: BundleInfo, key: Kek, sealed: Mapping[str, Any] | None) -> str:
     """The bundle's text. `sealed`: of `with_passphrase` or `for_public_key`, None for a key that only writes."""
     value = {
         "format": FORMAT,

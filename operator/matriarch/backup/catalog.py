@@ -14,9 +14,9 @@ from datetime import timedelta
 from typing import Literal
 
 from matriarch.backup import names
-from matriarch.backup.manifest import Manifest, Whole
+from matriarch.backup.manifest import FullManifest, Manifest
 from matriarch.backup.reasons import Reason
-from matriarch.backup.store import Exists, Store
+from matriarch.backup.store import ObjectExists, Store
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 
 DATA = ("logical", "physical")  # folders of data objects
@@ -27,7 +27,7 @@ FORGOTTEN = timedelta(hours=48)  # leftovers without any marker, which no backup
 
 
 @dataclass(frozen=True, slots=True)
-class Broken:
+class BrokenManifest:
     """A manifest that can't be read: shown, never deleted, and whatever it stood for stays."""
 
     key: str
@@ -43,7 +43,7 @@ class Catalog:
     """Newest first, without what `whole` brings. `broken` are manifests that are damaged or of a later format."""
 
     manifests: tuple[Manifest, ...]
-    broken: tuple[Broken, ...]
+    broken: tuple[BrokenManifest, ...]
 
     @property
     def newest_sequence(self) -> int:
@@ -64,23 +64,23 @@ def _sequence(key: str) -> str:
 def read_catalog(store: Store, wanted: Callable[[str], bool] = lambda _: True) -> Catalog:
     """Every manifest in the store, each checked for damage (no key needed); `wanted`: only of such ids."""
     manifests: list[Manifest] = []
-    broken: list[Broken] = []
+    broken: list[BrokenManifest] = []
     for entry in store.list("manifests"):
         if not wanted(_id(entry.key)):
             continue
         try:
             raw = store.get(entry.key)
             if raw is not None:  # deleted since it was listed
-                manifests.append(Whole.parse(raw, where=entry.key).light)
+                manifests.append(FullManifest.parse(raw, where=entry.key).light)
         except (Corrupt, Refused) as error:
-            broken.append(Broken(entry.key, error))
+            broken.append(BrokenManifest(entry.key, error))
     manifests.sort(key=lambda m: (m.body.sequence, m.body.finished), reverse=True)
     return Catalog(tuple(manifests), tuple(broken))
 
 
-def whole(store: Store, manifest: Manifest) -> Whole:
+def whole(store: Store, manifest: Manifest) -> FullManifest:
     """With what a catalogue leaves out. Raises Unavailable when it is not the one any more that was listed."""
-    if isinstance(manifest, Whole):
+    if isinstance(manifest, FullManifest):
         return manifest
     raw = store.get(manifest.key)
     if raw is None or hashlib.sha256(raw).hexdigest() != manifest.sha256:
@@ -88,7 +88,7 @@ def whole(store: Store, manifest: Manifest) -> Whole:
         raise Unavailable(
             f"The manifest {manifest.key} was {what} meanwhile; try again.", reason=Reason.STORE_UNAVAILABLE
         )
-    return Whole.parse(raw, where=manifest.key)
+    return FullManifest.parse(raw, where=manifest.key)
 
 
 def newest(store: Store) -> tuple[int, str | None]:
@@ -101,7 +101,7 @@ def newest(store: Store) -> tuple[int, str | None]:
     return int(_sequence(last)), None if raw is None else hashlib.sha256(raw).hexdigest()
 
 
-def find(store: Store, wanted: str, kind: Kind | None = None) -> Whole:
+def find(store: Store, wanted: str, kind: Kind | None = None) -> FullManifest:
     """The one backup `wanted` names, see names.find; with `kind`, `latest` is the newest of that kind.
 
     Raises Refused (BackupNotFound, BackupAmbiguous, ManifestMissing) and Corrupt (ManifestCorrupt); never falls back
@@ -117,7 +117,7 @@ def find(store: Store, wanted: str, kind: Kind | None = None) -> Whole:
     chosen = [m for m in catalog.manifests if wanted != "latest" or kind in (None, m.body.kind)]
     if not chosen and catalog.manifests:
         raise Refused(f"The store holds no complete {kind} backup.", reason=Reason.BACKUP_NOT_FOUND)
-    known = [names.Known(m.name, m.body.resource) for m in chosen]
+    known = [names.BackupCandidate(m.name, m.body.resource) for m in chosen]
     try:
         name = names.find(wanted, known)
     except Refused as error:
@@ -180,7 +180,7 @@ def delete_backup(store: Store, manifest: Manifest, look: Callable[[], None] | N
     `look` is called once the tombstone is there: what it raises takes it away again, and the backup stays.
     """
     tombstone = tombstone_key(manifest)
-    with contextlib.suppress(Exists):  # an earlier try got this far
+    with contextlib.suppress(ObjectExists):  # an earlier try got this far
         store.put(tombstone, whole(store, manifest).raw, if_absent=True)
     if look is not None:
         try:

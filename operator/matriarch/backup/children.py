@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import IO
 
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.errors import Refused, Unavailable
 
 STALL = 900.0  # seconds without a byte
@@ -39,7 +39,7 @@ _QUOTES = re.compile("DETAIL:|CONTEXT:")
 """What PostgreSQL adds to an error; a value in it may have lines of its own."""
 
 
-class Child:
+class Subprocess:
     """One running tool. Its stderr is kept line by line, the last 50, without what may quote a row."""
 
     def __init__(
@@ -100,7 +100,7 @@ class Child:
                 return
             write(view[:count])
 
-    def feed(self, data: bytes | memoryview, stop: Stop) -> bool:
+    def feed(self, data: bytes | memoryview, stop: StopFlag) -> bool:
         """Write all of `data`; False when it no longer reads, which means that it has failed."""
         assert self._process.stdin is not None
         fd = self._process.stdin.fileno()
@@ -119,7 +119,7 @@ class Child:
         with contextlib.suppress(BrokenPipeError):
             self._process.stdin.close()
 
-    def wait(self, stop: Stop) -> int:
+    def wait(self, stop: StopFlag) -> int:
         """Its exit code, after everything it said was read."""
         while True:
             try:

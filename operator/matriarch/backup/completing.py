@@ -12,11 +12,11 @@ from datetime import UTC, datetime
 from matriarch.backup import catalog, names, opening
 from matriarch.backup.format import canonical
 from matriarch.backup.keys import Dek, Kek
-from matriarch.backup.manifest import Opened, Whole, write
+from matriarch.backup.manifest import FullManifest, OpenedManifest, write
 from matriarch.backup.manifestbody import Body, Details
 from matriarch.backup.reasons import Reason
 from matriarch.backup.stop import in_thread
-from matriarch.backup.store import Exists, Store
+from matriarch.backup.store import ObjectExists, Store
 from matriarch.errors import Corrupt, Refused, Unavailable
 
 RENEW = 60.0  # seconds between renewals of the marker
@@ -33,7 +33,7 @@ def complete(
     *,
     next_xid: int | None = None,
     summaries: Mapping[str, str] | None = None,
-) -> Opened:
+) -> OpenedManifest:
     """The manifest, last of all, and proof that it and its objects are there and can be opened."""
     keys = tuple(keys)
     if not is_whole(body):
@@ -53,10 +53,10 @@ def complete(
         manifest = write(body, details, dek, next_xid=next_xid, summaries=summaries)
         try:
             store.put(manifest.key, manifest.raw, if_absent=True)
-        except Exists:
+        except ObjectExists:
             continue
         if store.get(manifest.key) == manifest.raw and is_whole(body):
-            again = Whole.parse(manifest.raw, where=manifest.key)
+            again = FullManifest.parse(manifest.raw, where=manifest.key)
             if dek is not None and not any(key.opens for key in keys):
                 return again.open_with(dek)  # the last time that anybody can without the private key
             return opening.open_manifest(store, again, keys)

@@ -20,11 +20,11 @@ from typing import TypeVar
 import asyncpg
 
 from matriarch.backup import fingerprint
-from matriarch.backup.bigtables import Apart
+from matriarch.backup.bigtables import LargeTable
 from matriarch.backup.children import STALL
 from matriarch.backup.native import NATIVE
 from matriarch.backup.reasons import Reason
-from matriarch.backup.rowsum import LONG, RowSum
+from matriarch.backup.rowsum import LONG, RowChecksum
 from matriarch.backup.server import Server, Session
 from matriarch.errors import Unavailable
 
@@ -50,13 +50,13 @@ class Sink:
     """Rows that are summed up already, and lines of ours around them."""
 
 
-class CopyOut:
+class CopyReader:
     """A session of its own for the rows, in the event loop of the thread that takes them: it waits where they go.
 
     `begin` early, for it locks the tables: later it would queue behind whoever waits to alter one of them.
     """
 
-    def __init__(self, server: Server, database: str, label: str, snapshot: str, tables: Sequence[Apart]) -> None:
+    def __init__(self, server: Server, database: str, label: str, snapshot: str, tables: Sequence[LargeTable]) -> None:
         self._server, self._database, self._label = server, database, label
         self._snapshot, self._tables = snapshot, tables
         self._session: Session | None = None
@@ -104,7 +104,7 @@ async def watched(work: Awaitable[T], look: Callable[[], None]) -> T:
 
 
 async def copy(
-    session: Session, statement: str, rows: RowSum, take: Callable[[memoryview], None], look: Callable[[], None]
+    session: Session, statement: str, rows: RowChecksum, take: Callable[[memoryview], None], look: Callable[[], None]
 ) -> int:
     """Run one COPY TO STDOUT; `take` gets the rows' text in pieces, and `rows` their sum. How many bytes it has.
 
@@ -140,7 +140,7 @@ async def copy(
 class _Reader(asyncio.BufferedProtocol):
     """The server's messages from a query to ReadyForQuery."""
 
-    def __init__(self, rows: RowSum, take: Callable[[memoryview], None]) -> None:
+    def __init__(self, rows: RowChecksum, take: Callable[[memoryview], None]) -> None:
         assert NATIVE is not None
         self._rows, self._take, self._native = rows, take, NATIVE
         self._buffer = bytearray(_BUFFER)

@@ -14,8 +14,8 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from matriarch.backup.behind import Behind
-from matriarch.backup.rowsum import RowSum
+from matriarch.backup.behind import BackgroundWriter
+from matriarch.backup.rowsum import RowChecksum
 
 _HEAD = re.compile(rb"^COPY ([^\n]+) FROM stdin;\n", re.MULTILINE)
 _END = b"\\.\n"
@@ -41,7 +41,7 @@ class CopyText:
         self._held = b""
         self._skipping = False  # the rest of a line that is too long to be one of ours
         self._open: tuple[str, str, tuple[str, ...]] | None = None
-        self._sum: RowSum | None = None
+        self._sum: RowChecksum | None = None
 
     def update(self, text: bytes) -> None:
         data = self._held + text if self._held else text
@@ -62,7 +62,7 @@ class CopyText:
             self._skipping = len(held) > _LINE
             self._held = b"" if self._skipping else held
             return b""
-        self._open, self._sum = _names(found[1]), RowSum()
+        self._open, self._sum = _names(found[1]), RowChecksum()
         return data[found.end() :]
 
     def _rows(self, data: bytes) -> bytes:
@@ -93,7 +93,7 @@ class CopyText:
         return rest
 
 
-def summed(columns: tuple[str, ...], found: RowSum) -> Rows:
+def summed(columns: tuple[str, ...], found: RowChecksum) -> Rows:
     """What is known of a table whose rows were summed up."""
     return Rows(columns, found.rows, found.digest(), doubtful=found.heads > 0)
 
@@ -121,12 +121,12 @@ def _unquoted(name: str) -> str:
     return name[1:-1].replace('""', '"') if name.startswith('"') else name
 
 
-class Aside:
+class BackgroundCopyText:
     """A CopyText in a thread of its own."""
 
     def __init__(self) -> None:
         self._found = CopyText()
-        self._behind: Behind[bytes] = Behind(self._found.update, "rows")
+        self._behind: BackgroundWriter[bytes] = BackgroundWriter(self._found.update, "rows")
 
     @property
     def tables(self) -> int:

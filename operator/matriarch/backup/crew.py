@@ -10,7 +10,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import TypeVar
 
 from matriarch.backup.server import Session
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 
 T = TypeVar("T")
 
@@ -20,7 +20,7 @@ def share(
     count: int,
     connect: Callable[[], AbstractAsyncContextManager[Session]],
     do: Callable[[Session, T], Awaitable[None]],
-    ended: Stop,
+    ended: StopFlag,
 ) -> None:
     """All items, by `count` threads at most. The first failure sets `ended`, and is raised when all have ended."""
     failures: list[BaseException] = []

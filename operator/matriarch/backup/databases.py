@@ -11,8 +11,8 @@ from matriarch.backup.fingerprint import quote
 from matriarch.backup.manifestbody import Database, LargeObjects
 from matriarch.backup.properties import read_properties
 from matriarch.backup.reasons import Reason
-from matriarch.backup.said import said
-from matriarch.backup.server import Facts, NoDatabase, Server, Session
+from matriarch.backup.said import safe_error_text as said
+from matriarch.backup.server import NoDatabase, Server, ServerFacts, Session
 from matriarch.errors import Refused
 
 # Foreign tables, and all that reads them: views, and the tables that they are parts of. Only a view has a rule for
@@ -44,12 +44,12 @@ _MADE = "datname NOT IN ('template0', 'template1')"
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class DatabaseInfo:
     name: str
     size: int
 
 
-async def application_databases(session: Session, wanted: tuple[str, ...] = ()) -> list[Known]:
+async def application_databases(session: Session, wanted: tuple[str, ...] = ()) -> list[DatabaseInfo]:
     """All but `postgres` and what initdb makes others of, or exactly the wanted ones. Raises Refused (BadSpec)."""
     if "postgres" in wanted:
         raise Refused(
@@ -58,7 +58,7 @@ async def application_databases(session: Session, wanted: tuple[str, ...] = ()) 
             reason=Reason.BAD_SPEC,
         )
     rows = await _databases(session)
-    found = {r["name"]: Known(r["name"], r["size"]) for r in rows}
+    found = {r["name"]: DatabaseInfo(r["name"], r["size"]) for r in rows}
     if wanted:
         if missing := [name for name in wanted if name not in found]:
             raise Refused(f"There is no database {missing[0]} on this server.", reason=Reason.BAD_SPEC)
@@ -66,7 +66,7 @@ async def application_databases(session: Session, wanted: tuple[str, ...] = ()) 
     return [_loadable(found[r["name"]]) for r in rows if not r["maintenance"]]
 
 
-async def largest(session: Session, facts: Facts, lsn: str) -> tuple[Database, ...]:
+async def largest(session: Session, facts: ServerFacts, lsn: str) -> tuple[Database, ...]:
     """What a physical backup says of its databases, without their content: a restore can tell the application's when
     the cluster is gone. None where the server does not say, for the backup is whole without.
     """
@@ -108,7 +108,7 @@ async def _databases(session: Session) -> list[asyncpg.Record]:
     """)  # noqa: S608 - made of constants
 
 
-def _loadable(database: Known) -> Known:
+def _loadable(database: DatabaseInfo) -> DatabaseInfo:
     """psql's `\\connect` ends with the line: the rest of such a name would be commands of whoever loads the text."""
     if "\n" in database.name or "\r" in database.name:
         raise Refused(

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from matriarch.backup.jobresult import BackupResult, DatabaseResult, PhysicalResult
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.manifestbody import Physical
 from matriarch.backup.store import Store
 
 
-def describe(store: Store, opened: Opened) -> BackupResult:
+def describe(store: Store, opened: OpenedManifest) -> BackupResult:
     body, physical = opened.body, opened.body.physical
     return BackupResult(
         id=body.id,

@@ -18,21 +18,21 @@ from typing import TypeVar
 import asyncpg
 
 from matriarch.backup import bigtables, databases, extensions, fingerprint, roles
-from matriarch.backup.behind import Behind
+from matriarch.backup.behind import BackgroundWriter
 from matriarch.backup.copyout import Sink
-from matriarch.backup.copytext import Aside, Rows, summed
-from matriarch.backup.directory.dump import TABLES, Spread, stretches
+from matriarch.backup.copytext import BackgroundCopyText, Rows, summed
+from matriarch.backup.directory.dump import TABLES, ParallelDump, stretches
 from matriarch.backup.directory.objects import Parts
-from matriarch.backup.dumptext import CURRENCY, DumpText, Source
-from matriarch.backup.fingerprint import Found
+from matriarch.backup.dumptext import CURRENCY, DumpSource, SqlDump
+from matriarch.backup.fingerprint import DumpedTable
 from matriarch.backup.manifestbody import Database, Table
 from matriarch.backup.pipeline import Packer
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.properties import create_section, read_properties
 from matriarch.backup.reasons import Reason
-from matriarch.backup.said import said
-from matriarch.backup.server import Facts, Server, Session, look
-from matriarch.backup.stop import Stop, in_thread
+from matriarch.backup.said import safe_error_text as said
+from matriarch.backup.server import Server, ServerFacts, Session, look
+from matriarch.backup.stop import StopFlag, in_thread
 from matriarch.errors import Corrupt, Refused, Unavailable
 
 T = TypeVar("T")
@@ -44,8 +44,8 @@ async def dump_database(
     server: Server,
     name: str,
     packer: Packer,
-    tracker: Tracker,
-    stop: Stop,
+    tracker: ProgressTracker,
+    stop: StopFlag,
     parts: Parts | None = None,
     *,
     roles_made: set[int],
@@ -89,7 +89,7 @@ async def _add_roles(session: Session, packer: Packer, made: set[int], warn: Cal
 
 
 async def _dump(
-    server: Server, session: Session, facts: Facts, name: str, label: str, packer: Packer, tracker: Tracker, stop: Stop,
+    server: Server, session: Session, facts: ServerFacts, name: str, label: str, packer: Packer, tracker: ProgressTracker, stop: StopFlag,
     parts: Parts | None, warn: Callable[[str], None],
 ) -> Database:  # fmt: skip
     if facts.version_number >= 170000:
@@ -122,10 +122,10 @@ async def _dump(
 
     done_before = tracker.tables_done
     # Tables by rows of the stream. In other encodings it is not known what a comparison after a restore would read.
-    aside = Aside() if properties.encoding == "UTF8" else None
+    aside = BackgroundCopyText() if properties.encoding == "UTF8" else None
 
     start = packer.text_size
-    packing: Behind[bytes] = Behind(packer.write, "packing")
+    packing: BackgroundWriter[bytes] = BackgroundWriter(packer.write, "packing")
 
     def take(piece: bytes | memoryview) -> None:
         packing.put(bytes(piece))
@@ -141,11 +141,11 @@ async def _dump(
 
     most = None if parts is None else TABLES
     apart = await bigtables.apart(session, wanted, most) if aside is not None else []
-    source, sink = Source(server, name, label, snapshot, properties.encoding, views), Sink(look_at, take)
+    source, sink = DumpSource(server, name, label, snapshot, properties.encoding, views), Sink(look_at, take)
     text = (
-        DumpText(source, apart, sink, stop)
+        SqlDump(source, apart, sink, stop)
         if parts is None
-        else Spread(source, await stretches(session, apart), parts, sink, tracker, stop)
+        else ParallelDump(source, await stretches(session, apart), parts, sink, tracker, stop)
     )
     try:
         await _together(asyncio.to_thread(text.write), _same_server(session, text), end=text.kill)
@@ -206,7 +206,7 @@ async def _dump(
     )
 
 
-def in_stream(table: Found, rows: Rows | None) -> Table | None:
+def in_stream(table: DumpedTable, rows: Rows | None) -> Table | None:
     """The table as it went by in the dump. None when the server has to hash it, since the stream may not be understood:
     a table that came twice (a function's body that looks like COPY) or not at all, or text that a server with other
     settings writes otherwise.
@@ -231,7 +231,7 @@ async def _together(text: Awaitable[None], other: Awaitable[T], *, end: Callable
         await asyncio.gather(one, two, return_exceptions=True)
 
 
-async def _same_server(session: Session, text: DumpText) -> None:
+async def _same_server(session: Session, text: SqlDump) -> None:
     """See the text's sessions beside ours. Behind a balancer they might have reached another server."""
     waited = 0.0
     seen: set[str] = set()

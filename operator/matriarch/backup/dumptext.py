@@ -20,15 +20,15 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
 
-from matriarch.backup.bigtables import Apart
-from matriarch.backup.children import Child
-from matriarch.backup.copyout import CopyOut, Sink, copy
+from matriarch.backup.bigtables import LargeTable
+from matriarch.backup.children import Subprocess
+from matriarch.backup.copyout import CopyReader, Sink, copy
 from matriarch.backup.crew import share
 from matriarch.backup.reasons import Reason
-from matriarch.backup.rowsum import RowSum
+from matriarch.backup.rowsum import RowChecksum
 from matriarch.backup.server import PATIENT, Server, Session
-from matriarch.backup.stop import Stop
-from matriarch.backup.turns import TableRows, Turns
+from matriarch.backup.stop import StopFlag
+from matriarch.backup.turns import InterleavedWriter, TableRows
 from matriarch.errors import MatriarchError, Refused, Unavailable
 
 # What pg_dump leaves to the server's settings, as our own sessions have it (server._SESSION): a restored table is read
@@ -46,7 +46,7 @@ _HEAD = 4096  # bytes of a dump that say whether it is restricted
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class DumpSource:
     """What a dump is of. `label` begins the names of its sessions. `empty`: materialized views, as pg_dump's patterns,
     that are not to be filled when it is loaded."""
 
@@ -58,25 +58,30 @@ class Source:
     empty: tuple[str, ...] = ()
 
 
-class DumpText:
+class SqlDump:
     """Begins at once. `sink` gets the text in the thread that `write` is called in, and in others, one at a time."""
 
     def __init__(
-        self, source: Source, apart: Sequence[Apart], sink: Sink, stop: Stop, shares: Sequence[Sequence[str]] = ()
+        self,
+        source: DumpSource,
+        apart: Sequence[LargeTable],
+        sink: Sink,
+        stop: StopFlag,
+        shares: Sequence[Sequence[str]] = (),
     ) -> None:
         """`shares`: options of each pg_dump, where they are not to write the usual text."""
         self._sink, self._stop = sink, stop
-        self._ended = Stop()
+        self._ended = StopFlag()
         self._head = b""
         self._dumped = 0
-        self._turns = Turns(sink.rows)
+        self._turns = InterleavedWriter(sink.rows)
         self._their_turn = threading.Event()
         self._lock = threading.Lock()
         self._copied = 0
-        self.sums: dict[tuple[str, str], RowSum] = {}
+        self.sums: dict[tuple[str, str], RowChecksum] = {}
         """Of the tables that are read apart, as far as they were begun."""
         self._waiting = deque[Callable[[Session], Awaitable[None]]](partial(self._read_table, one) for one in apart)
-        self._dumps: dict[str, Child] = {}
+        self._dumps: dict[str, Subprocess] = {}
         try:
             for number, share in enumerate(shares or _shares(apart), 1):
                 label = f"{source.label} {number}"
@@ -87,9 +92,9 @@ class DumpText:
         self._readers = self._made(source, apart, min(READERS, len(apart)))
 
     @staticmethod
-    def _made(source: Source, apart: Sequence[Apart], count: int) -> dict[str, CopyOut]:
+    def _made(source: DumpSource, apart: Sequence[LargeTable], count: int) -> dict[str, CopyReader]:
         labels = [f"{source.label} rows {number}" for number in range(1, count + 1)]
-        return {label: CopyOut(source.server, source.database, label, source.snapshot, apart) for label in labels}
+        return {label: CopyReader(source.server, source.database, label, source.snapshot, apart) for label in labels}
 
     def write(self) -> None:
         """The first failure ends all, and is raised when they have ended.
@@ -110,7 +115,7 @@ class DumpText:
             rows.result()
 
     @asynccontextmanager
-    async def _begun(self, reader: CopyOut) -> AsyncIterator[Session]:
+    async def _begun(self, reader: CopyReader) -> AsyncIterator[Session]:
         try:
             await reader.begin(self._look)
             yield reader.session
@@ -133,17 +138,17 @@ class DumpText:
         for child in later:
             self._read(child, self._took)
 
-    async def _read_table(self, one: Apart, session: Session) -> None:
+    async def _read_table(self, one: LargeTable, session: Session) -> None:
         while not self._their_turn.wait(_LOOK):
             self._look()
-        self.sums[one.key] = rows = RowSum()
+        self.sums[one.key] = rows = RowChecksum()
         with TableRows(self._turns, one.head) as text:
             size = await copy(session, f"COPY {one.head} TO STDOUT", rows, text.take, self._look)
             text.finish()
         with self._lock:
             self._copied += size
 
-    def _read(self, child: Child, take: Callable[[memoryview], None]) -> None:
+    def _read(self, child: Subprocess, take: Callable[[memoryview], None]) -> None:
         child.copy_out(take, self._look)
         if child.wait(self._stop) != 0:
             raise _explain(child.complaint)
@@ -185,7 +190,7 @@ class DumpText:
             child.kill()
 
 
-def _shares(apart: Sequence[Apart]) -> list[list[str]]:
+def _shares(apart: Sequence[LargeTable]) -> list[list[str]]:
     """What each pg_dump is told to write."""
     if not apart:
         return [[]]
@@ -193,13 +198,13 @@ def _shares(apart: Sequence[Apart]) -> list[list[str]]:
     return [before + [f"--exclude-table-data={one.table.identifier}" for one in apart], ["--section=post-data"]]
 
 
-def _pg_dump(source: Source, label: str, share: Sequence[str]) -> Child:
+def _pg_dump(source: DumpSource, label: str, share: Sequence[str]) -> Subprocess:
     conninfo, environment = source.server.libpq(source.database, name=label, options=_OPTIONS)
     arguments = ["pg_dump", "--format=plain", "--no-tablespaces", f"--snapshot={source.snapshot}",
                  f"--lock-wait-timeout={_LOCK_WAIT}", f"--encoding={source.encoding}", "--no-password", *share,
                  *(f"--exclude-table-data={view}" for view in source.empty),
                  "--dbname", conninfo]  # fmt: skip
-    return Child(arguments, environment | _ZONE, stdout=True)
+    return Subprocess(arguments, environment | _ZONE, stdout=True)
 
 
 def _explain(text: str) -> MatriarchError:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
 from matriarch.backup import catalog, intact, lineage, names, opening, ownership, sharing
-from matriarch.backup.catalog import Broken, Catalog
+from matriarch.backup.catalog import BrokenManifest, Catalog
 from matriarch.backup.format import canonical
 from matriarch.backup.keys import Kek
 from matriarch.backup.manifest import Manifest
@@ -98,7 +98,7 @@ def _doubt(store: Store, known: Catalog, rules: Retention, now: datetime, uid: s
     return sharing.shared(store, uid, now)
 
 
-def _what_is_wrong(broken: Broken) -> str:
+def _what_is_wrong(broken: BrokenManifest) -> str:
     if isinstance(broken.error, Corrupt):
         return f"{broken.key} is damaged; look at it or remove it by hand."
     return f"{broken.key} cannot be read: {broken.error}"  # of a later format, or kept from us: it may be a good one

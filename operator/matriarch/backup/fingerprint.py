@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 import asyncpg
 
 from matriarch.backup.manifestbody import LargeObjects, Sequence, Table
-from matriarch.backup.rowsum import RowSum
+from matriarch.backup.rowsum import RowChecksum
 from matriarch.backup.server import Session
 
 _MOD = 1 << 64
@@ -48,7 +48,7 @@ LEAVES_CHANGE = """
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class DumpedTable:
     """A table that a dump holds rows of."""
 
     schema: str
@@ -76,7 +76,7 @@ def literal(text: str) -> str:
     return " E" + quoted.replace("\\", "\\\\") if "\\" in text else quoted
 
 
-async def find_tables(session: Session) -> list[Found]:
+async def find_tables(session: Session) -> list[DumpedTable]:
     """Every table whose rows pg_dump writes; leaves of partitioned ones each for themselves. Sorted by name."""
     rows = await session.fetch(f"""
         WITH RECURSIVE money(type) AS (
@@ -116,7 +116,7 @@ async def find_tables(session: Session) -> list[Found]:
         ORDER BY n.nspname COLLATE "C", c.relname COLLATE "C"
     """)  # noqa: S608 - made of constants
     return [
-        Found(
+        DumpedTable(
             r["schema"],
             r["name"],
             tuple(r["columns"]),
@@ -130,14 +130,14 @@ async def find_tables(session: Session) -> list[Found]:
     ]
 
 
-async def lock_tables(session: Session, tables: list[Found]) -> None:
+async def lock_tables(session: Session, tables: list[DumpedTable]) -> None:
     """ACCESS SHARE until the end: TRUNCATE and rewrites ignore snapshots and must not fall between two readers."""
     for start in range(0, len(tables), 100):
         names = ", ".join(f"ONLY {t.identifier}" for t in tables[start : start + 100])
         await session.execute(f"LOCK TABLE {names} IN ACCESS SHARE MODE")
 
 
-async def count_rows(session: Session, table: Found) -> int:
+async def count_rows(session: Session, table: DumpedTable) -> int:
     """As the session's snapshot has them."""
     count: int = await session.fetchval(f"SELECT count(*) FROM ONLY {table.identifier}")  # noqa: S608 - quoted
     return count
@@ -145,7 +145,7 @@ async def count_rows(session: Session, table: Found) -> int:
 
 async def sum_table(session: Session, wanted: Table) -> Table:
     """Rows and sum as `wanted` has them from a dump's stream: COPY's text, with the columns in the dump's order."""
-    found = RowSum()
+    found = RowChecksum()
 
     async def take(text: bytes) -> None:
         await asyncio.to_thread(found.update, text)
@@ -158,7 +158,7 @@ async def sum_table(session: Session, wanted: Table) -> Table:
     return replace(wanted, rows=found.rows, hash=found.digest())
 
 
-async def nameless(session: Session, table: Found) -> tuple[str, ...]:
+async def nameless(session: Session, table: DumpedTable) -> tuple[str, ...]:
     """Columns of regclass and the like with an OID that nothing has any more. It is dumped as the number that it is;
     where that is loaded something else may have it, whose name is shown then."""
     if not table.naming:
@@ -170,7 +170,7 @@ async def nameless(session: Session, table: Found) -> tuple[str, ...]:
     return tuple(column for column, has_one in zip(table.naming, row, strict=True) if has_one)
 
 
-async def shortened(session: Session, table: Found) -> tuple[str, ...]:
+async def shortened(session: Session, table: DumpedTable) -> tuple[str, ...]:
     """Columns with xml that is written with a blank line first. PostgreSQL leaves out a declaration that says nothing,
     and a line break: again each time that what it wrote is loaded."""
     if not table.xml:
@@ -181,14 +181,14 @@ async def shortened(session: Session, table: Found) -> tuple[str, ...]:
     return tuple(column for column, has_one in zip(table.xml, row, strict=True) if has_one)
 
 
-async def hash_table(session: Session, table: Found) -> Table:
+async def hash_table(session: Session, table: DumpedTable) -> Table:
     columns = ", ".join(quote(c) for c in table.columns)
     text = f"SELECT ROW({columns})::text AS t FROM ONLY {table.identifier}"  # noqa: S608 - quoted identifiers
     (row,) = await session.fetch(f"SELECT count(*), {_HALVES} FROM ({text}) AS rows")  # noqa: S608 - as above
     return Table(schema=table.schema, name=table.name, rows=row[0], hash=_digest(row[1], row[2]))
 
 
-async def measured(session: Session, wanted: Table, there: Found) -> Table:
+async def measured(session: Session, wanted: Table, there: DumpedTable) -> Table:
     """Rows and hash of `there`, taken in the way in which those of `wanted` were."""
     return await (hash_table(session, there) if wanted.columns is None else sum_table(session, wanted))
 

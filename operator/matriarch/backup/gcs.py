@@ -21,7 +21,7 @@ from matriarch.backup.gcserrors import explain, unavailable
 from matriarch.backup.gcswire import (
     BINARY,
     Crc,
-    Over,
+    UploadSessionExpired,
     header,
     is_missing,
     is_taken,
@@ -31,10 +31,10 @@ from matriarch.backup.gcswire import (
     status_of,
     stored_crc,
 )
-from matriarch.backup.patience import patiently
+from matriarch.backup.patience import with_retries
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop
-from matriarch.backup.store import SMALL, Entry, Exists, Unfinished
+from matriarch.backup.stop import StopFlag
+from matriarch.backup.store import SMALL, Entry, ObjectExists, UnfinishedUpload
 from matriarch.backup.storespec import GcsStore
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 
@@ -55,12 +55,17 @@ class Gcs:
     """See store.Store."""
 
     def __init__(
-        self, spec: GcsStore, stop: Stop | None = None, *, outage: float | None = None, connections: int | None = None
+        self,
+        spec: GcsStore,
+        stop: StopFlag | None = None,
+        *,
+        outage: float | None = None,
+        connections: int | None = None,
     ) -> None:
         """`outage`: seconds that a call waits for a store that is away; `connections`: calls at the same time."""
         self._spec, self._patience = spec, outage
         self._connections = connections or 10  # several objects at once
-        self._stop = stop or Stop()
+        self._stop = stop or StopFlag()
         self._prefix = spec.prefix.strip("/") + "/" if spec.prefix.strip("/") else ""
         self._url = (spec.endpoint or GOOGLE).rstrip("/")
         self._made: Any = None
@@ -217,7 +222,7 @@ class Gcs:
                 if not taken:
                     raise
                 if not (lost and self.get(key) == data):
-                    raise Exists(key) from None
+                    raise ObjectExists(key) from None
 
         self.call(once)
 
@@ -270,11 +275,11 @@ class Gcs:
     def delete(self, key: str) -> None:
         self._unless_missing(key, lambda: self.blob(key).delete(timeout=self.timeout, retry=None))
 
-    def unfinished(self) -> Iterator[Unfinished]:
+    def unfinished(self) -> Iterator[UnfinishedUpload]:
         """None: an upload that is not finished can't be listed, shows nothing, costs nothing and ends in a week."""
         yield from ()
 
-    def discard(self, upload: Unfinished) -> None:
+    def discard(self, upload: UnfinishedUpload) -> None:
         """There is none that could be named."""
 
     @property
@@ -309,4 +314,6 @@ class Gcs:
         """Again and again while the store may come back; what is refused or settled at once."""
         limit = self._outage if outage is None else outage
         told = partial(explain, where=self.address)
-        return patiently(once, told, settled=(Exists, Corrupt, Over, Refused), limit=limit, stop=self._stop)
+        return with_retries(
+            once, told, settled=(ObjectExists, Corrupt, UploadSessionExpired, Refused), limit=limit, stop=self._stop
+        )

@@ -13,8 +13,16 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from matriarch.backup.gcserrors import unavailable
-from matriarch.backup.gcswire import BINARY, Crc, Over, is_missing, is_taken, may_have_worked, raise_unless
-from matriarch.backup.store import Exists
+from matriarch.backup.gcswire import (
+    BINARY,
+    Crc,
+    UploadSessionExpired,
+    is_missing,
+    is_taken,
+    may_have_worked,
+    raise_unless,
+)
+from matriarch.backup.store import ObjectExists
 
 if TYPE_CHECKING:
     from matriarch.backup.gcs import Gcs
@@ -49,7 +57,7 @@ class ResumableUpload:
                 if self._session is None:
                     self._session = self._begin()
                 self._landed()
-            except Exists:
+            except ObjectExists:
                 self._session, self._taken = None, True
                 self._buffer.clear()
                 return
@@ -69,7 +77,7 @@ class ResumableUpload:
                 )
             except Exception as error:
                 if is_taken(error):
-                    raise Exists(self._key) from None
+                    raise ObjectExists(self._key) from None
                 raise
             return str(found)
 
@@ -83,7 +91,7 @@ class ResumableUpload:
     def finish(self) -> None:
         if self._taken:
             self._pool.shutdown()
-            raise Exists(self._key)
+            raise ObjectExists(self._key)
         if self._session is None:
             self._pool.shutdown()
             self._store.put(self._key, bytes(self._buffer), if_absent=True)
@@ -94,7 +102,7 @@ class ResumableUpload:
             self._landed()
             self._pool.shutdown()
             self._transmit(self._session, self._sent, last, total=self._sent + len(last))
-        except Exists:
+        except ObjectExists:
             self._session = None  # it ended with that
             raise
         self._session = None  # nothing is left to abort
@@ -111,7 +119,7 @@ class ResumableUpload:
                 try:
                     body = b"" if asked else part[at - start :]
                     done, at = self._send(session, None if asked else at, body, total)
-                except (Exists, Over):
+                except (ObjectExists, UploadSessionExpired):
                     raise
                 except Exception as error:
                     # The session is gone, or the name is taken: after a lost answer by this very upload, perhaps.
@@ -119,11 +127,11 @@ class ResumableUpload:
                     if ended and lost and total is not None and self._is_there():
                         return
                     if is_taken(error):
-                        raise Exists(self._key) from None
+                        raise ObjectExists(self._key) from None
                     if ended and not asked:  # what stands before the store may say so too: ask for the upload itself
                         raise ConnectionError("the store did not find the upload") from error
                     if ended:
-                        raise Over("the store does not know the upload any more") from error
+                        raise UploadSessionExpired("the store does not know the upload any more") from error
                     lost = lost or may_have_worked(error)
                     raise
                 unsure = False
@@ -133,11 +141,11 @@ class ResumableUpload:
                     unsure = True
                     raise ConnectionError(f"the store has {at} bytes of {start} that it had acknowledged")
                 if at > end:
-                    raise Over(f"the store has {at} bytes of an upload of {end}")
+                    raise UploadSessionExpired(f"the store has {at} bytes of an upload of {end}")
 
         try:
             self._store.call(once)
-        except Over as error:
+        except UploadSessionExpired as error:
             raise unavailable(self._store.address, f"the upload of {self._key} can't go on: {error}") from error
 
     def _send(self, session: str, at: int | None, body: bytes, total: int | None) -> tuple[bool, int]:
@@ -169,14 +177,14 @@ class ResumableUpload:
         if "size" not in made or "crc32c" not in made:
             raise ConnectionError("the answer ended before size and checksum")
         if total is None:
-            raise Over("the store takes a part for all of it")
+            raise UploadSessionExpired("the store takes a part for all of it")
         if int(made["size"]) != total or made["crc32c"] != self._crc.value():
             generation = int(made.get("generation") or 0)
             with suppress(Exception):  # no manifest names it: the sweeper takes what stays
                 self._store.blob(self._key).delete(
                     if_generation_match=generation, timeout=self._store.timeout, retry=None
                 )
-            raise Over("what arrived was altered on its way")
+            raise UploadSessionExpired("what arrived was altered on its way")
 
     def _is_there(self) -> bool:
         """Not only one of this size: it may be another writer's."""

@@ -8,7 +8,7 @@ from typing import Any
 BINARY = "application/octet-stream"
 
 
-class Over(Exception):  # noqa: N818 - reads as the outcome it is
+class UploadSessionExpired(Exception):  # noqa: N818 - reads as the outcome it is
     """This upload can't be finished any more, another one can. Never leaves the store."""
 
 

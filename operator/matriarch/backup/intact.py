@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterable
 from matriarch.backup import ownership
 from matriarch.backup.catalog import Catalog
 from matriarch.backup.store import Store
-from matriarch.backup.storespec import ExpectedStore, Seen
+from matriarch.backup.storespec import ExpectedStore, KnownManifest
 from matriarch.decide import intact
-from matriarch.decide.intact import Expected, Holdings, Known, Link
+from matriarch.decide.intact import ExpectedContents, KnownBackup, Link, StoreContents
 
 
 def what_is_lost(
@@ -20,14 +20,14 @@ def what_is_lost(
     # A manifest that cannot be read is damage, which freezes for itself: it is not gone, and says nothing of others.
     damaged = {b.id for b in known.broken}
     head = expected.head
-    wanted = Expected(
+    wanted = ExpectedContents(
         head=None if head is None or head.id in damaged else Link(head.sequence, head.id, head.sha256),
         wal=expected.wal,
-        backups=tuple(Known(b.id, b.sha256) for b in expected.backups if b.id not in damaged),
+        backups=tuple(KnownBackup(b.id, b.sha256) for b in expected.backups if b.id not in damaged),
         accepted=known.newest_sequence if damaged else expected.accepted,
     )
     there = links(known)
-    holdings = Holdings(
+    holdings = StoreContents(
         owned=store.get(ownership.OWNER) is not None,
         there=there,
         buried=_buried(store, there, wanted),
@@ -60,15 +60,15 @@ def links(known: Catalog) -> tuple[Link, ...]:
     return tuple(Link(m.body.sequence, m.body.id, m.sha256, m.body.previous) for m in known.manifests)
 
 
-def head(store: Store, known: Catalog, remembered: Seen | None) -> Seen | None:
+def head(store: Store, known: Catalog, remembered: KnownManifest | None) -> KnownManifest | None:
     """The newest there is or was, to be remembered; one that went by retention is still the newest that was seen."""
     newest = intact.head_of(links(known))
     if newest is None or (remembered is not None and remembered.sequence > newest.sequence):
         return remembered
-    return Seen(id=newest.id, sha256=newest.sha256, sequence=newest.sequence)
+    return KnownManifest(id=newest.id, sha256=newest.sha256, sequence=newest.sequence)
 
 
-def _buried(store: Store, there: tuple[Link, ...], wanted: Expected) -> tuple[Link, ...]:
+def _buried(store: Store, there: tuple[Link, ...], wanted: ExpectedContents) -> tuple[Link, ...]:
     """Tombstones that matter: of what is looked for, and the one before each manifest. Years of others are not read."""
     named = {}
     for entry in store.list("tombstones"):

@@ -10,10 +10,10 @@ from pathlib import Path
 
 from matriarch.backup import backup, catalog, expire, intact, names, restore, subscriptions, unsaved
 from matriarch.backup.description import describe
-from matriarch.backup.jobresult import Going, Result
+from matriarch.backup.jobresult import ExpiringBackup, Result
 from matriarch.backup.jobspec import BackupTask, RestoreTask, VerifyTask
 from matriarch.backup.loading import check_object
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.names import timestamp
 from matriarch.backup.opening import find_trusted
 from matriarch.backup.ownership import OWNER
@@ -56,7 +56,7 @@ async def _back_up(job: Job, task: BackupTask) -> Result:
         opened = await _back_up_files(job, task)
         warnings, holds = opened.body.warnings, size(opened.body.size)
     else:
-        request = backup.Request(
+        request = backup.BackupRequest(
             store=store,
             servers=[Server.from_spec(spec.server, host) for host in spec.server.hosts],
             prefer=spec.server.prefer,
@@ -83,7 +83,7 @@ async def _sweep(job: Job, task: BackupTask) -> None:
         log.info("removed what dead backups left: %s", ", ".join(swept))
 
 
-async def _back_up_files(job: Job, task: BackupTask) -> Opened:
+async def _back_up_files(job: Job, task: BackupTask) -> OpenedManifest:
     """Make a physical backup of the instance whose volume is mounted in this Pod."""
     # Imported here so that logical backups do not pay the memory for numpy and zstandard.
     from matriarch.backup.physical import backup as physical
@@ -95,7 +95,7 @@ async def _back_up_files(job: Job, task: BackupTask) -> Opened:
     if task.name is not None and chosen is None:
         raise Refused(f"{task.name!r} is no name of a backup.", reason=Reason.BAD_SPEC)
     return await physical.backup(
-        physical.Request(
+        physical.PhysicalBackupRequest(
             store=store,
             server=Server.from_spec(spec.server, spec.server.hosts[0]),
             pgdata=Path(task.pgdata),
@@ -118,7 +118,7 @@ async def run_restore(job: Job, task: RestoreTask) -> Result:
     """Load a logical backup into a running server and compare the result with the manifest."""
     spec, store, keys = job.spec, job.store, job.keys
     assert spec.server is not None
-    request = restore.Request(
+    request = restore.RestoreRequest(
         store=store,
         servers=[Server.from_spec(spec.server, host) for host in spec.server.hosts],
         keys=keys,
@@ -189,6 +189,6 @@ def apply_retention(job: Job, rules: Retention) -> Result:
         deleted=(*done.deleted, *before),
         backups=done.kept,
         warnings=(done.frozen,) if done.frozen else (),
-        going=tuple(Going(name=name, after=timestamp(after)) for name, after in soonest[:GOING]),
+        going=tuple(ExpiringBackup(name=name, after=timestamp(after)) for name, after in soonest[:GOING]),
         going_count=len(done.waiting),
     )

@@ -15,7 +15,7 @@ from matriarch.backup.drillspec import DrillResult
 from matriarch.backup.jobspec import Exit
 from matriarch.backup.jsonclass import LEFT_OUT, decode, encode
 from matriarch.backup.reasons import Reason
-from matriarch.backup.storespec import Seen
+from matriarch.backup.storespec import KnownManifest
 
 TERMINATION_LOG = "/dev/termination-log"
 RESULT_LIMIT = 4096  # bytes; what the kubelet keeps of a termination message
@@ -148,9 +148,9 @@ class WalResult:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TendResult:
+class MaintenanceResult:
     backups: int
-    head: Seen | None
+    head: KnownManifest | None
     lost: tuple[str, ...] = ()
     wal: WalResult | None = None
     other_keys: dict[str, int] = field(default_factory=dict)
@@ -158,7 +158,7 @@ class TendResult:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Going:
+class ExpiringBackup:
     """A backup that no rule keeps any more, and from when on it may be deleted; RFC 3339 UTC."""
 
     name: str
@@ -181,8 +181,8 @@ class Result:
     deleted: tuple[str, ...] = ()  # backup ids, at most 100 a run
     backups: int | None = None  # complete backups in the store
     warnings: tuple[str, ...] = ()
-    tend: TendResult | None = None
-    going: tuple[Going, ...] = ()  # what goes next, soonest first, not all of it
+    tend: MaintenanceResult | None = None
+    going: tuple[ExpiringBackup, ...] = ()  # what goes next, soonest first, not all of it
     going_count: int | None = None  # all
 
     def to_json(self) -> str:

@@ -66,7 +66,7 @@ class ServerSpec:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TendTask:
+class MaintenanceTask:
     """Compare a store with what it had; with `wal`, look at its archive too, and with `delete`, take one step of its
     expiry: mark, wait, delete."""
 
@@ -111,7 +111,7 @@ class RestoreTask:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Moment:
+class RecoveryTarget:
     """How far a physical backup is replayed: as decide.pitr.Target, and `backup` for its own WAL and nothing else."""
 
     kind: Literal["backup", "latest", "immediate", "time", "lsn", "xid", "name"] = "backup"
@@ -137,7 +137,7 @@ class RecoverTask:
     backup: str
     restore_id: str  # the Restore's uid, written into the data: an instance starts on no other
     volume: str  # where the instance's volume is mounted
-    moment: Moment = Moment()
+    moment: RecoveryTarget = RecoveryTarget()
     manifest_sha256: str | None = None
     allow_unencrypted: bool = False
     replaces: bool = False
@@ -150,13 +150,13 @@ class VerifyTask:
     backup: str = "latest"
     method: Literal["logical", "physical"] | None = None  # refuses one of the other; `latest` is the newest of it
     allow_unencrypted: bool = False
-    moment: Moment | None = None  # physical: does not read every byte, but says whether this can be reached
+    moment: RecoveryTarget | None = None  # physical: does not read every byte, but says whether this can be reached
     manifest_sha256: str | None = None  # with `moment`: refuses another manifest
     written: WalPoint | None = field(default=None, metadata=LEFT_OUT)  # as a RecoverTask's; waits until it is archived
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Report:
+class ProgressTarget:
     """Whose status gets the progress. Best effort: a missing API server never fails a backup."""
 
     kind: Literal["Backup", "Restore"]
@@ -175,7 +175,7 @@ class JobSpec:
     keys: tuple[str, ...] = ()  # files in KEY_FOLDER; the first one encrypts, all can decrypt
     max_rate: int | None = field(default=None, metadata=LEFT_OUT)  # bytes a second, before compression: see progress
     server: ServerSpec | None = None  # backup, restore
-    report: Report | None = None
+    report: ProgressTarget | None = None
     backup: BackupTask | None = None
     restore: RestoreTask | None = None
     recover: RecoverTask | None = None
@@ -183,7 +183,7 @@ class JobSpec:
     delete: None = None  # unused; payloads of 0.3.0 have this key
     retain: Retention | None = None
     drill: DrillTask | None = None
-    tend: TendTask | None = None
+    tend: MaintenanceTask | None = None
 
     def __post_init__(self) -> None:
         if self.payload is None:

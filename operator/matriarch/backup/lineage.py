@@ -16,7 +16,7 @@ from itertools import pairwise
 from matriarch.backup import catalog, opening
 from matriarch.backup.catalog import Catalog
 from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import Manifest, Opened, Whole
+from matriarch.backup.manifest import FullManifest, Manifest, OpenedManifest
 from matriarch.backup.manifestbody import Body, Lineage
 from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store
@@ -34,7 +34,9 @@ def parents(known: Catalog) -> dict[str, str | None]:
     return {m.body.id: parent_of(m.body) for m in known.manifests}
 
 
-def links(store: Store, opened: Opened, keys: Iterable[Kek], known: catalog.Catalog | None = None) -> Iterator[Opened]:
+def links(
+    store: Store, opened: OpenedManifest, keys: Iterable[Kek], known: catalog.Catalog | None = None
+) -> Iterator[OpenedManifest]:
     """The backup itself, then what it builds on, down to the full one: each is the one that the one before names.
 
     Raises Corrupt (ObjectMissing, ManifestCorrupt) that names the link that is not as it should be, Refused (WrongKey).
@@ -72,7 +74,7 @@ def _lineage(body: Body) -> Lineage | None:
     return body.physical.lineage if body.physical is not None else None
 
 
-class Looks:
+class ChainInspector:
     """What can be said of backups and their chains without reading their data. Each is looked at once."""
 
     def __init__(self, store: Store, known: Catalog, keys: Iterable[Kek]) -> None:
@@ -147,7 +149,7 @@ def needed_by(store: Store, backup: str, seen: Container[str] = ()) -> str | Non
         if entry.key in seen or (raw := store.get(entry.key)) is None:
             continue
         try:
-            if parent_of(Whole.parse(raw, where=entry.key).body) == backup:
+            if parent_of(FullManifest.parse(raw, where=entry.key).body) == backup:
                 return entry.key
         except (Corrupt, Refused):
             return entry.key

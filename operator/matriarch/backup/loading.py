@@ -11,28 +11,28 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from matriarch.backup import fingerprint, roles, searchpath, target
-from matriarch.backup.children import Child, tool_version
+from matriarch.backup.children import Subprocess, tool_version
 from matriarch.backup.directory import objects
-from matriarch.backup.directory.load import Load
+from matriarch.backup.directory.load import ParallelLoad
 from matriarch.backup.fingerprint import quote
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.manifestbody import Database, Properties, Section
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.properties import create_sql, properties_sql
 from matriarch.backup.reasons import Reason
 from matriarch.backup.server import Server, Session
-from matriarch.backup.stop import Stop, in_thread
+from matriarch.backup.stop import StopFlag, in_thread
 from matriarch.backup.store import Store
-from matriarch.backup.target import Place
+from matriarch.backup.target import TargetDatabase
 from matriarch.errors import Corrupt, MatriarchError, Unavailable
 
 if TYPE_CHECKING:
-    from matriarch.backup.restore import Request
+    from matriarch.backup.restore import RestoreRequest
 
 _CONNECTION_LOST = 2  # psql's exit code
 
 
-def check_object(store: Store, opened: Opened, tracker: Tracker, stop: Stop) -> None:
+def check_object(store: Store, opened: OpenedManifest, tracker: ProgressTracker, stop: StopFlag) -> None:
     """Read, decrypt, decompress and digest all of it. Raises Corrupt that names the object."""
     tracker.step("Checking", bytes_total=opened.body.size)
     for piece in read_text(store, opened):
@@ -41,16 +41,16 @@ def check_object(store: Store, opened: Opened, tracker: Tracker, stop: Stop) -> 
     objects.check(store, opened, tracker, stop)
 
 
-def read_text(store: Store, opened: Opened) -> Iterator[bytes]:
+def read_text(store: Store, opened: OpenedManifest) -> Iterator[bytes]:
     return objects.read(store, opened, opened.body.object)
 
 
 async def load(
-    request: Request,
+    request: RestoreRequest,
     server: Server,
     session: Session,
-    opened: Opened,
-    places: dict[str, Place],
+    opened: OpenedManifest,
+    places: dict[str, TargetDatabase],
     wanted: list[Database],
     made: set[str],
 ) -> None:
@@ -104,7 +104,7 @@ async def load(
         # Older tools write nothing that an older server does not know.
         older = session.get_server_version() < (17,) <= tool_version("pg_restore")
         jobs = objects.jobs(opened, request.task.jobs)
-        load = Load(request.store, opened, server, jobs, tracker, stop, older=older)
+        load = ParallelLoad(request.store, opened, server, jobs, tracker, stop, older=older)
         for name, known in by_name.items():
             into = places[name].temporary
             left = await in_thread(partial(load.database, name, into))
@@ -135,7 +135,7 @@ async def _feed(
     server: Server,
     database: str,
     pieces: Iterator[bytes | memoryview],
-    stop: Stop,
+    stop: StopFlag,
     *options: str,
     heard: Callable[[str], None] = lambda _: None,
 ) -> None:
@@ -144,7 +144,7 @@ async def _feed(
     # Not in one transaction: a failed restore's database is dropped whole, and thousands of tables need as many locks.
     arguments = ["psql", "-X", "-q", "-w", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=terse", "-v", "SHOW_CONTEXT=never",
                  *options, "--dbname", conninfo, "-f", "-"]  # fmt: skip
-    child = Child(arguments, environment, stdin=True, on_line=heard)
+    child = Subprocess(arguments, environment, stdin=True, on_line=heard)
 
     def work() -> int:
         for piece in pieces:
@@ -171,7 +171,7 @@ async def _feed(
 class _Splitter:
     """The text's sections in order, cut at the manifest's offsets."""
 
-    def __init__(self, text: Iterator[bytes], tracker: Tracker) -> None:
+    def __init__(self, text: Iterator[bytes], tracker: ProgressTracker) -> None:
         self._text, self._tracker = text, tracker
         self._held = memoryview(b"")
         self._offset = 0

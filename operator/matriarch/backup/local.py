@@ -17,7 +17,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from matriarch.backup.reasons import Reason
-from matriarch.backup.store import Entry, Exists, Unfinished
+from matriarch.backup.store import Entry, ObjectExists, UnfinishedUpload
 from matriarch.backup.storespec import LocalStore
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 
@@ -26,7 +26,7 @@ _PIECE = 1 << 20
 _NO_LINKS = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.EMLINK}
 
 
-class Local:
+class LocalDirectory:
     """See store.Store. Files are made 0600, folders 0700: backups in the clear hold everybody's data."""
 
     def __init__(self, spec: LocalStore) -> None:
@@ -107,7 +107,7 @@ class Local:
             os.link(self._path(source), path)
             _sync_folder(path.parent)
         except FileExistsError:
-            raise Exists(path) from None
+            raise ObjectExists(path) from None
         except OSError:
             return False
         return True
@@ -136,15 +136,15 @@ class Local:
             path.unlink()
             _sync_folder(path.parent)
 
-    def unfinished(self) -> Iterator[Unfinished]:
+    def unfinished(self) -> Iterator[UnfinishedUpload]:
         for path in self._files(""):
             if path.name.endswith(_PART):
                 with contextlib.suppress(FileNotFoundError):
                     begun = datetime.fromtimestamp(path.stat().st_mtime, UTC)
                     name = path.name.removeprefix(".").rsplit(".", 2)[0]
-                    yield Unfinished(self._key(path.with_name(name)), str(path), begun)
+                    yield UnfinishedUpload(self._key(path.with_name(name)), str(path), begun)
 
-    def discard(self, upload: Unfinished) -> None:
+    def discard(self, upload: UnfinishedUpload) -> None:
         Path(upload.id).unlink(missing_ok=True)
 
     def now(self) -> datetime:
@@ -215,12 +215,12 @@ class _LocalUpload:
         try:
             os.link(self._part, self._path)
         except FileExistsError:
-            raise Exists(self._path) from None
+            raise ObjectExists(self._path) from None
         except OSError as error:
             if error.errno not in _NO_LINKS:
                 raise
             if self._path.exists():
-                raise Exists(self._path) from None
+                raise ObjectExists(self._path) from None
             self._part.rename(self._path)
         else:
             self._part.unlink()

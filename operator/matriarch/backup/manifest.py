@@ -56,7 +56,7 @@ class Manifest:
 
 
 @dataclass(frozen=True, slots=True)
-class Whole(Manifest):
+class FullManifest(Manifest):
     """With its bytes as they were written, which grow with the number of tables: a store's worth of them is too much
     to be held."""
 
@@ -96,17 +96,17 @@ class Whole(Manifest):
             raise Corrupt(f"The manifest {where} is made up: its names do not follow from its id.", reason=_CORRUPT)
         return parsed
 
-    def open(self, keys: Iterable[Kek], extra_slots: Iterable[Mapping[str, Any]] = ()) -> Opened:
+    def open(self, keys: Iterable[Kek], extra_slots: Iterable[Mapping[str, Any]] = ()) -> OpenedManifest:
         """Authenticate and read all. Raises Refused (KeyMissing, WrongKey) and Corrupt (ManifestCorrupt)."""
         encryption = self.body.encryption
         if encryption is None:
             if not isinstance(self.body.details, dict):
                 raise Corrupt(f"The manifest of {self.body.name} has no details.", reason=_CORRUPT)
-            return Opened(self, None, _details(self.body.details, self.body.name))
+            return OpenedManifest(self, None, _details(self.body.details, self.body.name))
         slots = (*encryption.slots, *extra_slots)
         return self.open_with(open_slots(encryption.dek, slots, keys, what=f"Backup {self.body.name}"))
 
-    def open_with(self, dek: Dek) -> Opened:
+    def open_with(self, dek: Dek) -> OpenedManifest:
         """The same with the data key itself, as its writer has it. Raises Corrupt (ManifestCorrupt)."""
         outer = json.loads(self.raw)
         if not all(
@@ -127,11 +127,11 @@ class Whole(Manifest):
         # What a holder of the key wrote that is no details. isal's stub has no class.
         except (isal_zlib.error, ValueError, RecursionError):  # type: ignore[misc]
             raise Corrupt(f"The details of {self.body.name} are not readable.", reason=_CORRUPT) from None
-        return Opened(self, dek, _details(details, self.body.name))
+        return OpenedManifest(self, dek, _details(details, self.body.name))
 
-    def unread(self) -> Opened:
+    def unread(self) -> OpenedManifest:
         """For who may write and not read: what can be said without the key, and no details."""
-        return Opened(self, None, Details(sections=(), databases=(), role_passwords=False))
+        return OpenedManifest(self, None, Details(sections=(), databases=(), role_passwords=False))
 
 
 def _is_consistent(body: Body) -> bool:
@@ -169,10 +169,10 @@ _CORRUPT = Reason.MANIFEST_CORRUPT
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class OpenedManifest:
     """An authenticated manifest with its details and the data key (None: a backup in the clear, or `unread`)."""
 
-    manifest: Whole
+    manifest: FullManifest
     dek: Dek | None
     details: Details
 
@@ -192,7 +192,7 @@ def write(
     *,
     next_xid: int | None = None,
     summaries: Mapping[str, str] | None = None,
-) -> Whole:
+) -> FullManifest:
     """The finished manifest; `body.details` is filled in here.
 
     Older programs take a body with a field that they do not know for damaged, and pass over what lies beside it: there
@@ -210,7 +210,7 @@ def write(
     if told := {name: value for name, value in more.items() if value not in (None, {})}:
         outer["more"] = _signed(dek, told)
     raw = canonical(outer)
-    return Whole(filled, hashlib.sha256(raw).hexdigest(), raw, next_xid=next_xid, summaries=summaries or {})
+    return FullManifest(filled, hashlib.sha256(raw).hexdigest(), raw, next_xid=next_xid, summaries=summaries or {})
 
 
 def _signed(dek: Dek | None, value: Any) -> dict[str, Any]:

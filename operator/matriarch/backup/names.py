@@ -78,7 +78,7 @@ def is_short(text: str) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class BackupCandidate:
     """What there is to choose from."""
 
     name: BackupName
@@ -97,7 +97,7 @@ def is_attempt_of(name: BackupName, chosen: BackupName) -> bool:
     return name.started == chosen.started and name.id[: len(chosen.id)] == chosen.id
 
 
-def find(wanted: str, backups: Iterable[Known]) -> BackupName:
+def find(wanted: str, backups: Iterable[BackupCandidate]) -> BackupName:
     """The one backup that `wanted` names, by any form of requirement C5.
 
     Forms: the file's name with or without endings, the id, the resource's name, `latest`, and the short form

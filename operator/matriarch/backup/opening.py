@@ -14,7 +14,7 @@ from typing import Any
 from matriarch.backup import catalog
 from matriarch.backup.catalog import Catalog, whole
 from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import Manifest, Opened, Whole
+from matriarch.backup.manifest import FullManifest, Manifest, OpenedManifest
 from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store
 from matriarch.errors import Corrupt, Refused
@@ -24,7 +24,7 @@ OF_KEYS = frozenset((Reason.WRONG_KEY, Reason.KEY_MISSING, Reason.VERSION_UNSUPP
 """Refusals of `open_manifest` that are not the store's."""
 
 
-def open_manifest(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> Opened:
+def open_manifest(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> OpenedManifest:
     """Authenticate, with the manifest's own key slots and those that were added to the store later."""
     keys, manifest = tuple(keys), whole(store, manifest)
     encryption = manifest.body.encryption
@@ -59,7 +59,7 @@ def is_ours(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> bool | Non
     return True
 
 
-def _says_itself(manifest: Whole, keys: tuple[Kek, ...]) -> bool | None:
+def _says_itself(manifest: FullManifest, keys: tuple[Kek, ...]) -> bool | None:
     """As `is_ours`, whatever is wrong with the key slots that lie beside it in the store."""
     try:
         manifest.open(keys)
@@ -70,7 +70,7 @@ def _says_itself(manifest: Whole, keys: tuple[Kek, ...]) -> bool | None:
     return True
 
 
-def open_own(store: Store, manifest: Manifest, key: Kek | None) -> Opened:
+def open_own(store: Store, manifest: Manifest, key: Kek | None) -> OpenedManifest:
     """What an earlier attempt with the same key completed. One that was written for a public key stays unread: that it
     is there in whole is all that its writer may know. Raises as `open_manifest` does.
     """
@@ -122,13 +122,13 @@ def slot_key(dek_id: str, kek_id: str) -> str:
 
 def find_trusted(
     store: Store, wanted: str, keys: tuple[Kek, ...], allow_unencrypted: bool, kind: catalog.Kind | None = "logical"
-) -> Opened:
+) -> OpenedManifest:
     """The backup that `wanted` names, as `open_trusted` gives it."""
     store.check()
     return open_trusted(store, catalog.find(store, wanted, kind), keys, allow_unencrypted)
 
 
-def open_trusted(store: Store, manifest: Manifest, keys: tuple[Kek, ...], allow_unencrypted: bool) -> Opened:
+def open_trusted(store: Store, manifest: Manifest, keys: tuple[Kek, ...], allow_unencrypted: bool) -> OpenedManifest:
     """The backup, its manifest authenticated.
 
     Whoever can write to the store could put a backup in the clear in the place of an encrypted one: with a key at

@@ -5,12 +5,12 @@ from __future__ import annotations
 from matriarch import __version__
 from matriarch.backup.manifestbody import Origin
 from matriarch.backup.reasons import Reason
-from matriarch.backup.server import Facts
+from matriarch.backup.server import ServerFacts
 from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import Refused
 
 
-def require_system(cluster: ClusterIdentity | None, facts: Facts) -> None:
+def require_system(cluster: ClusterIdentity | None, facts: ServerFacts) -> None:
     """Raises Refused (BadSpec) when another system answers than the cluster's."""
     wanted = cluster.system_identifier if cluster else None
     if wanted is not None and wanted != facts.system_identifier:
@@ -20,7 +20,7 @@ def require_system(cluster: ClusterIdentity | None, facts: Facts) -> None:
         )
 
 
-def origin_of(cluster: ClusterIdentity | None, facts: Facts, *tools: str) -> Origin:
+def origin_of(cluster: ClusterIdentity | None, facts: ServerFacts, *tools: str) -> Origin:
     """`tools`: what beside this program took part, with its version. Raises as `require_system`."""
     require_system(cluster, facts)
     return Origin(

@@ -13,7 +13,7 @@ from typing import Any
 from matriarch.backup.catalog import marker_key
 from matriarch.backup.format import canonical
 from matriarch.backup.reasons import Reason
-from matriarch.backup.store import Exists, Store
+from matriarch.backup.store import ObjectExists, Store
 from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import Corrupt, Refused
 
@@ -82,7 +82,7 @@ def claim(store: Store, cluster: ClusterIdentity | None, system_identifier: str,
     mine["sha256"] = digest(mine)
     if (found := store.get(OWNER)) is None:
         _require_refusal(store)
-        with contextlib.suppress(Exists):  # somebody was faster: read who
+        with contextlib.suppress(ObjectExists):  # somebody was faster: read who
             store.put(OWNER, canonical(mine), if_absent=True)
         found = store.get(OWNER)
     check_owner(store, found, system_identifier)
@@ -104,7 +104,7 @@ def _require_refusal(store: Store) -> None:
     try:
         for attempt in ("first", "second"):  # not the same bytes: those would pass for a write whose answer was lost
             store.put(key, canonical({"attempt": attempt}), if_absent=True)
-    except Exists:
+    except ObjectExists:
         overwrites = False
     with contextlib.suppress(Refused):
         store.delete(key)

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.errors import MatriarchError, Unavailable
 
 T = TypeVar("T")
@@ -14,13 +14,13 @@ T = TypeVar("T")
 _FIRST, _LONGEST = 0.5, 10.0  # seconds between two tries
 
 
-def patiently(
+def with_retries(
     once: Callable[[], T],
     explain: Callable[[Exception], MatriarchError],
     *,
     settled: tuple[type[Exception], ...],
     limit: float,
-    stop: Stop,
+    stop: StopFlag,
 ) -> T:
     """What `once` gives. `settled` errors are raised as they are, all others as `explain` says: those that are
     Unavailable only once `limit` seconds have passed. `stop` ends the waiting."""

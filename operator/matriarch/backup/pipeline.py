@@ -18,7 +18,7 @@ from matriarch.backup.keys import Dek
 from matriarch.backup.manifestbody import DataObject, Encryption, Section
 from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store
-from matriarch.backup.textroot import TextRoot
+from matriarch.backup.textroot import TextDigest
 from matriarch.errors import Corrupt, Refused
 
 _LEVEL = 1  # isal's 1 is 5 times stdlib zlib's 1 at a like ratio (research figures in docs/decisions/backup-engine.md)
@@ -45,7 +45,7 @@ class Packer:
         self._deflate = isal_zlib.compressobj(_LEVEL, wbits=31) if codec == "gzip" else None
         self._sealer: Sealer | None = None
         self._object_id: str | None = None
-        self._text, self._stored = TextRoot(), hashlib.sha256()
+        self._text, self._stored = TextDigest(), hashlib.sha256()
         self.text_size = self.stored_size = 0
         self._sections: list[Section] = []
         self._upload = store.upload(path, estimate=estimate, part=part)
@@ -121,7 +121,7 @@ def unpack(store: Store, wanted: DataObject, dek: Dek | None, context: dict[str,
     Every piece is authentic when it comes out; that all of them were there is known when the iterator ends without an
     error. Raises Corrupt (ObjectCorrupt, ObjectMissing) that names the object.
     """
-    stored, text = hashlib.sha256(), TextRoot() if wanted.text_root is not None else hashlib.sha256()
+    stored, text = hashlib.sha256(), TextDigest() if wanted.text_root is not None else hashlib.sha256()
     stored_size = text_size = 0
 
     def pieces() -> Iterator[bytes]:

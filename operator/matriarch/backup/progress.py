@@ -56,7 +56,7 @@ class Progress:
 
 
 @dataclass(slots=True)
-class Tracker:
+class ProgressTracker:
     """Plain counters, each with one writer, so that no lock is needed; `add` is for several.
 
     With a `throttle` it also holds those up who add: what is counted is what may come at that rate.

@@ -41,7 +41,7 @@ def named(wanted: str, backups: Iterable[Record]) -> Record:
         raise Refused(
             f"There is no Backup {wanted}, and no complete one that it could name.", reason=Reason.BACKUP_NOT_FOUND
         )
-    chosen = names.find(wanted, [names.Known(file, name) for name, file in files.items()])
+    chosen = names.find(wanted, [names.BackupCandidate(file, name) for name, file in files.items()])
     return next(found[name] for name, file in files.items() if file == chosen)
 
 

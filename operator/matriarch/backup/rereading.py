@@ -15,12 +15,12 @@ from matriarch.backup import catalog, lineage, loading, opening, ownership
 from matriarch.backup.catalog import Catalog
 from matriarch.backup.format import canonical
 from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import Manifest, Whole
+from matriarch.backup.manifest import FullManifest, Manifest
 from matriarch.backup.physical import unpacking
 from matriarch.backup.physical.crew import work
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 
@@ -34,7 +34,7 @@ _AT_ONCE = 8  # small objects
 
 
 @dataclass(frozen=True, slots=True)
-class Read:
+class BackupVerification:
     """One backup and what is wrong with it, or why that cannot be said; neither: every byte is as it was written."""
 
     manifest: Manifest
@@ -47,8 +47,13 @@ class Read:
 
 
 def read_all(
-    store: Store, known: Catalog, keys: tuple[Kek, ...], allow_unencrypted: bool, tracker: Tracker, stop: Stop
-) -> Iterator[Read]:
+    store: Store,
+    known: Catalog,
+    keys: tuple[Kek, ...],
+    allow_unencrypted: bool,
+    tracker: ProgressTracker,
+    stop: StopFlag,
+) -> Iterator[BackupVerification]:
     """What increments build on first; without those that retention took meanwhile.
 
     Raises Unavailable when the store is away, which says nothing about a backup.
@@ -60,7 +65,7 @@ def read_all(
             continue
         parent = lineage.parent_of(manifest.body)
         if read.fault is None and parent is not None and faults.get(parent) is not None:
-            read = Read(manifest, f"it builds on {parent}, which is damaged")
+            read = BackupVerification(manifest, f"it builds on {parent}, which is damaged")
         faults[manifest.body.id] = read.fault
         yield read
 
@@ -71,9 +76,9 @@ def _read(
     manifest: Manifest,
     keys: tuple[Kek, ...],
     allow_unencrypted: bool,
-    tracker: Tracker,
-    stop: Stop,
-) -> Read:
+    tracker: ProgressTracker,
+    stop: StopFlag,
+) -> BackupVerification:
     try:
         try:
             opened = opening.open_trusted(store, manifest, keys, allow_unencrypted)
@@ -81,16 +86,16 @@ def _read(
             if error.reason not in UNOPENED:
                 raise
             _compare_sealed(store, manifest, tracker, stop)
-            return Read(manifest, unopened=UNOPENED[Reason(error.reason)])
+            return BackupVerification(manifest, unopened=UNOPENED[Reason(error.reason)])
         if opened.body.physical is None:
             loading.check_object(store, opened, tracker, stop)
         else:
             unpacking.verify(store, opened, tracker, stop, keys=keys, chain=False, known=known)
     except (Corrupt, Refused) as error:
-        return Read(manifest, str(error))
+        return BackupVerification(manifest, str(error))
     except Unavailable as error:
-        return Read(manifest, not_given(store, error))
-    return Read(manifest)
+        return BackupVerification(manifest, not_given(store, error))
+    return BackupVerification(manifest)
 
 
 def not_given(store: Store, error: Unavailable) -> str:
@@ -105,7 +110,7 @@ def not_given(store: Store, error: Unavailable) -> str:
     return f"It cannot be read, and the store answers otherwise: {error}"
 
 
-def _compare_sealed(store: Store, manifest: Manifest, tracker: Tracker, stop: Stop) -> None:
+def _compare_sealed(store: Store, manifest: Manifest, tracker: ProgressTracker, stop: StopFlag) -> None:
     """Raises Corrupt."""
     wanted, digest = manifest.body.object, hashlib.sha256()
     tracker.step("Comparing", bytes_total=wanted.stored_size)
@@ -137,7 +142,7 @@ def system_of(store: Store, known: Catalog) -> tuple[int | None, str | None]:
     return (int(own) if own is not None and own.isdecimal() else None), fault
 
 
-def read_small(store: Store, keys: tuple[Kek, ...], stop: Stop) -> dict[str, str]:
+def read_small(store: Store, keys: tuple[Kek, ...], stop: StopFlag) -> dict[str, str]:
     """What is wrong with added key slots and with the manifests of deleted backups, by their keys in the store.
 
     A slot proves itself to the key that it is for; of others only the form is looked at.
@@ -153,7 +158,7 @@ def read_small(store: Store, keys: tuple[Kek, ...], stop: Stop) -> dict[str, str
             given[value["kek"]].unwrap(dek, value)
 
     def tombstone(key: str, raw: bytes) -> None:
-        manifest = Whole.parse(raw, where=f"manifests/{key.rpartition('/')[2]}")
+        manifest = FullManifest.parse(raw, where=f"manifests/{key.rpartition('/')[2]}")
         opening.open_manifest(store, manifest, keys)  # its seal is what no digest in it covers
 
     def one(_: int, item: tuple[str, Callable[[str, bytes], None]]) -> None:

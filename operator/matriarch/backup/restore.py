@@ -27,17 +27,17 @@ from matriarch.backup.jobresult import RestoreResult
 from matriarch.backup.jobspec import RestoreTask
 from matriarch.backup.keys import Kek
 from matriarch.backup.loading import check_object, load
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.manifestbody import Database, Table
 from matriarch.backup.opening import find_trusted
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.properties import last_options
 from matriarch.backup.reasons import Reason
-from matriarch.backup.said import said
-from matriarch.backup.server import Facts, Server, Session, choose, look, undisturbed
-from matriarch.backup.stop import Stop
+from matriarch.backup.said import safe_error_text as said
+from matriarch.backup.server import Server, ServerFacts, Session, choose, look, undisturbed
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store
-from matriarch.backup.target import Place
+from matriarch.backup.target import TargetDatabase
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.postgres.preload import AT_START, libraries
 
@@ -57,18 +57,18 @@ _UNREACHED = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Request:
+class RestoreRequest:
     store: Store
     servers: list[Server]
     keys: tuple[Kek, ...]
     task: RestoreTask
-    tracker: Tracker = field(default_factory=Tracker)
-    stop: Stop = field(default_factory=Stop)
+    tracker: ProgressTracker = field(default_factory=ProgressTracker)
+    stop: StopFlag = field(default_factory=StopFlag)
     behind_door: bool = False
     """Replace nothing unless the server keeps clients out."""
 
 
-async def restore(request: Request) -> RestoreResult:
+async def restore(request: RestoreRequest) -> RestoreResult:
     """Restore, or tell the result of the attempt that already did; safe to repeat with the same restore_id.
 
     Raises errors.MatriarchError with the target as it was.
@@ -130,7 +130,7 @@ def _explain(error: Exception) -> MatriarchError:
     return Corrupt(f"The target refused a step of the restore: {text}", reason=Reason.RESTORE_FAILED)
 
 
-def _wanted(opened: Opened, task: RestoreTask) -> list[Database]:
+def _wanted(opened: OpenedManifest, task: RestoreTask) -> list[Database]:
     found = {d.name: d for d in opened.details.databases}
     if missing := [name for name in task.databases if name not in found]:
         raise Refused(
@@ -165,7 +165,7 @@ async def _target_server(servers: list[Server]) -> Server:
         raise Unavailable(str(error), reason=Reason.TARGET_UNAVAILABLE) from error
 
 
-async def _check_target(facts: Facts, opened: Opened) -> None:
+async def _check_target(facts: ServerFacts, opened: OpenedManifest) -> None:
     if facts.role != "primary":
         raise Refused("The target is a replica; restore into the primary.", reason=Reason.TARGET_IS_REPLICA)
     if not facts.superuser:
@@ -196,7 +196,7 @@ async def _check_libraries(session: Session, wanted: list[Database]) -> None:
             )
 
 
-async def _places(session: Session, task: RestoreTask, wanted: list[Database]) -> list[Place]:
+async def _places(session: Session, task: RestoreTask, wanted: list[Database]) -> list[TargetDatabase]:
     existing = {r[0] for r in await session.fetch("SELECT datname FROM pg_catalog.pg_database")}
     places = []
     if "postgres" in (d.name for d in wanted):  # of an older version's backup
@@ -207,23 +207,23 @@ async def _places(session: Session, task: RestoreTask, wanted: list[Database]) -
     for index, database in enumerate(wanted):
         temporary, old = target.names_for(task.restore_id, database.name, index)
         last = last_options(database.properties)
-        places.append(Place(database.name, temporary, old, database.name in existing, last))
+        places.append(TargetDatabase(database.name, temporary, old, database.name in existing, last))
     return places
 
 
-async def _refuse_filled(server: Server, places: list[Place]) -> None:
+async def _refuse_filled(server: Server, places: list[TargetDatabase]) -> None:
     for place in places:
         if place.replaces and (thing := await target.held(server, place.name)) is not None:
             raise target.refuse_filled(place.name, thing)
 
 
 async def _fill_and_switch(
-    request: Request,
+    request: RestoreRequest,
     server: Server,
     session: Session,
-    opened: Opened,
+    opened: OpenedManifest,
     wanted: list[Database],
-    places: list[Place],
+    places: list[TargetDatabase],
     *,
     own: bool,
 ) -> RestoreResult:
@@ -271,7 +271,7 @@ async def _fill_and_switch(
 
 
 async def _settled(
-    request: Request, session: Session, server: Server, places: list[Place], result: RestoreResult
+    request: RestoreRequest, session: Session, server: Server, places: list[TargetDatabase], result: RestoreResult
 ) -> RestoreResult:
     old = [place.old for place in places]
     # By hand nobody made a safety backup, and who has the old ones dropped said so.
@@ -300,7 +300,9 @@ async def _undo(
                 await target.drop_roles(session, made)
 
 
-async def _compare(server: Server, database: Database, place: Place, tracker: Tracker, jobs: int, stop: Stop) -> None:
+async def _compare(
+    server: Server, database: Database, place: TargetDatabase, tracker: ProgressTracker, jobs: int, stop: StopFlag
+) -> None:
     session = await server.connect(place.temporary, name="matriarch restore")
     try:
         if said := await databases.analyze(session, database.name):
@@ -316,7 +318,7 @@ async def _compare(server: Server, database: Database, place: Place, tracker: Tr
 
 
 async def compare_database(
-    session: Session, database: Database, tracker: Tracker, known: Mapping[tuple[str, str], Table] | None = None
+    session: Session, database: Database, tracker: ProgressTracker, known: Mapping[tuple[str, str], Table] | None = None
 ) -> list[Difference]:
     """The database behind `session` against what the manifest says of `database`. `known`: tables as they are there."""
     done = tracker.tables_done
@@ -343,7 +345,7 @@ def different(name: str, differences: list[Difference]) -> Corrupt:
     return Corrupt(f"Database {name} differs from the backup: {some}{more}.", reason=Reason.VERIFICATION_FAILED)
 
 
-async def _amcheck(server: Server, database: Database, place: Place, jobs: int, stop: Stop) -> None:
+async def _amcheck(server: Server, database: Database, place: TargetDatabase, jobs: int, stop: StopFlag) -> None:
     """pg_amcheck over the new database; its extension is only there for as long as that takes."""
     session = await server.connect(place.temporary, name="matriarch restore")
     try:

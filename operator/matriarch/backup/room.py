@@ -15,7 +15,7 @@ from dataclasses import replace
 
 from matriarch.backup.reasons import Reason
 from matriarch.backup.server import Server, Session
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.errors import Refused
 
 _LOOK = 1.0  # seconds between looks
@@ -33,7 +33,7 @@ async def refuse_full(server: Server) -> None:
 
 
 @contextlib.asynccontextmanager
-async def watched(server: Server, stop: Stop) -> AsyncIterator[None]:
+async def watched(server: Server, stop: StopFlag) -> AsyncIterator[None]:
     """Have the block end when writes are stopped, by Refused (NoRoom) in the place of what it raises."""
     full = False
 

@@ -26,7 +26,7 @@ _HEAD = b"COPY "
 Numbers = ctypes.Array[ctypes.c_uint64]
 
 
-class RowSum:
+class RowChecksum:
     """Fed with text in pieces of any size. Holds at most a block, however long a line is."""
 
     def __init__(self, library: ctypes.CDLL | None = NATIVE) -> None:
@@ -51,7 +51,7 @@ class RowSum:
             self._buffer[self._held : end] = part
             self._block(end)
 
-    def include(self, other: RowSum) -> None:
+    def include(self, other: RowChecksum) -> None:
         """Other rows of the same table, which came in a stream of their own."""
         self.rows += other.rows
         self.heads += other.heads

@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from matriarch.backup.patience import patiently
+from matriarch.backup.patience import with_retries
 from matriarch.backup.reasons import Reason
 from matriarch.backup.s3errors import (
     NAMED,
@@ -30,8 +30,8 @@ from matriarch.backup.s3errors import (
     part_of,
 )
 from matriarch.backup.s3upload import IN_FLIGHT, MultipartUpload, md5
-from matriarch.backup.stop import Stop
-from matriarch.backup.store import SMALL, Entry, Exists, Unfinished
+from matriarch.backup.stop import StopFlag
+from matriarch.backup.store import SMALL, Entry, ObjectExists, UnfinishedUpload
 from matriarch.backup.storespec import S3Store
 from matriarch.errors import Corrupt, Refused, Unavailable
 
@@ -51,12 +51,17 @@ class S3:
     """See store.Store."""
 
     def __init__(
-        self, spec: S3Store, stop: Stop | None = None, *, outage: float | None = None, connections: int | None = None
+        self,
+        spec: S3Store,
+        stop: StopFlag | None = None,
+        *,
+        outage: float | None = None,
+        connections: int | None = None,
     ) -> None:
         """`outage`: seconds that a call waits for a store that is away; `connections`: calls at the same time."""
         self._spec, self._patience = spec, outage
         self._connections = connections or 9 * IN_FLIGHT  # of eight objects that are written at once, and some more
-        self._stop = stop or Stop()
+        self._stop = stop or StopFlag()
         self._bucket = spec.bucket
         self._prefix = spec.prefix.strip("/") + "/" if spec.prefix.strip("/") else ""
         self._made: S3Client | None = None
@@ -170,7 +175,7 @@ class S3:
                 if not taken:
                     raise
                 if not (lost and self.get(key) == data):
-                    raise Exists(key) from None
+                    raise ObjectExists(key) from None
 
         self._call(once)
 
@@ -202,7 +207,7 @@ class S3:
     def delete(self, key: str) -> None:
         self._call(lambda: self.client.delete_object(Bucket=self._bucket, Key=self._prefix + key))
 
-    def unfinished(self) -> Iterator[Unfinished]:
+    def unfinished(self) -> Iterator[UnfinishedUpload]:
         markers: dict[str, Any] = {}
         while True:
             page = self._call(
@@ -211,12 +216,12 @@ class S3:
                 )
             )
             for found in page.get("Uploads", ()):
-                yield Unfinished(found["Key"].removeprefix(self._prefix), found["UploadId"], found["Initiated"])
+                yield UnfinishedUpload(found["Key"].removeprefix(self._prefix), found["UploadId"], found["Initiated"])
             if not page.get("IsTruncated"):
                 return
             markers = {"KeyMarker": page["NextKeyMarker"], "UploadIdMarker": page.get("NextUploadIdMarker", "")}
 
-    def discard(self, upload: Unfinished) -> None:
+    def discard(self, upload: UnfinishedUpload) -> None:
         def once() -> None:
             self.client.abort_multipart_upload(Bucket=self._bucket, Key=self._prefix + upload.key, UploadId=upload.id)
 
@@ -279,7 +284,7 @@ class S3:
         """botocore tries a few times within seconds; this goes on while the store may come back."""
         limit = self._outage if outage is None else outage
         told = partial(explain, where=self.address)
-        return patiently(once, told, settled=(Exists, Corrupt), limit=limit, stop=self._stop)
+        return with_retries(once, told, settled=(ObjectExists, Corrupt), limit=limit, stop=self._stop)
 
 
 def _client(spec: S3Store, connections: int) -> S3Client:

@@ -15,7 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from matriarch.backup.s3errors import is_missing, is_taken, may_have_worked, part_of
-from matriarch.backup.store import Exists
+from matriarch.backup.store import ObjectExists
 
 if TYPE_CHECKING:
     from matriarch.backup.s3 import S3
@@ -133,7 +133,7 @@ class MultipartUpload:
                 if lost and (is_missing(error) or is_taken(error)) and self._is_there():
                     return
                 if is_taken(error):
-                    raise Exists(self._key) from None
+                    raise ObjectExists(self._key) from None
                 raise
 
         self._store._call(once)  # noqa: SLF001 - its other half

@@ -15,7 +15,7 @@ from typing import NoReturn
 
 from matriarch.backup.reasons import Reason
 from matriarch.backup.s3 import S3
-from matriarch.backup.store import SMALL, Entry, Unfinished, Upload
+from matriarch.backup.store import SMALL, Entry, UnfinishedUpload, Upload
 from matriarch.errors import Corrupt, Refused
 
 
@@ -118,7 +118,7 @@ class AsOf:
     def now(self) -> datetime:
         return self._bucket.now()
 
-    def unfinished(self) -> Iterator[Unfinished]:
+    def unfinished(self) -> Iterator[UnfinishedUpload]:
         yield from ()
 
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
@@ -130,7 +130,7 @@ class AsOf:
     def delete(self, key: str) -> None:
         self._refuse()
 
-    def discard(self, upload: Unfinished) -> None:
+    def discard(self, upload: UnfinishedUpload) -> None:
         self._refuse()
 
     def _refuse(self) -> NoReturn:

@@ -20,7 +20,7 @@ import asyncpg
 
 from matriarch.backup.jobspec import Prefer, ServerSpec
 from matriarch.backup.reasons import Reason
-from matriarch.backup.said import said
+from matriarch.backup.said import safe_error_text
 from matriarch.errors import MatriarchError, Refused, Unavailable
 from matriarch.postgres.conninfo import render_conninfo
 
@@ -293,7 +293,7 @@ class NoDatabase(Refused):
 
 
 def _explain_connect(error: Exception, where: str, database: str | None) -> MatriarchError:
-    text = said(error)
+    text = safe_error_text(error)
     if isinstance(error, asyncpg.InvalidAuthorizationSpecificationError | asyncpg.InvalidPasswordError):
         return Refused(f"PostgreSQL at {where} refuses the login: {text}", reason=Reason.CREDENTIALS_REFUSED)
     if isinstance(error, asyncpg.InvalidCatalogNameError):
@@ -310,7 +310,7 @@ def _explain_connect(error: Exception, where: str, database: str | None) -> Matr
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class ServerFacts:
     """What one server said about itself."""
 
     version: str  # 17.6
@@ -324,7 +324,7 @@ class Facts:
     replay_delay: float  # seconds; 0 on a primary and on a standby that has all it received
 
 
-async def look(session: Session) -> Facts:
+async def look(session: Session) -> ServerFacts:
     """The facts that a manifest records and a target is judged by."""
     (row,) = await session.fetch("""
         SELECT current_setting('server_version') AS version,
@@ -340,7 +340,7 @@ async def look(session: Session) -> Facts:
                      AND pg_catalog.pg_last_wal_receive_lsn() IS DISTINCT FROM pg_catalog.pg_last_wal_replay_lsn()
                     THEN extract(epoch FROM now() - pg_catalog.pg_last_xact_replay_timestamp())::float8 END AS delay
     """)
-    return Facts(
+    return ServerFacts(
         version=row["version"].split()[0],
         version_number=row["number"],
         system_identifier=row["system"],

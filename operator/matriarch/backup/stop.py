@@ -13,7 +13,7 @@ from matriarch.errors import Unavailable
 T = TypeVar("T")
 
 
-class Stop(threading.Event):
+class StopFlag(threading.Event):
     """Set once, by SIGTERM."""
 
     def check(self) -> None:

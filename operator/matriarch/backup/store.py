@@ -14,7 +14,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Protocol
 
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.storespec import StoreSpec
 from matriarch.errors import Refused
 
@@ -23,7 +23,7 @@ SMALL = 64 << 20  # bytes; more than any manifest: `get` reads no more
 CLOCK_WARNED, CLOCK_REFUSED = timedelta(minutes=5), timedelta(minutes=15)  # S3 itself refuses more than the latter
 
 
-class Exists(Exception):  # noqa: N818 - reads as the outcome it is
+class ObjectExists(Exception):  # noqa: N818 - reads as the outcome it is
     """The key is taken; nothing was changed. Never leaves the engine."""
 
 
@@ -35,7 +35,7 @@ class Entry:
 
 
 @dataclass(frozen=True, slots=True)
-class Unfinished:
+class UnfinishedUpload:
     """An upload that was begun and neither finished nor aborted."""
 
     key: str
@@ -91,9 +91,9 @@ class Store(Protocol):
     def delete(self, key: str) -> None:
         """That it is not there is success."""
 
-    def unfinished(self) -> Iterator[Unfinished]: ...
+    def unfinished(self) -> Iterator[UnfinishedUpload]: ...
 
-    def discard(self, upload: Unfinished) -> None: ...
+    def discard(self, upload: UnfinishedUpload) -> None: ...
 
     def now(self) -> datetime:
         """The store's clock, by which ages of entries are judged."""
@@ -124,7 +124,7 @@ def beginning(store: Store, key: str, size: int) -> bytes:
 
 
 def open_store(
-    spec: StoreSpec, stop: Stop | None = None, *, outage: float | None = None, connections: int | None = None
+    spec: StoreSpec, stop: StopFlag | None = None, *, outage: float | None = None, connections: int | None = None
 ) -> Store:
     """The store that `spec` describes; nothing is contacted yet. `stop` ends its waiting.
 
@@ -133,7 +133,7 @@ def open_store(
     if spec.s3 is not None:
         from matriarch.backup.s3 import S3
 
-        s3 = S3(spec.s3, stop or Stop(), outage=outage, connections=connections)
+        s3 = S3(spec.s3, stop or StopFlag(), outage=outage, connections=connections)
         if spec.s3.as_of is not None:
             from matriarch.backup.s3versions import AsOf
 
@@ -142,8 +142,8 @@ def open_store(
     if spec.gcs is not None:
         from matriarch.backup.gcs import Gcs
 
-        return Gcs(spec.gcs, stop or Stop(), outage=outage, connections=connections)
+        return Gcs(spec.gcs, stop or StopFlag(), outage=outage, connections=connections)
     assert spec.local is not None
-    from matriarch.backup.local import Local
+    from matriarch.backup.local import LocalDirectory
 
-    return Local(spec.local)
+    return LocalDirectory(spec.local)

@@ -87,7 +87,7 @@ def _joined(prefix: str, folder: str) -> str:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
+class KnownManifest:
     """A manifest that was in a store."""
 
     id: str
@@ -99,9 +99,9 @@ class Seen:
 class ExpectedStore:
     """What a store had, as statuses remember it: see decide.intact."""
 
-    head: Seen | None = None
+    head: KnownManifest | None = None
     wal: str | None = None
-    backups: tuple[Seen, ...] = ()
+    backups: tuple[KnownManifest, ...] = ()
     accepted: int = 0
 
 

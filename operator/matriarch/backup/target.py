@@ -32,7 +32,7 @@ _SWITCH_WAIT = 60.0  # seconds to end the application's sessions
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class TargetDatabase:
     """One database of the backup and its names in the target."""
 
     name: str
@@ -117,7 +117,7 @@ async def drop_unfinished(session: Session, server: Server, own: Sequence[str]) 
 async def switch(
     session: Session,
     server: Server,
-    places: Sequence[Place],
+    places: Sequence[TargetDatabase],
     restore_id: str,
     result: RestoreResult,
     *,
@@ -159,7 +159,7 @@ async def switch(
                 ) from error
 
 
-async def _rename(session: Session, places: Sequence[Place], restore_id: str) -> None:
+async def _rename(session: Session, places: Sequence[TargetDatabase], restore_id: str) -> None:
     """PostgreSQL locks a database before it looks who is in it. Whoever comes then waits for the end of the transaction
     and, by name, never gets into what was replaced."""
     for p in places:
@@ -219,7 +219,7 @@ async def reopen_interrupted(session: Session, names: Sequence[str]) -> None:
 
 
 async def settle(
-    session: Session, server: Server, places: Sequence[Place], *, keep: Collection[str]
+    session: Session, server: Server, places: Sequence[TargetDatabase], *, keep: Collection[str]
 ) -> tuple[str, ...]:
     """After the switch: drop the replaced databases but for those to `keep`. Returns the names of those that are still
     there, as are all that name a slot at a publisher."""

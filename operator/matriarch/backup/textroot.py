@@ -13,7 +13,7 @@ from isal import isal_zlib
 CHUNK = 1 << 20  # bytes of text
 
 
-class TextRoot:
+class TextDigest:
     """However the text is cut when it comes."""
 
     def __init__(self) -> None:

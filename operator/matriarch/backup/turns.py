@@ -15,7 +15,7 @@ from typing import Self
 PIECE = 4 << 20  # bytes of rows that wait before a turn is taken over; so much of each table is in memory
 
 
-class Turns:
+class InterleavedWriter:
     """A text that several threads write, one at a time."""
 
     def __init__(self, take: Callable[[bytes | memoryview], None]) -> None:
@@ -44,7 +44,7 @@ class Turns:
 class TableRows:
     """One table's way there. Leaving it without `finish` lets others write, whatever is missing."""
 
-    def __init__(self, turns: Turns, head: str) -> None:
+    def __init__(self, turns: InterleavedWriter, head: str) -> None:
         """`head`: the table and its columns."""
         self._turns, self._head = turns, head
         self._held: list[bytes] = []

@@ -15,7 +15,7 @@ from matriarch.cli.bare import parse_store, read_keys
 from matriarch.cli.place import cluster_store
 from matriarch.cli.reach import recovery_json, tell_recovery
 from matriarch.cli.terminal import Exit, note, show, show_json
-from matriarch.decide.wal_retention import Step, Turn
+from matriarch.decide.wal_retention import ExpiryAction, Step
 from matriarch.postgres.lsn import format_lsn
 
 
@@ -24,7 +24,7 @@ def expire(
 ) -> None:
     window = None if window_days is None else timedelta(days=window_days)
 
-    async def work() -> tuple[engine.Looked, Turn]:
+    async def work() -> tuple[engine.ArchiveSnapshot, ExpiryAction]:
         where = open_store(parse_store(store, endpoint))
         looked = await asyncio.to_thread(engine.look, where, read_keys(key_files), window)
         if dry_run:
@@ -62,7 +62,7 @@ def expire(
         note(f"warning: no physical backup is {window_days} days old, so the archive reaches back to the oldest only")
 
 
-def _said(turn: Turn, *, dry_run: bool) -> str:
+def _said(turn: ExpiryAction, *, dry_run: bool) -> str:
     when = "" if turn.until is None else f" Run it again after {turn.until:%Y-%m-%d %H:%M:%S} UTC, and they go."
     if turn.step is Step.DELETE:
         return "would be deleted now." if dry_run else "are deleted."

@@ -14,11 +14,11 @@ from matriarch.backup import backup as engine
 from matriarch.backup.jobspec import BackupTask
 from matriarch.backup.jsonclass import encode
 from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import Manifest, Opened
-from matriarch.backup.progress import Tracker, size
+from matriarch.backup.manifest import Manifest, OpenedManifest
+from matriarch.backup.progress import ProgressTracker, size
 from matriarch.backup.reasons import Reason
 from matriarch.backup.server import Server
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store, open_store
 from matriarch.backup.storespec import GcsStore, LocalStore, S3Store, StoreSpec
 from matriarch.backup.throttle import Throttle
@@ -86,10 +86,10 @@ def read_keys(files: list[Path]) -> tuple[Kek, ...]:
     return tuple({key.id: key for key in found}.values())
 
 
-def working(max_rate: int | None) -> tuple[Stop, Tracker]:
+def working(max_rate: int | None) -> tuple[StopFlag, ProgressTracker]:
     """What a long command is ended and watched by. `max_rate`: bytes a second."""
-    stop = Stop()
-    return stop, Tracker(throttle=Throttle(max_rate, stop.sleep) if max_rate is not None else None)
+    stop = StopFlag()
+    return stop, ProgressTracker(throttle=Throttle(max_rate, stop.sleep) if max_rate is not None else None)
 
 
 def backup(
@@ -98,7 +98,7 @@ def backup(
 ) -> None:  # fmt: skip
     stop, tracker = working(max_rate)
 
-    async def work() -> tuple[Opened, tuple[str, ...], Store]:
+    async def work() -> tuple[OpenedManifest, tuple[str, ...], Store]:
         keys = read_keys(key_files)
         server = Server.from_url(url)
         # A URL that names an application's database means that one; `postgres` or none means all of them.
@@ -111,7 +111,7 @@ def backup(
             compression=compress,
             encryption=not unencrypted,
         )
-        request = engine.Request(
+        request = engine.BackupRequest(
             store=where,
             servers=[server],
             prefer="any",
@@ -137,7 +137,7 @@ def backup(
     )
 
 
-def line(tracker: Tracker) -> str:
+def line(tracker: ProgressTracker) -> str:
     progress = tracker.read()
     percent = f" {progress.percent} %" if progress.percent is not None else ""
     return f"{progress.step}{percent}" + (f": {progress.message}" if progress.message else "")

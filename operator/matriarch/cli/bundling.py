@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from matriarch.backup import bundle, catalog, ownership, sealedbox
-from matriarch.backup.bundle import Known
+from matriarch.backup.bundle import BundleInfo
 from matriarch.backup.keys import Kek, PrivateKey, PublicKey
 from matriarch.backup.names import timestamp
 from matriarch.backup.reasons import Reason
@@ -81,14 +81,14 @@ def _sealed(key: Kek, passphrase: str | None, recipient: Path | None) -> dict[st
     return bundle.with_passphrase(key.id, secret, passphrase)
 
 
-def _known(store: Store, endpoint: str | None) -> Known:
+def _known(store: Store, endpoint: str | None) -> BundleInfo:
     ownership.require_cluster(store)
     try:
         owner = json.loads(store.get(ownership.OWNER) or b"")
     except ValueError:
         raise Corrupt(f"{store.address}/{ownership.OWNER} is damaged.", reason=Reason.MANIFEST_CORRUPT) from None
     found = catalog.read_catalog(store)
-    return Known(
+    return BundleInfo(
         created=timestamp(datetime.now(UTC)),
         address=store.address,
         endpoint=endpoint,

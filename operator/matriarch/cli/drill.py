@@ -14,7 +14,7 @@ from matriarch.backup.drillspec import DrillQuery, DrillResult, DrillTask
 from matriarch.backup.jobspec import JobSpec
 from matriarch.backup.jsonclass import encode
 from matriarch.backup.opening import find_trusted
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import open_store
 from matriarch.backup.storespec import ClusterIdentity
 from matriarch.cli import terminal
@@ -92,7 +92,7 @@ def by_hand(
     queries: list[str], database: str, heapallindexed: bool, allow_unencrypted: bool, timeout: float, as_json: bool,
 ) -> None:  # fmt: skip
     """Of a backup in a store, where PostgreSQL's programs are. `queries` are as in a resource without `expect`."""
-    stop, clock = Stop(), engine.Clock()
+    stop, clock = StopFlag(), engine.Clock()
 
     async def work() -> tuple[DrillResult, str]:
         spec, keys = await asyncio.to_thread(cluster_store, store, endpoint, stop), read_keys(key_files)

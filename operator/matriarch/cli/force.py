@@ -18,7 +18,7 @@ from matriarch.resources.names import TAKEOVER
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
+class TakeoverChoice:
     """`holder` is lost, and `instance` would go on at the epoch after `epoch`."""
 
     instance: str
@@ -31,7 +31,7 @@ class Choice:
 
 
 def promote(name: str, instance: str, namespace: str | None, *, yes: bool) -> None:
-    async def look(kube: Kube, here: str) -> Choice:
+    async def look(kube: Kube, here: str) -> TakeoverChoice:
         obj = await cluster.named(kube, here, name)
         return choice(obj, instance, await _lease(kube, here, name))
 
@@ -50,7 +50,7 @@ def promote(name: str, instance: str, namespace: str | None, *, yes: bool) -> No
     show(printable(cluster.call(ask, namespace, interrupted=goes_on(name, TAKEOVER))))
 
 
-def choice(obj: Object, instance: str, lease: LeaseState | None) -> Choice:
+def choice(obj: Object, instance: str, lease: LeaseState | None) -> TakeoverChoice:
     """Raises Refused where there is nothing to force."""
     name, status = obj["metadata"]["name"], obj.get("status", {})
     if status.get("primary"):
@@ -65,10 +65,12 @@ def choice(obj: Object, instance: str, lease: LeaseState | None) -> Choice:
         raise Refused(f"{name} never had a primary.", reason="NoPrimary")
     wal = lease.wal if lease is not None and lease.epoch == lead["epoch"] else None
     lsn = parse_lsn(known[instance].get("lsn") or "0/0")
-    return Choice(instance, str(lead.get("holder")), int(lead["epoch"]), lsn, wal.lsn if wal is not None else None)
+    return TakeoverChoice(
+        instance, str(lead.get("holder")), int(lead["epoch"]), lsn, wal.lsn if wal is not None else None
+    )
 
 
-def losses(c: Choice) -> str:
+def losses(c: TakeoverChoice) -> str:
     """What the person who is asked should know."""
     if c.known is None:
         how = f"how much {c.holder} and lost replicas had beyond that is not known"

@@ -30,7 +30,7 @@ def restore_to(
         server = Server.from_url(to)
         await choose([server], "any")  # before the store is read for minutes
         where = await asyncio.to_thread(cluster_store, store, endpoint, stop)
-        request = restore.Request(
+        request = restore.RestoreRequest(
             store=open_store(where, stop),
             servers=[server],
             keys=keys,

@@ -10,16 +10,16 @@ from pathlib import Path
 from matriarch.archive import main as archive
 from matriarch.archive.config import ArchiveConfig
 from matriarch.archive.restorable import base_of, look_for, newest_for, read_archive
-from matriarch.archive.walfolder import WalFolder
+from matriarch.archive.walfolder import WalDirectory
 from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.manifestbody import Body
 from matriarch.backup.physical import backup as engine
 from matriarch.backup.physical import restore as filling
 from matriarch.backup.progress import size
 from matriarch.backup.reasons import Reason
 from matriarch.backup.server import Server
-from matriarch.backup.stop import Stop, in_thread
+from matriarch.backup.stop import StopFlag, in_thread
 from matriarch.backup.store import Store, open_store
 from matriarch.backup.storespec import ClusterIdentity
 from matriarch.cli import terminal
@@ -37,10 +37,10 @@ def backup(
 ) -> None:  # fmt: skip
     stop, tracker = working(max_rate)
 
-    async def work() -> Opened:
+    async def work() -> OpenedManifest:
         keys = read_keys(key_files)
         return await engine.backup(
-            engine.Request(
+            engine.PhysicalBackupRequest(
                 store=open_store(parse_store(store, endpoint), stop),
                 server=Server.from_url(url),
                 pgdata=pgdata,
@@ -86,7 +86,7 @@ def restore(
     stop, tracker = working(max_rate)
     directory = directory.absolute()
 
-    def fill() -> Opened:
+    def fill() -> OpenedManifest:
         keys, place = read_keys(key_files), open_store(cluster_store(store, endpoint, stop), stop)
         timeline, wanted = None, backup_id
         if restore_command is not None:
@@ -99,7 +99,7 @@ def restore(
             if target.kind == "latest" and (early := ends_early(way, base_of(body))):
                 note(early)
             timeline, wanted = way.timeline, body.name
-        request = filling.Request(
+        request = filling.PhysicalRestoreRequest(
             store=place,
             keys=keys,
             backup=wanted,
@@ -166,14 +166,14 @@ def serve_wal(store: str, directory: Path, *, endpoint: str | None, key_files: l
     async def look() -> ArchiveConfig:
         """What the service would meet later, and only log, is said now."""
         try:
-            system = WalFolder(directory).system_identifier()
+            system = WalDirectory(directory).system_identifier()
         except Unavailable:
             raise Refused(
                 f"{directory} is no data directory; fill it first: matriarch restore --store {store} "
                 f"--to-directory {directory} --wal-archive",
                 reason=Reason.BAD_SPEC,
             ) from None
-        stop = Stop()
+        stop = StopFlag()
         try:
             found = replace(config, store=await asyncio.to_thread(cluster_store, store, endpoint, stop))
             await asyncio.to_thread(archive.make_vault, found, system, stop, keys)

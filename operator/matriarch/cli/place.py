@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from matriarch.backup.ownership import only_cluster
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import open_store
 from matriarch.backup.storespec import StoreSpec
 from matriarch.cli.bare import parse_store
 
 
-def cluster_store(text: str, endpoint: str | None, stop: Stop | None = None) -> StoreSpec:
+def cluster_store(text: str, endpoint: str | None, stop: StopFlag | None = None) -> StoreSpec:
     """The folder that is named, or the only cluster's below it: in a bucket that Kubernetes fills each cluster has one,
     and who lost everything knows the bucket.
 

@@ -8,18 +8,18 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from matriarch.archive.listing import read_listing
-from matriarch.archive.rereading import Reread, reread
+from matriarch.archive.rereading import ArchiveVerification, reread
 from matriarch.archive.restorable import restorable
 from matriarch.backup import catalog, ownership
 from matriarch.backup.keys import Kek
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.rereading import Read, read_all, read_small, system_of
-from matriarch.backup.stop import Stop
+from matriarch.backup.rereading import BackupVerification, read_all, read_small, system_of
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store, open_store
 from matriarch.cli import terminal
 from matriarch.cli.bare import line, parse_store, read_keys, working
-from matriarch.cli.rereadtext import Found, found_json, tell
+from matriarch.cli.rereadtext import StoreVerification, found_json, tell
 from matriarch.cli.terminal import Exit, show_json
 from matriarch.errors import MatriarchError, Refused
 
@@ -28,12 +28,12 @@ from matriarch.errors import MatriarchError, Refused
 class _Reading:
     keys: tuple[Kek, ...]
     allow_unencrypted: bool
-    tracker: Tracker
-    stop: Stop
+    tracker: ProgressTracker
+    stop: StopFlag
     doing: str = "looking for clusters"
-    found: list[Found] = field(default_factory=list)
+    found: list[StoreVerification] = field(default_factory=list)
 
-    def cluster(self, store: Store) -> Found:
+    def cluster(self, store: Store) -> StoreVerification:
         known = catalog.read_catalog(store)
         system, fault = system_of(store, known)
         small = read_small(store, self.keys, self.stop) | ({} if fault is None else {ownership.OWNER: fault})
@@ -43,11 +43,11 @@ class _Reading:
         self.tracker.step("Looking at the WAL")
         spoilt = {one.manifest.body.id for one in backups if one.fault is not None}
         reach = restorable(store, self.keys, damaged=wal.damaged.keys(), spoilt=spoilt, system=system or 0)
-        return Found(
+        return StoreVerification(
             address=store.address, backups=backups[::-1], broken=known.broken, small=small, wal=wal, reach=reach
         )
 
-    def _backups(self, store: Store, known: catalog.Catalog) -> Iterator[Read]:
+    def _backups(self, store: Store, known: catalog.Catalog) -> Iterator[BackupVerification]:
         total = len(known.manifests)
         self.doing = f"{store.address}: backup 1 of {total}: "
         reading = read_all(store, known, self.keys, self.allow_unencrypted, self.tracker, self.stop)
@@ -55,10 +55,12 @@ class _Reading:
             self.doing = f"{store.address}: backup {min(number, total)} of {total}: "
             yield one
 
-    def _wal(self, store: Store, system: int | None) -> Reread:
+    def _wal(self, store: Store, system: int | None) -> ArchiveVerification:
         files = read_listing(store).files
         if system is None:
-            return Reread(len(files), {}, {s.key: "of a database system that nothing names" for s in files}, 0)
+            return ArchiveVerification(
+                len(files), {}, {s.key: "of a database system that nothing names" for s in files}, 0
+            )
         return reread(
             store, files, self.keys, system, self.tracker, self.stop, allow_unencrypted=self.allow_unencrypted
         )

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from matriarch.archive.names import ENCRYPTED, PLAIN, WalName, parse
-from matriarch.archive.rereading import Reread
+from matriarch.archive.rereading import ArchiveVerification
 from matriarch.archive.restorable import Restorable
-from matriarch.backup.catalog import Broken
+from matriarch.backup.catalog import BrokenManifest
 from matriarch.backup.ownership import OWNER
 from matriarch.backup.progress import size
-from matriarch.backup.rereading import Read
+from matriarch.backup.rereading import BackupVerification
 from matriarch.cli import terminal
 from matriarch.cli.bare import describe
 from matriarch.cli.reach import lost_with, recovery_json, tell_recovery
@@ -21,14 +21,14 @@ from matriarch.cli.terminal import note, show
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Found:
+class StoreVerification:
     """What one cluster's folder holds. `small`: objects beside backups and WAL, by their keys, each with its fault."""
 
     address: str
-    backups: tuple[Read, ...]
-    broken: tuple[Broken, ...]
+    backups: tuple[BackupVerification, ...]
+    broken: tuple[BrokenManifest, ...]
     small: Mapping[str, str]
-    wal: Reread
+    wal: ArchiveVerification
     reach: Restorable
 
     @property
@@ -38,7 +38,7 @@ class Found:
         return all(one.whole and not one.manifest.body.suspect for one in self.backups)
 
 
-def tell(found: Found, *, named: bool) -> None:
+def tell(found: StoreVerification, *, named: bool) -> None:
     """`named`: it is one of several, or was not asked for by its own name."""
     if named:
         show(f"{found.address}:")
@@ -63,7 +63,7 @@ def tell(found: Found, *, named: bool) -> None:
     tell_recovery(found.reach)
 
 
-def _state(one: Read) -> str:
+def _state(one: BackupVerification) -> str:
     if one.fault is not None:
         return f"damaged, can't be restored: {one.fault}"
     if one.unopened is not None:
@@ -71,7 +71,7 @@ def _state(one: Read) -> str:
     return "Suspect: pages were bad when it was made" if one.manifest.body.suspect else "whole"
 
 
-def _tell_unopened(found: Found) -> None:
+def _tell_unopened(found: StoreVerification) -> None:
     for why, count in Counter(one.unopened for one in found.backups if one.unopened).items():
         note(
             f"not checked: the content of {count} backups is {why}. The first object of each has the digest that its "
@@ -86,7 +86,7 @@ def _tell_unopened(found: Found) -> None:
         )
 
 
-def _damaged(found: Found) -> list[tuple[str, str, str]]:
+def _damaged(found: StoreVerification) -> list[tuple[str, str, str]]:
     """Key, why, and what it means; backups that were read are in their table."""
     all_of_it = [(one.key, str(one.error), "what it stood for can't be restored") for one in found.broken]
     all_of_it += [(key, _sentence(why), _means(key)) for key, why in sorted(found.small.items())]
@@ -114,7 +114,7 @@ def _sentence(why: str) -> str:
     return why if why.endswith(".") else f"{why[0].upper()}{why[1:]}."
 
 
-def found_json(found: Found) -> dict[str, Any]:
+def found_json(found: StoreVerification) -> dict[str, Any]:
     return {
         "store": found.address,
         "whole": found.well,

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 from matriarch.archive import rotation
-from matriarch.archive.rotation import Holder
+from matriarch.archive.rotation import DataKeyEntry
 from matriarch.backup.keys import Kek
 from matriarch.backup.store import open_store
 from matriarch.cli import terminal
@@ -15,7 +15,7 @@ from matriarch.cli.terminal import Exit, note, show, show_json
 
 
 def show_keys(store: str, *, endpoint: str | None, as_json: bool) -> None:
-    async def work() -> list[Holder]:
+    async def work() -> list[DataKeyEntry]:
         where = open_store(parse_store(store, endpoint))
         await asyncio.to_thread(where.check)
         return await asyncio.to_thread(lambda: list(rotation.holders(where)))
@@ -43,7 +43,7 @@ def rotate(
         nonlocal count
         count += 1
 
-    async def work() -> tuple[Kek, list[Holder]]:
+    async def work() -> tuple[Kek, list[DataKeyEntry]]:
         new = Kek.read(new_key)
         where = open_store(parse_store(store, endpoint))
         await asyncio.to_thread(where.check)

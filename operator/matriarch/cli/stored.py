@@ -12,8 +12,8 @@ from matriarch.backup.catalog import Catalog
 from matriarch.backup.dump import explained
 from matriarch.backup.fingerprint import Difference
 from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import Manifest, Opened
-from matriarch.backup.progress import Tracker, size
+from matriarch.backup.manifest import Manifest, OpenedManifest
+from matriarch.backup.progress import ProgressTracker, size
 from matriarch.backup.reasons import Reason
 from matriarch.backup.server import Server, Session
 from matriarch.backup.store import Store, open_store
@@ -38,7 +38,7 @@ def backups(store: str, *, endpoint: str | None, key_files: list[Path], as_json:
         where = open_store(parse_store(store, endpoint))
         await asyncio.to_thread(where.check)
         known = await asyncio.to_thread(catalog.read_catalog, where)
-        looks = lineage.Looks(where, known, keys)
+        looks = lineage.ChainInspector(where, known, keys)
         states = {m.body.id: await asyncio.to_thread(_state, where, m, keys, looks) for m in known.manifests}
         elsewhere = [] if known.manifests or known.broken else await asyncio.to_thread(ownership.folders, where)
         return known, states, elsewhere
@@ -76,7 +76,7 @@ def _type(manifest: Manifest) -> str:
     return "incremental" if lineage.parent_of(manifest.body) is not None else manifest.body.kind
 
 
-def _state(store: Store, manifest: Manifest, keys: tuple[Kek, ...], looks: lineage.Looks) -> _State:
+def _state(store: Store, manifest: Manifest, keys: tuple[Kek, ...], looks: lineage.ChainInspector) -> _State:
     """One word that says what can be said without reading the data."""
     stored = store.size(manifest.body.object.path)
     if stored is None:
@@ -111,7 +111,7 @@ def verify(
     below: list[str] = []
     place = terminal.run(asyncio.to_thread(cluster_store, store, endpoint), line=lambda: "looking for backups")
 
-    async def check() -> tuple[Opened, dict[str, list[Difference]]]:
+    async def check() -> tuple[OpenedManifest, dict[str, list[Difference]]]:
         keys = read_keys(key_files)
         where = open_store(place, stop)
         opened = await asyncio.to_thread(opening.find_trusted, where, backup_id, keys, allow_unencrypted, None)
@@ -130,7 +130,7 @@ def verify(
         await asyncio.to_thread(loading.check_object, where, opened, tracker, stop)
         return opened, {}
 
-    async def work() -> tuple[Opened, dict[str, list[Difference]], Restorable | None]:
+    async def work() -> tuple[OpenedManifest, dict[str, list[Difference]], Restorable | None]:
         opened, differences = await check()
         if against is not None:
             return opened, differences, None
@@ -173,7 +173,7 @@ def verify(
         raise SystemExit(Exit.DEGRADED)
 
 
-async def _compare(server: Server, opened: Opened, tracker: Tracker) -> dict[str, list[Difference]]:
+async def _compare(server: Server, opened: OpenedManifest, tracker: ProgressTracker) -> dict[str, list[Difference]]:
     tracker.step("Comparing", tables_total=opened.details.tables)
     found: dict[str, list[Difference]] = {}
     for database in opened.details.databases:

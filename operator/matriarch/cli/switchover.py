@@ -54,7 +54,7 @@ async def asked(kube: Kube, namespace: str, name: str, annotation: str, wish: st
     note(printable(f"{wish.partition('@')[0]} is asked to take over"))
     try:
         return await outcome(kube, namespace, name, _HANDLED[annotation], wish)
-    except Unheard as error:
+    except RequestIgnored as error:
         # Nobody expects another primary, or the loss of writes, hours later, when the operator is back.
         await _annotate(kube, namespace, name, annotation, None)
         raise Unavailable(f"{error} Is it running? The wish is taken back.") from None
@@ -108,7 +108,7 @@ def _named(obj: Object, part: str) -> set[str]:
     return {each["instance"] for each in _replication(obj).get(part) or ()}
 
 
-class Unheard(Unavailable):
+class RequestIgnored(Unavailable):
     """The operator did not even look at a wish."""
 
 
@@ -132,4 +132,4 @@ async def outcome(kube: Kube, namespace: str, name: str, kind: str, wish: str) -
         await asyncio.sleep(LOOK_EVERY)
     if heard:
         raise Unavailable(f"It is not over after {ANSWER_WITHIN:.0f} s and goes on; see `matriarch status {name}`.")
-    raise Unheard(f"The operator has not answered within {ANSWER_WITHIN:.0f} s; see `matriarch status {name}`.")
+    raise RequestIgnored(f"The operator has not answered within {ANSWER_WITHIN:.0f} s; see `matriarch status {name}`.")

@@ -18,7 +18,7 @@ from matriarch.controller.claims import delete_claim
 from matriarch.controller.drift import leads_nowhere
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.queue import Key
-from matriarch.controller.view import ERASING, View
+from matriarch.controller.view import ERASING, ClusterView
 from matriarch.controller.wanted import credentials
 from matriarch.decide import following, leasechanges, leasetext
 from matriarch.decide.actions import (
@@ -48,7 +48,7 @@ from matriarch.decide.actions import (
     SetLeaving,
     TakeOver,
 )
-from matriarch.decide.facts import Memory, Ref
+from matriarch.decide.facts import Ref, SavedState
 from matriarch.decide.growth import size_text
 from matriarch.decide.lease import LeaseState
 from matriarch.errors import Refused, Unavailable
@@ -62,7 +62,7 @@ from matriarch.resources.pod import pod
 log = logging.getLogger(__name__)
 
 
-async def step(action: Action, view: View, env: Env, memory: Memory) -> Memory:
+async def step(action: Action, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
     namespace = view.blueprint.namespace
     if not isinstance(action, Announce | Apply):
         log.info("%s/%s: %s", namespace, view.blueprint.name, action)
@@ -146,7 +146,7 @@ async def step(action: Action, view: View, env: Env, memory: Memory) -> Memory:
     return memory
 
 
-def _could_begin(instance: str, view: View) -> bool:
+def _could_begin(instance: str, view: ClusterView) -> bool:
     """Whether what its next Pod needs is there. The volume may have been deleted under the one that runs.
 
     A stranger's Secret in the place of the application's will do: the Pod that runs has that one, too.
@@ -156,7 +156,7 @@ def _could_begin(instance: str, view: View) -> bool:
     return all(ref in view.existing for ref in own) and (app in view.existing or app in view.facts.taken)
 
 
-async def _begins(view: View, env: Env, *, upgrade: bool) -> bool:
+async def _begins(view: ClusterView, env: Env, *, upgrade: bool) -> bool:
     """Looked at once more, for others look at the same time: no place may be left, or the image be tried by another."""
     if len(view.blueprint.instances) == 1 and view.facts.serving:  # one that is down has nothing to lose
         await env.trials.pass_on(view.blueprint.image, view.now, env.kube, env.settings)
@@ -170,7 +170,7 @@ async def _begins(view: View, env: Env, *, upgrade: bool) -> bool:
     return True
 
 
-async def _would_be_taken(instance: str, view: View, env: Env) -> None:
+async def _would_be_taken(instance: str, view: ClusterView, env: Env) -> None:
     """Ask before the Pod that is there goes: a priority class that does not exist, or a rule of the namespace, would
     leave the cluster with one instance less. Raises Forbidden, Invalid or WebhookAway."""
     uid = view.existing[Ref("PersistentVolumeClaim", instance)]["metadata"]["uid"]
@@ -187,7 +187,7 @@ async def _would_be_taken(instance: str, view: View, env: Env) -> None:
             raise
 
 
-async def _apply(obj: Object, ref: Ref, view: View, env: Env) -> None:
+async def _apply(obj: Object, ref: Ref, view: ClusterView, env: Env) -> None:
     """What was not there is only made: somebody else's may have come since, and the next look says so."""
     write = env.kube.apply if ref in view.existing else env.kube.apply_new
     view.existing[ref] = await write(obj, manager=MANAGER)
@@ -197,18 +197,18 @@ async def _apply(obj: Object, ref: Ref, view: View, env: Env) -> None:
     env.rewritten.applied(obj, view.existing[ref], view.now)
 
 
-async def _create_lease(begun: LeaseState, view: View, env: Env) -> None:
+async def _create_lease(begun: LeaseState, view: ClusterView, env: Env) -> None:
     made = await env.kube.create(_lease(begun, view))
     await _note_policy(made["metadata"]["uid"], view, env)
 
 
-async def _note_policy(uid: str, view: View, env: Env) -> None:
+async def _note_policy(uid: str, view: ClusterView, env: Env) -> None:
     b = view.blueprint
     note = {"metadata": {"uid": uid, "annotations": lease_notes(b, uid)}}
     view.lease = leasetext.from_manifest(await env.kube.patch("Lease", b.namespace, b.name, note))
 
 
-async def _restore_lease(state: LeaseState, view: View, env: Env) -> None:
+async def _restore_lease(state: LeaseState, view: ClusterView, env: Env) -> None:
     """In place of the very object that was looked at, or of none: what was written meanwhile makes this a conflict."""
     made = _lease(state, view)
     if (old := view.lease_object) is None:
@@ -221,7 +221,7 @@ async def _restore_lease(state: LeaseState, view: View, env: Env) -> None:
     view.lease = leasetext.from_manifest(await env.kube.replace(made))
 
 
-def _lease(state: LeaseState, view: View) -> Object:
+def _lease(state: LeaseState, view: ClusterView) -> Object:
     made = leasetext.to_manifest(
         state,
         cluster=view.blueprint.name,
@@ -234,7 +234,7 @@ def _lease(state: LeaseState, view: View) -> Object:
     return made
 
 
-async def _swap(derive: Callable[[LeaseState], LeaseState], view: View, env: Env) -> None:
+async def _swap(derive: Callable[[LeaseState], LeaseState], view: ClusterView, env: Env) -> None:
     """Once: on a conflict the next round decides again, by what the Lease says then."""
     read = view.lease
     assert read is not None
@@ -245,12 +245,12 @@ async def _swap(derive: Callable[[LeaseState], LeaseState], view: View, env: Env
     view.lease = leasetext.from_manifest(await env.kube.replace(manifest))
 
 
-async def _mark_lease(view: View, env: Env, value: str | None) -> None:
+async def _mark_lease(view: ClusterView, env: Env, value: str | None) -> None:
     merge: Object = {"metadata": {"annotations": {ERASING: value}}}
     await env.kube.patch("Lease", view.blueprint.namespace, view.blueprint.name, merge)
 
 
-async def _finish_erasure(view: View, env: Env) -> None:
+async def _finish_erasure(view: ClusterView, env: Env) -> None:
     """The data is gone, as was asked: what belonged to it follows. The backup key stays, for the backups do."""
     namespace, cluster = view.blueprint.namespace, view.blueprint.name
     await delete_kept_secrets(namespace, cluster, env)
@@ -265,7 +265,7 @@ async def delete_kept_secrets(namespace: str, cluster: str, env: Env) -> None:
             await env.kube.delete("Secret", namespace, secret, uid=there["metadata"]["uid"])
 
 
-async def _delete_claim(instance: str, uid: str, view: View, env: Env) -> None:
+async def _delete_claim(instance: str, uid: str, view: ClusterView, env: Env) -> None:
     """Data: so the Lease is read once more, at the last moment."""
     namespace, cluster = view.blueprint.namespace, view.blueprint.name
     lease = await env.kube.get("Lease", namespace, cluster)
@@ -279,7 +279,7 @@ async def _delete_claim(instance: str, uid: str, view: View, env: Env) -> None:
     await env.recorder.record(view.resource, "VolumeDeleted", message, kind="Normal")
 
 
-async def _own(instance: str, view: View, env: Env) -> None:
+async def _own(instance: str, view: ClusterView, env: Env) -> None:
     """Nothing but a drain needs it, and the next Pod has it from the start: so whatever refuses it holds up nothing."""
     uid = view.existing[Ref("Pod", instance)]["metadata"]["uid"]
     merge = {"metadata": {"uid": uid, "ownerReferences": view.blueprint.owners}}
@@ -289,7 +289,7 @@ async def _own(instance: str, view: View, env: Env) -> None:
         log.warning("%s/%s has no owner: %s", view.blueprint.namespace, instance, e)
 
 
-async def _restart(instance: str, view: View, env: Env, *, in_place: bool) -> None:
+async def _restart(instance: str, view: ClusterView, env: Env, *, in_place: bool) -> None:
     door, ip = view.door, _address(view, instance)
     if door is None or not ip:
         raise Unavailable(f"{instance} has no address")
@@ -302,7 +302,7 @@ async def _restart(instance: str, view: View, env: Env, *, in_place: bool) -> No
     await env.recorder.record(view.resource, "Restarting", f"{instance} restarts PostgreSQL.", kind="Normal")
 
 
-async def _switchover(action: BeginSwitchover, view: View, env: Env, memory: Memory) -> Memory:
+async def _switchover(action: BeginSwitchover, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
     door, ip = view.door, _address(view, action.holder)
     problem: Exception
     try:
@@ -322,13 +322,13 @@ async def _switchover(action: BeginSwitchover, view: View, env: Env, memory: Mem
     return _aborted(memory, problem, view)
 
 
-def _aborted(memory: Memory, problem: Exception, view: View) -> Memory:
+def _aborted(memory: SavedState, problem: Exception, view: ClusterView) -> SavedState:
     assert memory.switchover is not None
     failed = replace(memory.switchover, state="aborted", finished=view.now, message=str(problem))
     return replace(memory, switchover=failed)
 
 
-async def _take_over(action: TakeOver, view: View, env: Env, memory: Memory) -> Memory:
+async def _take_over(action: TakeOver, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
     door, ip = view.door, _address(view, action.to)
     try:
         if door is None or not ip:
@@ -346,6 +346,6 @@ async def _take_over(action: TakeOver, view: View, env: Env, memory: Memory) -> 
     return memory
 
 
-def _address(view: View, instance: str) -> str:
+def _address(view: ClusterView, instance: str) -> str:
     found = view.facts.get(instance)
     return found.pod.ip if found is not None and found.pod is not None else ""

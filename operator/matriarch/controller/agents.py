@@ -34,7 +34,7 @@ class AgentTimeout(Unavailable):
 
 
 @dataclass(frozen=True, slots=True)
-class Door:
+class AgentCredentials:
     """How to reach the agents of one cluster: its Secret `…-ca` decoded, and what they are called."""
 
     namespace: str
@@ -48,33 +48,39 @@ class Door:
 
 
 @dataclass(slots=True)
-class Agents:
+class AgentClient:
     """For one event loop. Keeps a TLS context per cluster; connections are not kept: pods come and go."""
 
     _contexts: dict[tuple[str, str], tuple[str, float, ssl.SSLContext]] = field(default_factory=dict)
     _session: aiohttp.ClientSession | None = None
 
-    async def status(self, door: Door, instance: str, ip: str, *, limit: float) -> dict[str, Any]:
+    async def status(self, door: AgentCredentials, instance: str, ip: str, *, limit: float) -> dict[str, Any]:
         """`GET /v1/status`. Raises Unavailable when the agent does not answer within `limit` seconds."""
         return await self._call("GET /v1/status", door, instance, ip, limit=limit)
 
-    async def switchover(self, door: Door, instance: str, ip: str, to: str, *, limit: float = 5.0) -> None:
+    async def switchover(self, door: AgentCredentials, instance: str, ip: str, to: str, *, limit: float = 5.0) -> None:
         """Ask the holder to hand over to `to`. Raises Refused with the agent's reason."""
         await self._call("POST /v1/switchover", door, instance, ip, body={"to": to}, limit=limit)
 
-    async def take_over(self, door: Door, instance: str, ip: str, epoch: int, *, limit: float = 15.0) -> None:
+    async def take_over(
+        self, door: AgentCredentials, instance: str, ip: str, epoch: int, *, limit: float = 15.0
+    ) -> None:
         """Have an instance lead by force, if the Lease is at `epoch`. Raises Refused with the agent's reason."""
         await self._call("POST /v1/takeover", door, instance, ip, body={"epoch": epoch}, limit=limit)
 
-    async def restart(self, door: Door, instance: str, ip: str, *, in_place: bool, limit: float = 5.0) -> None:
+    async def restart(
+        self, door: AgentCredentials, instance: str, ip: str, *, in_place: bool, limit: float = 5.0
+    ) -> None:
         """Ask an agent to restart its postgres. Raises Refused when it will not."""
         await self._call("POST /v1/restart", door, instance, ip, body={"in_place": in_place}, limit=limit)
 
-    async def end_segment(self, door: Door, instance: str, ip: str, *, limit: float = 5.0) -> dict[str, Any]:
+    async def end_segment(
+        self, door: AgentCredentials, instance: str, ip: str, *, limit: float = 5.0
+    ) -> dict[str, Any]:
         """Have the holder finish its WAL segment. Raises Refused when it does not archive."""
         return await self._call("POST /v1/segment", door, instance, ip, limit=limit)
 
-    async def elect(self, door: Door, instance: str, ip: str, reason: str, *, limit: float = 1.0) -> None:
+    async def elect(self, door: AgentCredentials, instance: str, ip: str, reason: str, *, limit: float = 1.0) -> None:
         """Tell a replica that its primary seems gone. It looks for itself."""
         await self._call("POST /v1/elect", door, instance, ip, body={"reason": reason}, limit=limit)
 
@@ -86,7 +92,7 @@ class Agents:
     async def _call(
         self,
         call: str,
-        door: Door,
+        door: AgentCredentials,
         instance: str,
         ip: str,
         *,
@@ -125,7 +131,7 @@ class Agents:
         except (aiohttp.ClientError, OSError, ValueError) as e:
             raise Unavailable(f"{instance}: {path}: {type(e).__name__} {e}".strip()) from e
 
-    async def _context(self, door: Door) -> ssl.SSLContext:
+    async def _context(self, door: AgentCredentials) -> ssl.SSLContext:
         key = (door.namespace, door.cluster)
         material = door.authority.certificate + door.bundle
         known = self._contexts.get(key)
@@ -138,7 +144,7 @@ class Agents:
         return made
 
 
-def _make_context(door: Door) -> ssl.SSLContext:
+def _make_context(door: AgentCredentials) -> ssl.SSLContext:
     mine = pki.issue(door.authority, COMMON_NAME, (), datetime.now(UTC), _LIFE, server=False)
     context = ssl.create_default_context(cadata=door.bundle)
     descriptor = os.memfd_create("client", os.MFD_CLOEXEC)  # the ssl module loads keys from files only

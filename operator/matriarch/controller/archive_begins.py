@@ -16,13 +16,13 @@ from matriarch.api.defaults import ClusterDefaults, WalArchiveDefaults, wal_arch
 from matriarch.api.stores import BackupStore
 from matriarch.controller import backup_store
 from matriarch.controller.backup_status import parse_time, rfc3339
-from matriarch.controller.backup_store import Place
+from matriarch.controller.backup_store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.view import ERASING
-from matriarch.decide.archive_begins import Begun, Look, step, wants_to_begin
+from matriarch.decide.archive_begins import AutoArchiveFacts, AutoArchiveState, step, wants_to_begin
 from matriarch.decide.archive_begins import store as goes_to
 from matriarch.decide.jobs import lacking
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import names
 
@@ -40,7 +40,7 @@ def settled(
     return _in_force(cluster, defaults, _noted(cluster) or _on_lease(notes or {}))
 
 
-def _in_force(cluster: DatabaseCluster, defaults: ClusterDefaults, begun: Begun | None) -> ClusterDefaults:
+def _in_force(cluster: DatabaseCluster, defaults: ClusterDefaults, begun: AutoArchiveState | None) -> ClusterDefaults:
     wal, spec = defaults.wal_archive, cluster.spec.backup
     if begun is None or not begun.works:
         return defaults
@@ -74,7 +74,7 @@ async def note(
     look = _look(cluster, wal, open_, env)
     if asked is not None and not asked.waits:
         # The last that worked is remembered, for when the spec says nothing of it any more.
-        found = Begun(store=wal.name, proven=True) if look.stored and wal is not None else begun
+        found = AutoArchiveState(store=wal.name, proven=True) if look.stored and wal is not None else begun
         return _status(found) if found is not None and found.proven else None
     can = wants_to_begin(begun, look) and not _outdated(cluster) and await _can_begin(cluster, defaults, env)
     found = step(begun, look, can_begin=can)
@@ -82,7 +82,7 @@ async def note(
         return None
     if found.works and wal is not None and not await _is_read_here(cluster, defaults, wal, env):
         why = f"the key of store {wal.name} only writes, and an archive has to compare what is stored."
-        found = Begun(store=wal.name, gave_up=look.now, why=why)
+        found = AutoArchiveState(store=wal.name, gave_up=look.now, why=why)
     return _status(found)
 
 
@@ -103,7 +103,7 @@ async def awaited(
     message = "The WAL archive begins first, so that nothing is missing after this backup."
     if _outdated(cluster):
         message += " Pods are being replaced for it, which may take some minutes."
-    return Verdict(Standing.WORKING, "ArchiveBegins", message)
+    return Verdict(Readiness.WORKING, "ArchiveBegins", message)
 
 
 def trouble(cluster: DatabaseCluster) -> str:
@@ -114,7 +114,9 @@ def trouble(cluster: DatabaseCluster) -> str:
     return begun.why or "More was written than stored."
 
 
-def _look(cluster: DatabaseCluster, wal: WalArchiveDefaults | None, open_: tuple[Object, ...], env: Env) -> Look:
+def _look(
+    cluster: DatabaseCluster, wal: WalArchiveDefaults | None, open_: tuple[Object, ...], env: Env
+) -> AutoArchiveFacts:
     """`wal`: the archive that is in force."""
     default, told = wal_archive(cluster.spec), cluster.status.wal_archive
     made = [
@@ -125,7 +127,7 @@ def _look(cluster: DatabaseCluster, wal: WalArchiveDefaults | None, open_: tuple
     true = {c.type for c in cluster.status.conditions if c.status == "True"}
     stored = told is not None and told.last_stored_at is not None and wal is not None and told.store == wal.name
     idle = "ArchivingWal" in true and told is not None and not told.pending
-    return Look(
+    return AutoArchiveFacts(
         now=env.now(),
         buckets=tuple(_buckets(cluster)),
         default=default.name if default is not None else None,
@@ -171,18 +173,20 @@ async def _is_read_here(cluster: DatabaseCluster, defaults: ClusterDefaults, wal
     return await backup_store.is_read_here(env.kube, cluster.metadata.namespace, _place(cluster, defaults, wal))
 
 
-def _place(cluster: DatabaseCluster, defaults: ClusterDefaults, wal: WalArchiveDefaults) -> Place:
-    return Place(store=wal.store, folder="", key=defaults.backup_keys[wal.name], cluster=cluster.metadata.name)
+def _place(cluster: DatabaseCluster, defaults: ClusterDefaults, wal: WalArchiveDefaults) -> StoreLocation:
+    return StoreLocation(store=wal.store, folder="", key=defaults.backup_keys[wal.name], cluster=cluster.metadata.name)
 
 
-def _noted(cluster: DatabaseCluster) -> Begun | None:
+def _noted(cluster: DatabaseCluster) -> AutoArchiveState | None:
     found = cluster.status.backup.archive if cluster.status.backup is not None else None
     if found is None:
         told, buckets = cluster.status.wal_archive, tuple(_buckets(cluster))
         if told is None or told.last_stored_at is None or not buckets:
             return None
-        return Begun(store=told.store or buckets[0], proven=True)  # asked for until now, by an earlier version
-    return Begun(
+        return AutoArchiveState(
+            store=told.store or buckets[0], proven=True
+        )  # asked for until now, by an earlier version
+    return AutoArchiveState(
         store=found.store,
         proven=bool(found.proven),
         since=parse_time(found.begun_at),
@@ -192,13 +196,13 @@ def _noted(cluster: DatabaseCluster) -> Begun | None:
     )
 
 
-def _on_lease(notes: Mapping[str, str]) -> Begun | None:
+def _on_lease(notes: Mapping[str, str]) -> AutoArchiveState | None:
     """What is left of a resource that was deleted, or came back without its status."""
     store = notes.get(names.ARCHIVES_TO) if ERASING not in notes else None  # its data goes, and another begins
-    return Begun(store=store, proven=True) if store else None
+    return AutoArchiveState(store=store, proven=True) if store else None
 
 
-def _status(begun: Begun) -> dict[str, Any]:
+def _status(begun: AutoArchiveState) -> dict[str, Any]:
     found = {
         "store": begun.store,
         "proven": begun.proven or None,

@@ -7,16 +7,16 @@ from dataclasses import replace
 
 from matriarch.controller import backup_key, backup_store
 from matriarch.controller.env import Env
-from matriarch.controller.view import View
+from matriarch.controller.view import ClusterView
 from matriarch.decide.actions import Apply, Plan
 from matriarch.decide.facts import Ref
-from matriarch.kube.errors import ApiError, Forbidden, Invalid, WebhookAway
+from matriarch.kube.errors import ApiError, Forbidden, Invalid, WebhookUnavailable
 from matriarch.kube.of_cluster import backups_of
 from matriarch.resources import names
 from matriarch.resources.config import KEY
 
 
-async def ensure(view: View, env: Env) -> ApiError | None:
+async def ensure(view: ClusterView, env: Env) -> ApiError | None:
     """Nothing for a cluster that does not archive, or whose key is the user's to make. Returns why a policy, a quota or
     a webhook refuses it: a lost Pod comes back all the same."""
     b = view.blueprint
@@ -26,15 +26,15 @@ async def ensure(view: View, env: Env) -> ApiError | None:
         return None
     if await env.kube.get("Secret", b.namespace, key.name) is not None:
         return None
-    place = backup_store.Place(store=wanted.store, folder="", key=key, cluster=b.name)
+    place = backup_store.StoreLocation(store=wanted.store, folder="", key=key, cluster=b.name)
     try:
         await backup_key.ensure(env.kube, b.namespace, b.name, place, await backups_of(env.kube, b.namespace, b.name))
-    except (Forbidden, Invalid, WebhookAway) as e:
+    except (Forbidden, Invalid, WebhookUnavailable) as e:
         return None if wanted.waits else e
     return None
 
 
-def held_back(plan: Plan, view: View) -> Plan:
+def held_back(plan: Plan, view: ClusterView) -> Plan:
     """While there is no key: all but the news by which a cluster begins to archive, for its WAL would only pile up."""
     config = Ref("ConfigMap", names.config(view.blueprint.name))
     told = view.existing.get(config)

@@ -15,7 +15,7 @@ from matriarch.api.stores import BackupStore
 from matriarch.backup import names, records
 from matriarch.controller import archive_begins, backup_key, backup_store
 from matriarch.controller.backup_status import parse_time
-from matriarch.controller.backup_store import Place
+from matriarch.controller.backup_store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore_facts import BUSY
@@ -32,7 +32,7 @@ OF_CLUSTER = "ClusterBackups"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Around:
+class BackupContext:
     """One cluster and everything that its backups touch, read at one time."""
 
     namespace: str
@@ -79,7 +79,7 @@ class Around:
         return self.restoring or next((r for r in self.restores if _waits_for_backup(r)), None)
 
 
-async def gather(namespace: str, name: str, env: Env) -> Around:
+async def gather(namespace: str, name: str, env: Env) -> BackupContext:
     """Read what one run needs; Jobs and Secrets are read for each Backup that asks for them."""
     now = env.now()
     found = await env.kube.get("DatabaseCluster", namespace, name)
@@ -87,7 +87,7 @@ async def gather(namespace: str, name: str, env: Env) -> Around:
     ours = tuple(sorted(await backups_of(env.kube, namespace, name), key=order))
     restores = await env.kube.list("Restore", namespace)
     schedules = await env.kube.list("BackupSchedule", namespace)
-    return Around(
+    return BackupContext(
         namespace=namespace,
         name=name,
         now=now,
@@ -155,7 +155,7 @@ def _named(restore: Object) -> str:
     return "" if wanted == "latest" or names.is_short(wanted) else wanted
 
 
-def cluster_place(around: Around, wanted: str | None) -> Place | None:
+def cluster_place(around: BackupContext, wanted: str | None) -> StoreLocation | None:
     """The store of this name, or the first, as the cluster's spec has it now."""
     cluster, defaults = around.cluster, around.defaults
     if cluster is None or defaults is None or cluster.spec.backup is None:
@@ -165,7 +165,7 @@ def cluster_place(around: Around, wanted: str | None) -> Place | None:
     if store is None:
         return None
     identifier = cluster.status.system_identifier
-    return Place(
+    return StoreLocation(
         store=store,
         folder=backup_store.folder(around.namespace, around.name, identifier) if identifier else "",
         key=defaults.backup_keys[store.name],
@@ -173,7 +173,7 @@ def cluster_place(around: Around, wanted: str | None) -> Place | None:
     )
 
 
-def beside_archive(around: Around, place: Place | None) -> bool:
+def beside_archive(around: BackupContext, place: StoreLocation | None) -> bool:
     """Whether this is where the cluster archives WAL now: a restore reads one store, and a cluster whose files were
     replaced goes on in another folder."""
     wanted = around.defaults.wal_archive if around.defaults is not None else None
@@ -183,13 +183,13 @@ def beside_archive(around: Around, place: Place | None) -> bool:
     return backup_store.address(archive) == backup_store.address(place)
 
 
-def is_base(around: Around, backup: Object) -> bool:
+def is_base(around: BackupContext, backup: Object) -> bool:
     """Whether the WAL that the cluster archives now can be replayed onto this complete Backup."""
     place = backup_store.place_of(Backup.model_validate(backup))
     return backup["spec"].get("method") == "physical" and beside_archive(around, place)
 
 
-async def prepare(env: Env, around: Around, place: Place) -> None:
+async def prepare(env: Env, around: BackupContext, place: StoreLocation) -> None:
     """Make what is the operator's to make: the key, and the claim of a local store, which also grows."""
     await backup_key.ensure(env.kube, around.namespace, around.name, place, around.backups)
     wanted = backup_store.wanted_claim(place, around.namespace, labels(around.name, "store"))
@@ -211,7 +211,7 @@ async def prepare(env: Env, around: Around, place: Place) -> None:
             await env.recorder.record(around.cluster_object, "StoreNotMade", told, kind="Warning")
 
 
-async def _grow(env: Env, around: Around, there: Object, wanted: Object) -> None:
+async def _grow(env: Env, around: BackupContext, there: Object, wanted: Object) -> None:
     """Ask for a larger volume when the spec does. Kubernetes makes none smaller, and resizes only those in use."""
     name, size = wanted["metadata"]["name"], wanted["spec"]["resources"]["requests"]["storage"]
     ours = there["metadata"].get("labels", {}).items() >= wanted["metadata"]["labels"].items()

@@ -19,7 +19,7 @@ from matriarch.controller import (
     store_keys,
     store_tending,
 )
-from matriarch.controller.backup_around import OF_CLUSTER, Around, cluster_place, prepare
+from matriarch.controller.backup_around import OF_CLUSTER, BackupContext, cluster_place, prepare
 from matriarch.controller.backup_figures import figures
 from matriarch.controller.backup_status import is_suspect, parse_time, rfc3339
 from matriarch.controller.backup_task import SCHEDULE_LABEL
@@ -61,7 +61,7 @@ def wake(env: Env, cluster: Object) -> None:
         env.queue.add_after(key, LOOK_EVERY)
 
 
-async def report(env: Env, around: Around) -> None:
+async def report(env: Env, around: BackupContext) -> None:
     """Write it if it is not what the cluster says already. Makes the encryption key, too, when the spec needs one."""
     cluster = around.cluster_object
     if cluster is None or around.cluster is None or cluster["metadata"].get("deletionTimestamp"):
@@ -120,7 +120,7 @@ async def report(env: Env, around: Around) -> None:
         env.queue.add(Key("DatabaseCluster", around.namespace, around.name))  # a first backup waits for the instances
 
 
-def _healthy(around: Around) -> Condition:
+def _healthy(around: BackupContext) -> Condition:
     failed = _newest(around, Phase.FAILED)
     complete = _newest(around, Phase.COMPLETE)
     suspect = _newest(around, Phase.COMPLETE, suspect=True)
@@ -146,7 +146,7 @@ def _healthy(around: Around) -> Condition:
     return Condition("BackupHealthy", status, reason, message)
 
 
-def _archives(around: Around) -> bool | None:
+def _archives(around: BackupContext) -> bool | None:
     place = cluster_place(around, None)
     if around.defaults is None or place is None or place.store.local is not None:
         return None
@@ -156,7 +156,7 @@ def _archives(around: Around) -> bool | None:
     return around.defaults.wal_archive is not None
 
 
-def _replaced(around: Around) -> bool:
+def _replaced(around: BackupContext) -> bool:
     """Whether this very cluster had other data, of which there are backups."""
     made = parse_time(around.cluster.metadata.creation_timestamp) if around.cluster is not None else None
     own = {b["metadata"]["name"] for b in around.own}
@@ -164,7 +164,7 @@ def _replaced(around: Around) -> bool:
     return made is not None and any(time is not None and time > made for time in ended)
 
 
-def _restoring(around: Around) -> list[Condition]:
+def _restoring(around: BackupContext) -> list[Condition]:
     """The doors of a new cluster open before its data is there: whoever waits for it waits for this to go."""
     if around.restoring is None:
         return []
@@ -173,7 +173,7 @@ def _restoring(around: Around) -> list[Condition]:
     return [Condition("Restoring", "True", "RestoreInProgress", message)]
 
 
-def _summary(around: Around, keys: store_keys.Keys) -> dict[str, Any]:
+def _summary(around: BackupContext, keys: store_keys.Keys) -> dict[str, Any]:
     complete, failed = _newest(around, Phase.COMPLETE), _newest(around, Phase.FAILED)
     status = (complete or {}).get("status") or {}
     place = cluster_place(around, None)
@@ -189,7 +189,7 @@ def _summary(around: Around, keys: store_keys.Keys) -> dict[str, Any]:
     return {key: value for key, value in found.items() if value is not None}
 
 
-def _newest(around: Around, phase: Phase, *, suspect: bool = False) -> Object | None:
+def _newest(around: BackupContext, phase: Phase, *, suspect: bool = False) -> Object | None:
     """By its end; records that came back without their status say nothing of how backups go."""
     ended = [
         b
@@ -206,7 +206,7 @@ def _finished(backup: Object | None) -> datetime | None:
     return parse_time(((backup or {}).get("status") or {}).get("finishedAt"))
 
 
-def _due(around: Around) -> tuple[dict[str, datetime | None], dict[str, str]]:
+def _due(around: BackupContext) -> tuple[dict[str, datetime | None], dict[str, str]]:
     """The newest time at which each schedule should have made a backup that would be complete by now, and why others
     have no such time and never will."""
     found: dict[str, datetime | None] = {}
@@ -225,7 +225,7 @@ def _due(around: Around) -> tuple[dict[str, datetime | None], dict[str, str]]:
     return found, broken
 
 
-def _succeeded(schedule: Object, around: Around) -> datetime | None:
+def _succeeded(schedule: Object, around: BackupContext) -> datetime | None:
     """When its newest good backup ended. One made by hand, by the same method and into the same store, does as well."""
     name, method = schedule["metadata"]["name"], schedule["spec"].get("method") or "logical"
     place = cluster_place(around, schedule["spec"].get("store"))

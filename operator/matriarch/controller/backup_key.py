@@ -12,12 +12,12 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from matriarch.backup.keys import Kek
-from matriarch.controller.backup_store import Place, key_id
+from matriarch.controller.backup_store import StoreLocation, key_id
 from matriarch.decide.jobs import Need, Phase
-from matriarch.decide.keys_needed import Needs
+from matriarch.decide.keys_needed import KeyDependency
 from matriarch.decide.protection import SAVED
 from matriarch.kube.client import Kube, Object
-from matriarch.kube.errors import ApiError, Conflict, Forbidden, Invalid, WebhookAway
+from matriarch.kube.errors import ApiError, Conflict, Forbidden, Invalid, WebhookUnavailable
 from matriarch.resources.job import labels
 from matriarch.resources.names import KEPT
 from matriarch.resources.storefiles import KEY
@@ -41,18 +41,18 @@ def depends(secret: str, backups: Iterable[Object]) -> str | None:
     return None
 
 
-def needs(backups: Iterable[Object]) -> list[Needs]:
+def needs(backups: Iterable[Object]) -> list[KeyDependency]:
     """Which Secret each complete, encrypted Backup needs."""
     found = []
     for backup in backups:
         status = backup.get("status") or {}
         secret = (status.get("keySecret") or {}).get("name")
         if secret and status.get("phase") == Phase.COMPLETE:
-            found.append(Needs(backup["metadata"]["name"], secret))
+            found.append(KeyDependency(backup["metadata"]["name"], secret))
     return found
 
 
-async def present(kube: Kube, namespace: str, needed: Iterable[Needs]) -> frozenset[str]:
+async def present(kube: Kube, namespace: str, needed: Iterable[KeyDependency]) -> frozenset[str]:
     """Those of the Secrets that are there and not on their way out, with something in them."""
     found = set()
     for name in {need.secret for need in needed}:
@@ -70,7 +70,7 @@ async def ids(kube: Kube, namespace: str, backups: Iterable[Object]) -> frozense
     return frozenset(key for key in found if key is not None)
 
 
-async def ensure(kube: Kube, namespace: str, cluster: str, place: Place, backups: Iterable[Object]) -> None:
+async def ensure(kube: Kube, namespace: str, cluster: str, place: StoreLocation, backups: Iterable[Object]) -> None:
     """Make the key if it is ours to make and was never made. A name that the user chose is the user's to fill."""
     if place.key is None or place.key.name != made_for(cluster) or (place.key.key or KEY) != KEY:
         return
@@ -112,12 +112,14 @@ async def keep(kube: Kube, there: Object, ours: Mapping[str, str]) -> ApiError |
         change = {"metadata": {"annotations": KEPT}}
         try:
             await kube.patch(there["kind"], metadata["namespace"], metadata["name"], change)
-        except (Forbidden, Invalid, WebhookAway) as e:
+        except (Forbidden, Invalid, WebhookUnavailable) as e:
             return e
     return None
 
 
-def say_lost(needs: tuple[Need, ...], place: Place, cluster: str, backups: Iterable[Object]) -> tuple[Need, ...]:
+def say_lost(
+    needs: tuple[Need, ...], place: StoreLocation, cluster: str, backups: Iterable[Object]
+) -> tuple[Need, ...]:
     """A key that is gone although backups need it is more than a missing Secret: say what is at stake."""
     if place.key is None or place.key.name != made_for(cluster):
         return needs

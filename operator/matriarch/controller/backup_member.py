@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from matriarch.api.database_cluster_status import InstanceStatus
 from matriarch.controller import archive_begins, backup_store
-from matriarch.controller.backup_around import Around, cluster_place
+from matriarch.controller.backup_around import BackupContext, cluster_place
 from matriarch.controller.env import Env
-from matriarch.decide.readfrom import Candidate, choose
+from matriarch.decide.readfrom import SourceCandidate, choose
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 
@@ -14,7 +14,7 @@ _NODE = "volume.kubernetes.io/selected-node"
 """On a claim: the node that its volume was made for (Kubernetes, well-known annotations)."""
 
 
-async def choose_for(backup: Object, around: Around, env: Env) -> str | Verdict | None:
+async def choose_for(backup: Object, around: BackupContext, env: Env) -> str | Verdict | None:
     """The instance that this Backup reads, or why there is none; None while there is no cluster."""
     cluster, defaults = around.cluster, around.defaults
     if cluster is None or defaults is None:
@@ -32,7 +32,7 @@ async def choose_for(backup: Object, around: Around, env: Env) -> str | Verdict 
     return await archive_begins.awaited(backup, cluster, defaults, around.open, env) or chosen
 
 
-async def _store_claim(backup: Object, around: Around, env: Env) -> Object | None:
+async def _store_claim(backup: Object, around: BackupContext, env: Env) -> Object | None:
     place = cluster_place(around, backup["spec"].get("store"))
     name = backup_store.claim(place) if place is not None else None
     return await env.kube.get("PersistentVolumeClaim", around.namespace, name) if name is not None else None
@@ -43,10 +43,12 @@ def _node(claim: Object | None) -> str | None:
     return node
 
 
-def candidate(status: InstanceStatus, claim: Object | None, *, delayed: bool, store: Object | None = None) -> Candidate:
+def candidate(
+    status: InstanceStatus, claim: Object | None, *, delayed: bool, store: Object | None = None
+) -> SourceCandidate:
     """Pure. `store`: the claim of a store that is a volume."""
     modes = ((claim or {}).get("spec") or {}).get("accessModes") or ()
-    return Candidate(
+    return SourceCandidate(
         name=status.name,
         role=status.role or "none",
         ready=bool(status.ready),

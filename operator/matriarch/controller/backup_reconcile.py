@@ -13,9 +13,9 @@ from typing import Any
 from matriarch.api.backup import Backup
 from matriarch.backup.names import BackupName, new_id
 from matriarch.controller import backup_health, backup_key, backup_member, backup_store, once
-from matriarch.controller.backup_around import OF_CLUSTER, Around, cluster_place, created, gather, prepare
+from matriarch.controller.backup_around import OF_CLUSTER, BackupContext, cluster_place, created, gather, prepare
 from matriarch.controller.backup_status import backup_status, parse_time, rfc3339
-from matriarch.controller.backup_store import Place
+from matriarch.controller.backup_store import StoreLocation
 from matriarch.controller.backup_task import RESTORE, SCHEDULE_LABEL, backup_job
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, read_job
@@ -24,9 +24,9 @@ from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.decide.backups import BackupFacts, BackupPlan, ClusterFacts, OtherBackup, plan_backup, refused
 from matriarch.decide.jobs import Need, Phase
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
-from matriarch.kube.errors import ApiError, WebhookAway
+from matriarch.kube.errors import ApiError, WebhookUnavailable
 from matriarch.resources.job import job_name
 
 
@@ -60,7 +60,7 @@ async def reconcile_cluster_backups(key: Key, env: Env) -> float | None:
     return min((seconds for seconds in again if seconds is not None), default=None)
 
 
-async def _one(backup: Object, around: Around, env: Env) -> float | None:
+async def _one(backup: Object, around: BackupContext, env: Env) -> float | None:
     """Look at one Backup, decide, write its status, act."""
     backup = await once.mark(env, backup)
     metadata, status = backup["metadata"], backup.get("status") or {}
@@ -93,19 +93,25 @@ async def _one(backup: Object, around: Around, env: Env) -> float | None:
 
 
 async def _make(
-    env: Env, backup: Object, around: Around, place: Place, plan: BackupPlan, facts: BackupFacts, member: str | None
+    env: Env,
+    backup: Object,
+    around: BackupContext,
+    place: StoreLocation,
+    plan: BackupPlan,
+    facts: BackupFacts,
+    member: str | None,
 ) -> BackupPlan:
     """Make the Job; the plan says otherwise if it is refused."""
     name = job_name(around.name, "backup", backup["metadata"]["uid"], plan.jobs_made)
     try:
         await create_job(env, backup_job(env, backup, around, place, name, member))
-    except (*REFUSALS, WebhookAway) as e:  # reported, and retried for a while
+    except (*REFUSALS, WebhookUnavailable) as e:  # reported, and retried for a while
         plan = refused(facts, str(e))
         await env.recorder.record(backup, plan.verdict.reason, plan.verdict.message, kind="Warning")
     return plan
 
 
-async def _why_it_waits(looked: JobStatus, place: Place | None, env: Env, namespace: str) -> JobStatus:
+async def _why_it_waits(looked: JobStatus, place: StoreLocation | None, env: Env, namespace: str) -> JobStatus:
     """Its Pod does not name a Secret that was deleted after the backup had begun."""
     if looked.job is None or not looked.job.waiting or place is None:
         return looked
@@ -115,8 +121,8 @@ async def _why_it_waits(looked: JobStatus, place: Place | None, env: Env, namesp
 
 def _facts(
     backup: Object,
-    around: Around,
-    place: Place | None,
+    around: BackupContext,
+    place: StoreLocation | None,
     needs: tuple[Need, ...],
     looked: JobStatus,
     member: str | Verdict | None,
@@ -144,7 +150,7 @@ def _facts(
 
 
 def _cluster_facts(
-    backup: Object, around: Around, place: Place | None, member: str | Verdict | None
+    backup: Object, around: BackupContext, place: StoreLocation | None, member: str | Verdict | None
 ) -> ClusterFacts | None:
     if around.cluster is None:
         return None
@@ -162,19 +168,19 @@ def _cluster_facts(
     )
 
 
-def _no_place(backup: Object, around: Around) -> Verdict:
+def _no_place(backup: Object, around: BackupContext) -> Verdict:
     stores = around.cluster.spec.backup.stores if around.cluster and around.cluster.spec.backup else []
     wanted = backup["spec"].get("store")
     if not stores:
         message = (
             f"DatabaseCluster {around.name} has no backup store: set its spec.backup.stores, then make a new Backup."
         )
-        return Verdict(Standing.STALLED, "NoStore", message)
+        return Verdict(Readiness.STALLED, "NoStore", message)
     known = ", ".join(store.name for store in stores)
     message = (
         f"DatabaseCluster {around.name} has no store {wanted!r}, only {known}. Make a new Backup with one of them."
     )
-    return Verdict(Standing.STALLED, "UnknownStore", message)
+    return Verdict(Readiness.STALLED, "UnknownStore", message)
 
 
 def _other(backup: Object) -> OtherBackup:
@@ -188,11 +194,11 @@ def _other(backup: Object) -> OtherBackup:
     )
 
 
-async def _place(backup: Object, around: Around, env: Env) -> Place | None:
+async def _place(backup: Object, around: BackupContext, env: Env) -> StoreLocation | None:
     """Where this Backup goes: what was noted when it began, else what the cluster's spec says now."""
     parsed = Backup.model_validate(backup)
     if parsed.status.backup_name and parsed.status.store is not None:
-        return Place(
+        return StoreLocation(
             store=parsed.status.store,
             folder=parsed.status.folder or "",
             key=parsed.status.key_secret,
@@ -204,7 +210,7 @@ async def _place(backup: Object, around: Around, env: Env) -> Place | None:
     return place
 
 
-def _begin(backup: Object, around: Around, place: Place) -> Mapping[str, Any]:
+def _begin(backup: Object, around: BackupContext, place: StoreLocation) -> Mapping[str, Any]:
     """What is chosen once. It is written against the version that was read, before any Job exists."""
     name = BackupName(around.now, new_id())
     physical = backup["spec"].get("method") == "physical"

@@ -21,7 +21,7 @@ from matriarch.resources.storefiles import KEY, KEY_FILE, SecretFiles, files_of
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Place:
+class StoreLocation:
     """One cluster's folder in one store, and the key that its backups are encrypted with."""
 
     store: BackupStore
@@ -46,15 +46,17 @@ def folder(namespace: str, cluster: str, system_identifier: str) -> str:
     return f"{namespace}/{cluster}-{system_identifier}"
 
 
-def place_of(backup: Backup) -> Place | None:
+def place_of(backup: Backup) -> StoreLocation | None:
     """Where a complete Backup lies: the store as it was then."""
     status = backup.status
     if status.store is None:
         return None
-    return Place(store=status.store, folder=status.folder or "", key=status.key_secret, cluster=backup.spec.cluster)
+    return StoreLocation(
+        store=status.store, folder=status.folder or "", key=status.key_secret, cluster=backup.spec.cluster
+    )
 
 
-def with_archive(place: Place, cluster: DatabaseCluster | None) -> Place:
+def with_archive(place: StoreLocation, cluster: DatabaseCluster | None) -> StoreLocation:
     """For who reads the archive that lies beside the backups: WAL from before and after a change of its key."""
     if cluster is None or place.key is None or cluster.spec.backup is None:
         return place
@@ -64,7 +66,7 @@ def with_archive(place: Place, cluster: DatabaseCluster | None) -> Place:
     return replace(place, earlier=tuple(key for key in cluster.status.archive_keys or () if key != place.key))
 
 
-def claim_name(place: Place) -> str:
+def claim_name(place: StoreLocation) -> str:
     """The PersistentVolumeClaim of a local store: the user's, or the one that is made for the cluster."""
     local = place.store.local
     if local is None:
@@ -72,12 +74,12 @@ def claim_name(place: Place) -> str:
     return local.claim_name or f"{place.cluster}-store-{place.store.name}"
 
 
-def spec(place: Place) -> storespec.StoreSpec:
+def spec(place: StoreLocation) -> storespec.StoreSpec:
     """What a Job is told."""
     return _whole(place).below(place.folder)
 
 
-def _whole(place: Place) -> storespec.StoreSpec:
+def _whole(place: StoreLocation) -> storespec.StoreSpec:
     """The store with the folders of all its clusters."""
     if place.store.s3 is not None:
         s3 = place.store.s3
@@ -108,7 +110,7 @@ def _prefix(of_store: str | None, folder: str) -> str:
     return "/".join(part for part in ((of_store or "").strip("/"), folder) if part)
 
 
-def address(place: Place) -> str:
+def address(place: StoreLocation) -> str:
     """One line that is another one for another place: bucket or claim, and folder."""
     for scheme, bucket in (("s3", place.store.s3), ("gs", place.store.gcs)):
         if bucket is not None:
@@ -117,7 +119,7 @@ def address(place: Place) -> str:
     return f"{claim_name(place)}:/{place.folder}"
 
 
-def key_names(place: Place) -> tuple[str, ...]:
+def key_names(place: StoreLocation) -> tuple[str, ...]:
     """The files in a Job's key folder."""
     return (KEY_FILE,) if place.key is not None else ()
 
@@ -140,22 +142,22 @@ def lock_advice(store: BackupStore, days: int, what: str) -> str:
     )
 
 
-def store_files(place: Place, *, deleting: bool = False) -> tuple[SecretFiles, ...]:
+def store_files(place: StoreLocation, *, deleting: bool = False) -> tuple[SecretFiles, ...]:
     """The store's credentials as a Job mounts them; `deleting`: as one that deletes does."""
     return files_of(place.store, deleting=deleting)
 
 
-def deletes_apart(place: Place) -> bool:
+def deletes_apart(place: StoreLocation) -> bool:
     """Another identity deletes than the one that writes."""
     return place.store.s3 is not None and place.store.s3.delete_credentials is not None
 
 
-def claim(place: Place) -> str | None:
+def claim(place: StoreLocation) -> str | None:
     """The claim that a Job mounts."""
     return claim_name(place) if place.store.local is not None else None
 
 
-async def needs(kube: Kube, namespace: str, place: Place, *, deleting: bool = False) -> tuple[Need, ...]:
+async def needs(kube: Kube, namespace: str, place: StoreLocation, *, deleting: bool = False) -> tuple[Need, ...]:
     """Everything that a Job would wait for in vain if it were not there, with what is there now. `deleting`: one that
     deletes."""
     found: list[Need] = []
@@ -186,7 +188,7 @@ async def needs(kube: Kube, namespace: str, place: Place, *, deleting: bool = Fa
     return tuple(found)
 
 
-async def is_read_here(kube: Kube, namespace: str, place: Place) -> bool:
+async def is_read_here(kube: Kube, namespace: str, place: StoreLocation) -> bool:
     """Whether what is written there can be read here: not with a public key. One that is missing or no key is none."""
     if place.key is None:
         return True
@@ -197,7 +199,7 @@ async def is_read_here(kube: Kube, namespace: str, place: Place) -> bool:
         return True
 
 
-async def unmet(kube: Kube, namespace: str, place: Place, *, deleting: bool = True) -> str:
+async def unmet(kube: Kube, namespace: str, place: StoreLocation, *, deleting: bool = True) -> str:
     """What a Job waits for, as a sentence; empty when all is there. Its Pod says only that a container is being
     created."""
     found = (lacking(need) for need in await needs(kube, namespace, place, deleting=deleting))
@@ -212,7 +214,7 @@ def key_id(secret: Object | None, entry: str) -> str | None:
         return None
 
 
-def wanted_claim(place: Place, namespace: str, labels: dict[str, str]) -> Object | None:
+def wanted_claim(place: StoreLocation, namespace: str, labels: dict[str, str]) -> Object | None:
     """The claim of a local store that the operator makes. It has no owner: backups outlive the cluster."""
     local: LocalStore | None = place.store.local
     if local is None or local.size is None:

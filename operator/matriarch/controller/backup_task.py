@@ -7,14 +7,14 @@ from dataclasses import replace
 from matriarch.api.quantities import quantity
 from matriarch.backup import jobspec
 from matriarch.controller import backup_store
-from matriarch.controller.backup_around import Around
-from matriarch.controller.backup_store import Place
+from matriarch.controller.backup_around import BackupContext
+from matriarch.controller.backup_store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template
 from matriarch.decide.chain import MAX_INCREMENTS
 from matriarch.kube.client import Object
 from matriarch.resources import names
-from matriarch.resources.job import PGDATA, JobWish, logical_memory
+from matriarch.resources.job import PGDATA, JobTemplate, logical_memory
 
 SCHEDULE_LABEL = "matriarch.dev/schedule"
 SCHEDULED_FOR = "matriarch.dev/scheduled-for"
@@ -22,7 +22,9 @@ RESTORE = "matriarch.dev/restore"
 """Annotation on the safety Backup of a Restore: its name."""
 
 
-def backup_job(env: Env, backup: Object, around: Around, place: Place, name: str, member: str | None = None) -> JobWish:
+def backup_job(
+    env: Env, backup: Object, around: BackupContext, place: StoreLocation, name: str, member: str | None = None
+) -> JobTemplate:
     """The Job that makes the backup whose name the status holds. `member`: a physical one, of this instance's files."""
     metadata, status = backup["metadata"], backup["status"]
     primary = backup["spec"].get("target") == "primary"

@@ -9,8 +9,8 @@ from datetime import datetime
 from matriarch import pki
 from matriarch.controller import passwords
 from matriarch.controller.env import Env
-from matriarch.controller.view import View
-from matriarch.decide.certificates import Authority, CertificatePlan, Leaf, Step
+from matriarch.controller.view import ClusterView
+from matriarch.decide.certificates import CertificateAuthority, CertificatePlan, Leaf, Step
 from matriarch.decide.facts import Ref
 from matriarch.kube.client import Object
 from matriarch.postgres.outside import SOURCE_ROLE
@@ -21,7 +21,7 @@ from matriarch.resources.pooler import hosts as pooler_hosts
 _PARTS = ("tls.crt", "tls.key", "ca.crt", "heartbeat.key", "next.crt", "next.key", "previous.crt", *passwords.ENTRIES)
 
 
-async def carry_out(plan: CertificatePlan, view: View, env: Env) -> None:
+async def carry_out(plan: CertificatePlan, view: ClusterView, env: Env) -> None:
     """The authority first, then the leaves of the plan. Updates `view.existing`.
 
     Raises what went wrong first, when every leaf had its try: one that is refused holds up no other, and for a webhook
@@ -39,7 +39,7 @@ async def carry_out(plan: CertificatePlan, view: View, env: Env) -> None:
             raise result
 
 
-def authority_after(step: Step, view: View, now: datetime) -> dict[str, str]:
+def authority_after(step: Step, view: ClusterView, now: datetime) -> dict[str, str]:
     """The content of the authority's Secret after one step."""
     b, secret = view.blueprint, view.authority
     data = {part: text for part in _PARTS if (text := pki.text(secret, part))}
@@ -63,7 +63,7 @@ def authority_after(step: Step, view: View, now: datetime) -> dict[str, str]:
     return data
 
 
-def _from_leaves(view: View) -> dict[str, str]:
+def _from_leaves(view: ClusterView) -> dict[str, str]:
     """What a lost authority left with its instances: the heartbeat key, and the certificate that theirs rest on.
 
     With both, a new authority is a change like any other, and heartbeats go on.
@@ -76,7 +76,7 @@ def _from_leaves(view: View) -> dict[str, str]:
     return {}
 
 
-async def _leaf(secret: str, view: View, env: Env, *, renew: bool) -> None:
+async def _leaf(secret: str, view: ClusterView, env: Env, *, renew: bool) -> None:
     b, authority = view.blueprint, view.authority
     instance = next((i for i in names.instances(b.name, 9) if names.instance_tls(i) == secret), None)
     found = view.existing.get(Ref("Secret", secret))
@@ -100,7 +100,7 @@ async def _leaf(secret: str, view: View, env: Env, *, renew: bool) -> None:
     view.existing[Ref("Secret", secret)] = await _write(made, view, env)
 
 
-async def _write(secret: Object, view: View, env: Env) -> Object:
+async def _write(secret: Object, view: ClusterView, env: Env) -> Object:
     """Create, or change exactly what was read: two controllers must never mix two pairs of keys."""
     found = view.existing.get(Ref("Secret", secret["metadata"]["name"]))
     if found is None:
@@ -111,7 +111,7 @@ async def _write(secret: Object, view: View, env: Env) -> Object:
     return await env.kube.replace({**secret, "type": found["type"], "metadata": metadata})  # a type can't change
 
 
-def leaf_secrets(view: View) -> list[str]:
+def leaf_secrets(view: ClusterView) -> list[str]:
     """Of every certificate that is wanted."""
     b = view.blueprint
     found = [names.instance_tls(i) for i in sorted({*b.instances, *view.there})]
@@ -124,14 +124,14 @@ def leaf_secrets(view: View) -> list[str]:
     return found
 
 
-def certificates_of(view: View, now: datetime) -> tuple[Authority | None, list[Leaf]]:
+def certificates_of(view: ClusterView, now: datetime) -> tuple[CertificateAuthority | None, list[Leaf]]:
     """What there is of the authority, and every certificate that is wanted."""
     b, secret = view.blueprint, view.authority
     heartbeat = pki.text(secret, "heartbeat.key")
     authority = None
     if secret is not None:
         current = pki.describe(pki.text(secret, "tls.crt"))
-        authority = Authority(
+        authority = CertificateAuthority(
             current=current,
             usable=pki.belongs(pki.Pair(pki.text(secret, "tls.crt"), pki.text(secret, "tls.key"))),
             next=pki.describe(pki.text(secret, "next.crt")),

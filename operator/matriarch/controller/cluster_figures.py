@@ -9,7 +9,7 @@ Place = tuple[str, str]
 """Namespace and name."""
 
 
-class ClusterFigures(NamedTuple):
+class ClusterMetrics(NamedTuple):
     """Little of what a resource holds, for all of them are kept."""
 
     conditions: tuple[tuple[str, str, str], ...]
@@ -18,7 +18,7 @@ class ClusterFigures(NamedTuple):
     """By full name."""
 
 
-def figures(resource: Mapping[str, Any]) -> ClusterFigures:
+def figures(resource: Mapping[str, Any]) -> ClusterMetrics:
     """A figure that is not known is left out."""
     spec, status = resource.get("spec") or {}, resource.get("status") or {}
     conditions = tuple((c["type"], c["status"], c["reason"]) for c in status.get("conditions") or ())
@@ -35,7 +35,7 @@ def figures(resource: Mapping[str, Any]) -> ClusterFigures:
     told = [i for i in status.get("instanceStatuses") or () if i["name"] not in late and "lagSeconds" in i]
     if told:
         gauges["matriarch_cluster_replica_lag_seconds"] = float(max(i["lagSeconds"] for i in told))
-    return ClusterFigures(conditions, gauges)
+    return ClusterMetrics(conditions, gauges)
 
 
 def _is_new(status: Mapping[str, Any], epoch: int | None, conditions: tuple[tuple[str, str, str], ...]) -> bool:

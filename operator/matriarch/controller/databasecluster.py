@@ -14,14 +14,14 @@ from matriarch.controller.reconcile import reconciles
 from matriarch.controller.spec import Unreadable
 from matriarch.controller.status import refuse, report
 from matriarch.controller.sweep import sweep
-from matriarch.controller.view import View
+from matriarch.controller.view import ClusterView
 from matriarch.decide.actions import Plan
 from matriarch.decide.facts import Ref
 from matriarch.decide.growth import not_grown
 from matriarch.decide.topology import decide
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.errors import Corrupt, MatriarchError, Refused
-from matriarch.kube.errors import ApiError, Conflict, Forbidden, Invalid, WebhookAway
+from matriarch.kube.errors import ApiError, Conflict, Forbidden, Invalid, WebhookUnavailable
 from matriarch.resources.names import labels
 
 log = logging.getLogger(__name__)
@@ -43,7 +43,7 @@ async def reconcile_cluster(key: Key, env: Env) -> float | None:
     try:
         view = await gather(resource, env, closed_by=closed_by)
     except Unreadable as e:
-        await refuse(resource, Verdict(Standing.STALLED, "InvalidSpec", str(e)), env)
+        await refuse(resource, Verdict(Readiness.STALLED, "InvalidSpec", str(e)), env)
         return None
     backup_health.wake(env, resource)
     plan = decide(view.facts, view.now)
@@ -63,14 +63,14 @@ async def reconcile_cluster(key: Key, env: Env) -> float | None:
         failed = _not_grown(refused, plan, view) if isinstance(refused, NotGrown) else _failure(refused)
     if await report(view, plan, memory, env, failed=failed):
         env.enqueue(OF_CLUSTER, key.namespace, key.name)  # how its backups stand is told beside it
-    if isinstance(refused, NotGrown) and plan.verdict.standing is Standing.WORKING:
+    if isinstance(refused, NotGrown) and plan.verdict.standing is Readiness.WORKING:
         return MEANWHILE  # a volume may never grow, and something else is under way
-    if isinstance(refused, WebhookAway):
+    if isinstance(refused, WebhookUnavailable):
         return MEANWHILE  # mostly it only restarts
     return plan.requeue if refused is None else REFUSED_AGAIN
 
 
-def _not_grown(error: NotGrown, plan: Plan, view: View) -> Verdict:
+def _not_grown(error: NotGrown, plan: Plan, view: ClusterView) -> Verdict:
     claim = view.existing.get(Ref("PersistentVolumeClaim", error.instance)) or {"spec": {}}
     return not_grown(view.facts, plan.verdict, error.instance, claim["spec"].get("storageClassName") or "", error.said)
 
@@ -79,8 +79,8 @@ def _failure(error: MatriarchError) -> Verdict:
     """A step that the API server or a check refused: it is tried again, and people can read why."""
     if isinstance(error, Forbidden):
         reason = "Forbidden"
-    elif isinstance(error, Invalid | WebhookAway):
+    elif isinstance(error, Invalid | WebhookUnavailable):
         reason = "ObjectRefused"
     else:
         reason = getattr(error, "reason", "") or "StepFailed"
-    return Verdict(Standing.WORKING, reason, f"{error}. It is tried again; correct what the message names.")
+    return Verdict(Readiness.WORKING, reason, f"{error}. It is tried again; correct what the message names.")

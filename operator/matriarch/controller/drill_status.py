@@ -10,9 +10,9 @@ from matriarch.api.drill import ANNOTATION
 from matriarch.backup import jobresult
 from matriarch.backup.drillspec import DrillResult
 from matriarch.controller import drill_task, schedule_since
-from matriarch.controller.backup_around import Around
+from matriarch.controller.backup_around import BackupContext
 from matriarch.controller.backup_status import parse_time, rfc3339
-from matriarch.decide.drill import DrillPlan, Ended, Last
+from matriarch.decide.drill import DrillPlan, FinishedDrill, LastDrill
 from matriarch.decide.drill_doubt import doubted, frozen_by, tells
 from matriarch.decide.objectives import ARCHIVE_DELAY
 from matriarch.kube.client import Object
@@ -23,7 +23,7 @@ says anything of a backup, for which it may stand still."""
 
 
 def drill_status(
-    found: Object, plan: DrillPlan, around: Around, report: jobresult.Result | None, backup: Object | None
+    found: Object, plan: DrillPlan, around: BackupContext, report: jobresult.Result | None, backup: Object | None
 ) -> dict[str, Any]:
     """`drill`, `lastDrill` and `drills`. `backup` is the Backup of the drill that begins or is at work."""
     previous = found.get("status") or {}
@@ -47,8 +47,8 @@ def _kept(records: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return [records[n] for n in sorted([*stay, *others])]
 
 
-def _last(record: Mapping[str, Any]) -> Last:
-    return Last(
+def _last(record: Mapping[str, Any]) -> LastDrill:
+    return LastDrill(
         passed=record.get("result") == "Passed",
         backup=record.get("backup") or "",
         reason=record.get("reason") or "",
@@ -67,7 +67,7 @@ def doubt(schedule: BackupSchedule, status: Mapping[str, Any]) -> str:
     return frozen_by(found, schedule.metadata.name) if asked else ""
 
 
-def _present(found: Object, plan: DrillPlan, around: Around, backup: Object | None) -> dict[str, Any]:
+def _present(found: Object, plan: DrillPlan, around: BackupContext, backup: Object | None) -> dict[str, Any]:
     schedule = BackupSchedule.model_validate(found)
     before = (found.get("status") or {}).get("drill") or {}
     active = None if plan.ended is not None else before.get("active")
@@ -94,7 +94,7 @@ def _present(found: Object, plan: DrillPlan, around: Around, backup: Object | No
 
 
 def _record(
-    ended: Ended, around: Around, figures: DrillResult | None, backup: Object | None, behind: int | None
+    ended: FinishedDrill, around: BackupContext, figures: DrillResult | None, backup: Object | None, behind: int | None
 ) -> dict[str, Any]:
     made: dict[str, Any] = {
         "backup": ended.backup,

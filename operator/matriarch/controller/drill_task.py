@@ -9,15 +9,15 @@ from matriarch.api.backup_schedule import BackupSchedule
 from matriarch.api.drill import Drill
 from matriarch.backup.drillspec import DrillQuery, DrillTask
 from matriarch.controller import backup_store
-from matriarch.controller.backup_around import Around, beside_archive, is_base
+from matriarch.controller.backup_around import BackupContext, beside_archive, is_base
 from matriarch.controller.backup_status import restored_size
-from matriarch.controller.backup_store import Place
+from matriarch.controller.backup_store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template
 from matriarch.errors import Refused
 from matriarch.kube.client import Object
-from matriarch.resources.drilljob import FOLDER, DrillVolume, DrillWish
-from matriarch.resources.job import JobWish, job_name
+from matriarch.resources.drilljob import FOLDER, DrillJobTemplate, DrillVolume
+from matriarch.resources.job import JobTemplate, job_name
 
 TIMEOUT = 14_400
 """Seconds, where the spec says nothing."""
@@ -38,8 +38,14 @@ def name_of(schedule: BackupSchedule, backup: str, begun: str) -> str:
 
 
 def wish(
-    env: Env, schedule: BackupSchedule, around: Around, backup: Object, place: Place, name: str, owner: Object
-) -> tuple[JobWish, DrillWish]:
+    env: Env,
+    schedule: BackupSchedule,
+    around: BackupContext,
+    backup: Object,
+    place: StoreLocation,
+    name: str,
+    owner: Object,
+) -> tuple[JobTemplate, DrillJobTemplate]:
     """Raises Refused for a drill that no Job can be told."""
     drill, parsed = schedule.spec.drill or _DRILL, Backup.model_validate(backup)
     timeout = drill.timeout_seconds or TIMEOUT
@@ -54,7 +60,7 @@ def wish(
             reason="QueriesTooLong",
         )
     asked = drill.resources
-    return made, DrillWish(
+    return made, DrillJobTemplate(
         timeout=timeout,
         volume=_volume(drill, parsed),
         requests=dict((asked.requests if asked else None) or {}),
@@ -62,7 +68,7 @@ def wish(
     )
 
 
-def _task(drill: Drill, around: Around, backup: Backup, place: Place, timeout: int) -> DrillTask:
+def _task(drill: Drill, around: BackupContext, backup: Backup, place: StoreLocation, timeout: int) -> DrillTask:
     physical = backup.spec.method == "physical"
     archive = physical and _archive_is_beside(around, place)
     database = around.defaults.database if around.defaults is not None else "app"
@@ -89,22 +95,22 @@ def _task(drill: Drill, around: Around, backup: Backup, place: Place, timeout: i
     )
 
 
-def _archive_is_beside(around: Around, place: Place) -> bool:
+def _archive_is_beside(around: BackupContext, place: StoreLocation) -> bool:
     """The archive is looked for where the backup lies: a Job mounts one store's Secret. After a restore in place that
     is the one of the files before it, to which nothing is added."""
     archive = around.defaults.wal_archive if around.defaults is not None else None
     if archive is None or place.store.local is not None:
         return False
-    above = Place(store=archive.store, folder=place.folder, key=None, cluster=place.cluster)
+    above = StoreLocation(store=archive.store, folder=place.folder, key=None, cluster=place.cluster)
     return backup_store.address(above) == backup_store.address(place)
 
 
-def _archived_to(around: Around) -> str | None:
+def _archived_to(around: BackupContext) -> str | None:
     told = around.cluster.status.wal_archive if around.cluster is not None else None
     return told.last_lsn if told is not None else None
 
 
-def archive_behind(around: Around, backup: Object) -> int | None:
+def archive_behind(around: BackupContext, backup: Object) -> int | None:
     """Seconds that WAL which goes on from this Backup waits for the store; None while the archive does not work or says
     nothing."""
     cluster = around.cluster

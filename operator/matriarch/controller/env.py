@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from matriarch.controller.agents import Agents
-from matriarch.controller.places import Places
+from matriarch.controller.agents import AgentClient
+from matriarch.controller.places import WorkerSlots
 from matriarch.controller.queue import Key, WorkQueue
-from matriarch.controller.rewritten import Rewritten
+from matriarch.controller.rewritten import MutatedObjects
 from matriarch.controller.settings import Settings
-from matriarch.controller.trials import Trials
+from matriarch.controller.trials import ImageCanary
 from matriarch.controller.upgrades import Upgrades
 from matriarch.kube.client import Kube
 from matriarch.kube.events import Recorder
@@ -23,14 +23,14 @@ class Env:
     """One per process. Reconcilers hold no state of their own: they may be run on another replica next time."""
 
     kube: Kube
-    agents: Agents
+    agents: AgentClient
     recorder: Recorder
     queue: WorkQueue
     settings: Settings
-    trials: Trials = field(default_factory=Trials)
+    trials: ImageCanary = field(default_factory=ImageCanary)
     upgrades: Upgrades = field(default_factory=Upgrades)
-    rewritten: Rewritten = field(default_factory=Rewritten)
-    places: Places = field(default_factory=Places)
+    rewritten: MutatedObjects = field(default_factory=MutatedObjects)
+    places: WorkerSlots = field(default_factory=WorkerSlots)
 
     def enqueue(self, kind: str, namespace: str, name: str) -> None:
         """Have another object looked at, for example the owner of this one."""

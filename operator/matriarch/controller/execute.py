@@ -10,7 +10,7 @@ from itertools import groupby
 
 from matriarch.controller.actions import step
 from matriarch.controller.env import Env
-from matriarch.controller.view import View
+from matriarch.controller.view import ClusterView
 from matriarch.decide.actions import (
     Action,
     Apply,
@@ -25,8 +25,8 @@ from matriarch.decide.actions import (
     Plan,
     Remove,
 )
-from matriarch.decide.facts import Memory, Ref
-from matriarch.kube.errors import ApiError, Forbidden, Invalid, WebhookAway
+from matriarch.decide.facts import Ref, SavedState
+from matriarch.kube.errors import ApiError, Forbidden, Invalid, WebhookUnavailable
 from matriarch.resources import names
 
 
@@ -38,7 +38,7 @@ class NotGrown(ApiError):  # noqa: N818 - reads as the outcome it is
         self.instance = instance
 
 
-async def execute(plan: Plan, view: View, env: Env) -> tuple[Memory, ApiError | None]:
+async def execute(plan: Plan, view: ClusterView, env: Env) -> tuple[SavedState, ApiError | None]:
     """Carry out all actions; returns the plan's memory, corrected by what the agents said, and why an object is not
     taken, volumes may not grow, or a Pod is not replaced: that holds up nothing else.
 
@@ -52,14 +52,16 @@ async def execute(plan: Plan, view: View, env: Env) -> tuple[Memory, ApiError | 
         for action in group:
             try:
                 memory = await step(action, view, env, memory)
-            except (Forbidden, Invalid, WebhookAway) as e:
+            except (Forbidden, Invalid, WebhookUnavailable) as e:
                 if not (isinstance(action, DeletePod) and action.replaced):
                     raise
                 refused = e
     return memory, refused
 
 
-async def _side_by_side(actions: list[Action], view: View, env: Env, refused: ApiError | None) -> ApiError | None:
+async def _side_by_side(
+    actions: list[Action], view: ClusterView, env: Env, refused: ApiError | None
+) -> ApiError | None:
     """Objects that do not need each other are written at once; a binding needs its Role, a Pod all before it. A webhook
     that is silent costs its time once, not once for each object: the run has to come to the lost Pods.
 
@@ -83,10 +85,10 @@ async def _side_by_side(actions: list[Action], view: View, env: Env, refused: Ap
 
     for _, group in groupby(sorted(actions, key=rank), key=rank):
         together = [a for a in group if not _lacks_volume(a, view)]
-        results = await asyncio.gather(*(step(a, view, env, Memory()) for a in together), return_exceptions=True)
+        results = await asyncio.gather(*(step(a, view, env, SavedState()) for a in together), return_exceptions=True)
         for action, result in zip(together, results, strict=True):
-            if isinstance(result, Forbidden | Invalid | WebhookAway) and not _is_needed(action, view):
-                if isinstance(action, GrowClaim) and not isinstance(result, WebhookAway):
+            if isinstance(result, Forbidden | Invalid | WebhookUnavailable) and not _is_needed(action, view):
+                if isinstance(action, GrowClaim) and not isinstance(result, WebhookUnavailable):
                     refused = refused or NotGrown(action.instance, result)  # what else there is to say goes first
                 else:
                     refused = result
@@ -95,12 +97,12 @@ async def _side_by_side(actions: list[Action], view: View, env: Env, refused: Ap
     return refused
 
 
-def _is_independent(action: Action, view: View) -> bool:
+def _is_independent(action: Action, view: ClusterView) -> bool:
     """Whether it is one of those that are carried out side by side."""
     return isinstance(action, Apply | CreateClaim | CreatePod | GrowClaim) or _is_for_some(action, view)
 
 
-def _is_for_some(action: Action, view: View) -> bool:
+def _is_for_some(action: Action, view: ClusterView) -> bool:
     """What nobody has to wait for, or only some Pod or some client: the others go on. A new cluster has no others."""
     match action:
         case Label() | Remove():
@@ -110,7 +112,7 @@ def _is_for_some(action: Action, view: View) -> bool:
     return False
 
 
-def _lacks_volume(action: Action, view: View) -> bool:
+def _lacks_volume(action: Action, view: ClusterView) -> bool:
     """Its claim was refused a moment ago."""
     return isinstance(action, CreatePod) and Ref("PersistentVolumeClaim", action.instance) not in view.existing
 
@@ -118,7 +120,7 @@ def _lacks_volume(action: Action, view: View) -> bool:
 _OF_PODS = ("ServiceAccount", "Role", "RoleBinding", "ConfigMap", "Secret")
 
 
-def _is_needed(action: Action, view: View) -> bool:
+def _is_needed(action: Action, view: ClusterView) -> bool:
     """Whether what is carried out after this one would come to nothing without it."""
     match action:
         case Apply(ref):

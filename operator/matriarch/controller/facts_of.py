@@ -9,7 +9,18 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, Literal
 
 from matriarch.api.quantities import quantity
-from matriarch.decide.facts import Agent, Archive, Claim, Illness, Memory, Pod, Pooler, Site, Stream, Switchover
+from matriarch.decide.facts import (
+    Agent,
+    Archive,
+    Claim,
+    Pod,
+    Pooler,
+    ReplicaFault,
+    SavedState,
+    Site,
+    Stream,
+    Switchover,
+)
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.leasetext import decode
 from matriarch.postgres.lsn import parse_lsn
@@ -172,7 +183,7 @@ def agent(answer: Object) -> Agent:
         else None,
         site=_site(answer.get("site")),
         warnings=tuple(map(str, answer.get("warnings") or ())),
-        illness=Illness(*(str(ill.get(k) or "") for k in ("ailment", "why", "remedy", "note"))) if ill else None,
+        illness=ReplicaFault(*(str(ill.get(k) or "") for k in ("ailment", "why", "remedy", "note"))) if ill else None,
         volume=str(disk.get("state") or "ok"),
         writes_stopped=bool(disk.get("writes_stopped")),
         read_only=bool(disk.get("read_only")),
@@ -224,7 +235,7 @@ def _known_lease(text: Any) -> LeaseState | None:
         return None
 
 
-def memory(status: Object) -> Memory:
+def memory(status: Object) -> SavedState:
     """What the last status remembers."""
     handled, last = status.get("handled") or {}, status.get("switchover") or {}
     rollout = status.get("rollout") or {}
@@ -241,7 +252,7 @@ def memory(status: Object) -> Memory:
             message=last.get("message") or "",
             finished=instant(last.get("finishedAt")),
         )
-    return Memory(
+    return SavedState(
         primary_handled=handled.get("primary"),
         request_handled=handled.get("switchover"),
         takeover_handled=handled.get("forcedTakeover"),

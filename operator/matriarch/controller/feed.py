@@ -46,7 +46,7 @@ them within half a second: looking at each would take processor time from those 
 of an election goes out at once."""
 
 
-class Watched:
+class LeaseWatchState:
     """What the watch has shown of the controller's own Lease: the proof that events still arrive."""
 
     def __init__(self) -> None:
@@ -54,11 +54,11 @@ class Watched:
         self.seen_at = time.monotonic()
 
 
-class Feed:
+class EventHandlers:
     """Turns events into keys. `put` is called on Kopf's own thread, with the seconds that the key may wait."""
 
     def __init__(self, put: Callable[[Key, float], None], roots: Iterable[str], own_lease: tuple[str, str]) -> None:
-        self.watched = Watched()
+        self.watched = LeaseWatchState()
         self._put = put
         self.roots = frozenset(roots)
         self._own_lease = own_lease

@@ -21,10 +21,10 @@ from matriarch.controller.env import Env
 from matriarch.controller.holds import hold
 from matriarch.controller.queue import Key
 from matriarch.controller.spec import against_source, against_volumes, findings, larger_volumes, parse, wish_of
-from matriarch.controller.view import ERASING, View
+from matriarch.controller.view import ERASING, ClusterView
 from matriarch.controller.wanted import credential_secrets, password_of, surplus_of, wanted_of
 from matriarch.decide.certificates import plan_certificates
-from matriarch.decide.facts import Facts, Instance, Ref
+from matriarch.decide.facts import ClusterSnapshot, Instance, Ref
 from matriarch.decide.leasetext import from_manifest
 from matriarch.decide.lost import is_behind
 from matriarch.errors import MatriarchError, Unavailable
@@ -73,7 +73,7 @@ async def owned(key: Key, env: Env) -> dict[Ref, Object]:
     return {Ref(o["kind"], o["metadata"]["name"]): o for objects in lists for o in objects}
 
 
-async def gather(resource: Object, env: Env, *, closed_by: tuple[str, str] = ("", "")) -> View:
+async def gather(resource: Object, env: Env, *, closed_by: tuple[str, str] = ("", "")) -> ClusterView:
     """The view of one cluster. `closed_by`: uid and name of the Restore for which clients are refused.
 
     Where the spec is refused, by the last one that was not: a lost Pod can't wait for people.
@@ -90,7 +90,7 @@ async def gather(resource: Object, env: Env, *, closed_by: tuple[str, str] = (""
     return view
 
 
-def _accepted(view: View) -> Object | None:
+def _accepted(view: ClusterView) -> Object | None:
     """The last spec of this very resource that was carried out."""
     found = view.existing.get(Ref("ConfigMap", names.config(view.blueprint.name))) or {}
     data = found.get("data") or {}
@@ -106,7 +106,7 @@ def _accepted(view: View) -> Object | None:
     return spec
 
 
-async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, accepted: bool = False) -> View:
+async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, accepted: bool = False) -> ClusterView:
     """The view by the spec in `resource`. `accepted`: it was carried out already, so no rule that came since may leave
     its cluster without care.
 
@@ -132,8 +132,8 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     own = env.settings.postgres_images.get(defaults.version, image)
     blueprint = Blueprint(cluster, defaults, image, env.settings.slice_family, own)
     refused += against_source(blueprint)
-    facts = Facts(wish=wish_of(blueprint), instances=(), memory=facts_of.memory(resource.get("status") or {}))
-    view = View(resource, now, blueprint, facts, {}, existing)
+    facts = ClusterSnapshot(wish=wish_of(blueprint), instances=(), memory=facts_of.memory(resource.get("status") or {}))
+    view = ClusterView(resource, now, blueprint, facts, {}, existing)
     problem = _take_in(lease, view)
     taken = await ownership.look(view, env)
     restore_problem = await hold(view, env)
@@ -195,7 +195,7 @@ def _notes(lease: Object | None) -> Mapping[str, str]:
     return (lease["metadata"].get("annotations") or {}) if lease is not None else {}
 
 
-def _take_in(lease: Object | None, view: View) -> str:
+def _take_in(lease: Object | None, view: ClusterView) -> str:
     """The Lease into the view; why its state can't be read, empty when it can."""
     view.lease, view.lease_object = None, lease
     if lease is None:
@@ -207,7 +207,7 @@ def _take_in(lease: Object | None, view: View) -> str:
     return ""
 
 
-async def _ask(view: View, env: Env) -> dict[str, Mapping[str, Any]]:
+async def _ask(view: ClusterView, env: Env) -> dict[str, Mapping[str, Any]]:
     """The answers of the agents that can be expected to answer."""
     door = view.door
     if door is None:
@@ -230,7 +230,7 @@ async def _ask(view: View, env: Env) -> dict[str, Mapping[str, Any]]:
     return {i: a for i, a in zip(targets, answers, strict=True) if a is not None}
 
 
-def _instances(view: View, taken: tuple[Ref, ...]) -> tuple[Instance, ...]:
+def _instances(view: ClusterView, taken: tuple[Ref, ...]) -> tuple[Instance, ...]:
     """The wanted instances and those that are there."""
     b = view.blueprint
     account = view.existing.get(Ref("ServiceAccount", b.name))

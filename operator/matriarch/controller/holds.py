@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 from matriarch.controller.env import Env
-from matriarch.controller.view import View
+from matriarch.controller.view import ClusterView
 from matriarch.resources import names
 
 
-async def hold(view: View, env: Env) -> str:
+async def hold(view: ClusterView, env: Env) -> str:
     """While a Restore is to fill the first volume, what is made goes with the resource: it was never anybody's data.
 
     Why that Restore will not do it any more, as a sentence; empty while it may.
@@ -36,7 +36,7 @@ async def hold(view: View, env: Env) -> str:
     return ""
 
 
-def _began(view: View) -> bool:
+def _began(view: ClusterView) -> bool:
     """Whether anything shows that this is not a new cluster: a Lease, though it cannot be read, or a volume.
 
     Without the Lease nothing says whether a Restore has yet to fill that one, so it is kept as the spec wants.
@@ -45,7 +45,7 @@ def _began(view: View) -> bool:
     return view.lease_object is not None or claims or bool(view.facts.memory.system_identifier)
 
 
-async def _suspension(view: View, env: Env) -> str:
+async def _suspension(view: ClusterView, env: Env) -> str:
     """Why the Restore in place that holds this cluster up will not go on, as a sentence; empty while it may."""
     assert view.lease is not None
     assert view.lease.state.filling is not None

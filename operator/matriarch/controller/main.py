@@ -21,9 +21,9 @@ import matriarch.controller.elect
 import matriarch.controller.restore_reconcile
 import matriarch.controller.schedule_reconcile  # noqa: F401 - these register the reconcilers
 from matriarch.controller import settings as operator_settings
-from matriarch.controller.agents import Agents
+from matriarch.controller.agents import AgentClient
 from matriarch.controller.env import MANAGER, Env
-from matriarch.controller.feed import Feed, Watched
+from matriarch.controller.feed import EventHandlers, LeaseWatchState
 from matriarch.controller.health import Health
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.reconcile import RECONCILERS, resync, work
@@ -95,7 +95,7 @@ async def _act(env: Env, leadership: Leadership, stop: asyncio.Event, health: He
         def put(key: Key, seconds: float) -> None:
             loop.call_soon_threadsafe(env.queue.add_after, key, seconds)
 
-        feed = Feed(put, roots, (env.settings.lock_namespace, LOCK))
+        feed = EventHandlers(put, roots, (env.settings.lock_namespace, LOCK))
         health.echo, health.active_since, health.active = _echo(leadership, feed.watched), time.time(), True
         stopping = asyncio.create_task(stop.wait(), name="stopping")
         watching = asyncio.create_task(watch(feed, env), name="watching")
@@ -117,7 +117,7 @@ async def _act(env: Env, leadership: Leadership, stop: asyncio.Event, health: He
             await asyncio.gather(*working, watching, return_exceptions=True)
 
 
-def _echo(leadership: Leadership, watched: Watched) -> Callable[[], float]:
+def _echo(leadership: Leadership, watched: LeaseWatchState) -> Callable[[], float]:
     def seconds() -> float:
         """For how long the newest renewal that we wrote has not come back."""
         if watched.own_renewal >= leadership.written:
@@ -132,7 +132,7 @@ async def _main(settings: Settings) -> None:
     kube = Kube.connect(manager=MANAGER, timeout=15.0, writes=32.0)
     if kube.impersonates:  # Kopf logs in separately for its watches, and would ignore it
         raise Refused("The controller does not support impersonation: use a kubeconfig without `as`.")
-    queue, agents, stop = WorkQueue(), Agents(), asyncio.Event()
+    queue, agents, stop = WorkQueue(), AgentClient(), asyncio.Event()
     env = Env(kube, agents, Recorder(kube, MANAGER), queue, settings)
     health = Health(queue)
     loop = asyncio.get_running_loop()

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from prometheus_client import Metric, generate_latest
 
-from matriarch.controller.cluster_figures import ClusterFigures, Place
+from matriarch.controller.cluster_figures import ClusterMetrics, Place
 from matriarch.controller.queue import Key
 
 FORMAT = "text/plain; version=0.0.4; charset=utf-8"
@@ -77,11 +77,11 @@ class Metrics:
     schedules: dict[tuple[str, str, str], dict[str, float]] = field(default_factory=dict)
     """By namespace, cluster and schedule: whether it can make backups, and what its drills say."""
 
-    seen: dict[Place, ClusterFigures] = field(default_factory=dict)
+    seen: dict[Place, ClusterMetrics] = field(default_factory=dict)
     """Every DatabaseCluster, as the watch showed it last: also while no worker has time for it. Written on the watch's
     own thread."""
 
-    def forget_missing(self, before: Mapping[Place, ClusterFigures], there: Container[Place]) -> None:
+    def forget_missing(self, before: Mapping[Place, ClusterMetrics], there: Container[Place]) -> None:
         """A watch that was away is not told of what was deleted meanwhile. `before`: `seen` as it was when the list
         `there` was asked for; what was seen since then is newer than the list."""
         for place, cluster in before.items():

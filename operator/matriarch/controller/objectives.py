@@ -7,18 +7,18 @@ from datetime import datetime
 from typing import Any
 
 from matriarch.api.objectives import seconds
-from matriarch.controller.backup_around import Around, is_base
+from matriarch.controller.backup_around import BackupContext, is_base
 from matriarch.controller.backup_status import is_suspect, parse_time, rfc3339
 from matriarch.controller.drill_status import latest
 from matriarch.decide import holes
 from matriarch.decide.conditions import Condition
 from matriarch.decide.jobs import Phase
-from matriarch.decide.objectives import Compliance, Measured, ObjectiveFacts, comply, exposure
+from matriarch.decide.objectives import Compliance, DrillMeasurement, ObjectiveFacts, comply, exposure
 from matriarch.kube.client import Object
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class ObjectivesStatus:
     """Conditions, `status.objectives`, and gauges by full name."""
 
     conditions: tuple[Condition, ...]
@@ -26,7 +26,7 @@ class Seen:
     figures: dict[str, float]
 
 
-def look(around: Around) -> Seen:
+def look(around: BackupContext) -> ObjectivesStatus:
     """Pure. Without objectives only the exposure is told, as a figure."""
     asked = around.cluster.spec.objectives if around.cluster is not None else None
     rpo = seconds(asked.rpo) if asked is not None and asked.rpo else None
@@ -35,14 +35,14 @@ def look(around: Around) -> Seen:
     lost = exposure(facts)
     figures = {} if lost is None else {"matriarch_rpo_exposure_seconds": lost}
     if rpo is None and rto is None:
-        return Seen((), None, figures)
+        return ObjectivesStatus((), None, figures)
     found = comply(facts)
     figures["matriarch_objectives_missed"] = float(found.status == "False")
     if rpo is not None:
         figures["matriarch_objective_rpo_seconds"] = float(rpo)
     if rto is not None:
         figures["matriarch_objective_rto_seconds"] = float(rto)
-    return Seen(
+    return ObjectivesStatus(
         (Condition("ObjectivesMet", found.status, found.reason, found.message),), _status(found, rpo, rto), figures
     )
 
@@ -60,7 +60,7 @@ def _status(found: Compliance, rpo: int | None, rto: int | None) -> dict[str, An
     return {key: value for key, value in made.items() if value is not None}
 
 
-def _facts(around: Around, rpo: int | None, rto: int | None) -> ObjectiveFacts:
+def _facts(around: BackupContext, rpo: int | None, rto: int | None) -> ObjectiveFacts:
     lost = _lost(around)
     good = [
         b
@@ -85,7 +85,7 @@ def _facts(around: Around, rpo: int | None, rto: int | None) -> ObjectiveFacts:
     )
 
 
-def _lost(around: Around) -> set[str]:
+def _lost(around: BackupContext) -> set[str]:
     """Stores that lack what they had. Which backups are gone is not known of each, and what is left may be altered."""
     status = (around.cluster_object or {}).get("status") or {}
     return {s["name"] for s in (status.get("backup") or {}).get("stores") or () if s.get("lost")}
@@ -95,12 +95,12 @@ def _begun(backup: Object) -> datetime | None:
     return parse_time(backup["status"].get("startedAt"))
 
 
-def _measured(schedule: Object) -> Measured | None:
+def _measured(schedule: Object) -> DrillMeasurement | None:
     last = latest(schedule.get("status") or {}, asked="drill" in schedule["spec"])
     finished = parse_time((last or {}).get("finishedAt"))
     if last is None or finished is None:
         return None
-    return Measured(
+    return DrillMeasurement(
         schedule=schedule["metadata"]["name"],
         finished=finished,
         passed=last.get("result") == "Passed",

@@ -7,7 +7,7 @@ place of the past would then replace the database again. So the object is marked
 from __future__ import annotations
 
 from matriarch.controller.env import Env
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 
 BEGUN = "matriarch.dev/begun"
@@ -24,7 +24,7 @@ def again(found: Object) -> Verdict | None:
         f"This {found['kind']} was made before, and came back without its status, as with a copy of the namespace: it "
         f"is not done a second time. If that is wanted, make one of another name, or without the annotation {BEGUN}."
     )
-    return Verdict(Standing.STALLED, "Recreated", message)
+    return Verdict(Readiness.STALLED, "Recreated", message)
 
 
 async def mark(env: Env, found: Object) -> Object:

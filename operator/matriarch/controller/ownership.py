@@ -10,7 +10,7 @@ import asyncio
 
 from matriarch.controller.certify import leaf_secrets
 from matriarch.controller.env import MANAGER, Env
-from matriarch.controller.view import View
+from matriarch.controller.view import ClusterView
 from matriarch.controller.wanted import credential_secrets
 from matriarch.decide.facts import Ref
 from matriarch.decide.leasetext import ANNOTATION
@@ -36,7 +36,7 @@ def belongs(obj: Object, cluster: str, uid: str) -> bool:
     )
 
 
-def names_of(view: View) -> list[Ref]:
+def names_of(view: ClusterView) -> list[Ref]:
     """Every object that the cluster has or is to have, but its Lease."""
     b = view.blueprint
     instances = tuple(sorted({*b.instances, *view.there}))
@@ -51,7 +51,7 @@ def names_of(view: View) -> list[Ref]:
     ]
 
 
-async def look(view: View, env: Env) -> tuple[Ref, ...]:
+async def look(view: ClusterView, env: Env) -> tuple[Ref, ...]:
     """Takes into the view what is ours without its label, and returns the names that strangers' objects have."""
     b = view.blueprint
     unseen = [ref for ref in names_of(view) if ref not in view.existing]
@@ -84,7 +84,7 @@ def needs(cluster: str, instance: str) -> tuple[Ref, ...]:
     )
 
 
-def unlabelled(view: View) -> tuple[Ref, ...]:
+def unlabelled(view: ClusterView) -> tuple[Ref, ...]:
     """What is ours and lacks the label by which everybody finds it; what is applied gets it back by that."""
     return tuple(
         ref
@@ -94,7 +94,7 @@ def unlabelled(view: View) -> tuple[Ref, ...]:
     )
 
 
-def unowned(view: View) -> tuple[str, ...]:
+def unowned(view: ClusterView) -> tuple[str, ...]:
     """Instances whose Pods do not have this resource for their controller, nor anything but one of its kind."""
     b = view.blueprint
     return tuple(
@@ -109,7 +109,7 @@ def _lacks_owner(pod: Object, uid: str) -> bool:
     return all(o["kind"] == "DatabaseCluster" and o["uid"] != uid for o in owners)
 
 
-def labels(view: View, ref: Ref) -> dict[str, str]:
+def labels(view: ClusterView, ref: Ref) -> dict[str, str]:
     """Those that an object of the cluster has."""
     cluster = view.blueprint.name
     instance = next((i for i in names.instances(cluster, 9) if ref.name in (i, names.instance_tls(i))), None)

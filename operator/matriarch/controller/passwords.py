@@ -12,7 +12,7 @@ from collections.abc import Collection
 
 from matriarch import pki
 from matriarch.controller.env import Env
-from matriarch.controller.view import View
+from matriarch.controller.view import ClusterView
 from matriarch.controller.wanted import credential_secrets, password_of
 from matriarch.decide.facts import Ref
 from matriarch.resources import names
@@ -20,12 +20,12 @@ from matriarch.resources import names
 ENTRIES = ("app.password", "superuser.password")
 
 
-def kept(view: View, secret: str) -> str:
+def kept(view: ClusterView, secret: str) -> str:
     """The password that this Secret had when it was seen last; empty where none is known."""
     return pki.text(view.authority, _entries(view)[secret])
 
 
-def due(view: View, taken: Collection[Ref]) -> dict[str, str | None]:
+def due(view: ClusterView, taken: Collection[Ref]) -> dict[str, str | None]:
     """What has to be written: entry → content, None for one that goes.
 
     A Secret that is gone, or lost its password, takes nothing along. One that the spec wants no more does, and one that
@@ -43,7 +43,7 @@ def due(view: View, taken: Collection[Ref]) -> dict[str, str | None]:
     return found
 
 
-async def keep(view: View, env: Env) -> None:
+async def keep(view: ClusterView, env: Env) -> None:
     """Write it."""
     if view.authority is None:
         return
@@ -52,6 +52,6 @@ async def keep(view: View, env: Env) -> None:
     view.existing[ref] = await env.kube.patch(ref.kind, view.blueprint.namespace, ref.name, merge)
 
 
-def _entries(view: View) -> dict[str, str]:
+def _entries(view: ClusterView) -> dict[str, str]:
     cluster = view.blueprint.name
     return {names.app_secret(cluster): ENTRIES[0], names.superuser_secret(cluster): ENTRIES[1]}

@@ -16,7 +16,7 @@ ASIDE = 100  # looks that wait without a place: each holds all that was read of 
 
 
 @dataclass(slots=True)
-class Places:
+class WorkerSlots:
     """For one event loop, and one task that takes places."""
 
     _taken: int = 0

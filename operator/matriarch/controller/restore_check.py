@@ -6,18 +6,24 @@ from dataclasses import replace
 
 from matriarch.api.restore import Restore
 from matriarch.backup import jobspec
-from matriarch.controller.backup_around import Around
+from matriarch.controller.backup_around import BackupContext
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template, memory_limit
-from matriarch.controller.restore_source import Source
+from matriarch.controller.restore_source import RestoreSourceState
 from matriarch.kube.client import Object
 from matriarch.resources import names
-from matriarch.resources.job import JobWish
+from matriarch.resources.job import JobTemplate
 
 
 def check_job(
-    env: Env, found: Object, restore: Restore, around: Around, source: Source, name: str, verify: jobspec.VerifyTask
-) -> JobWish:
+    env: Env,
+    found: Object,
+    restore: Restore,
+    around: BackupContext,
+    source: RestoreSourceState,
+    name: str,
+    verify: jobspec.VerifyTask,
+) -> JobTemplate:
     """Reads and changes nothing. A new cluster has no account yet: that of the backed-up one may write the progress."""
     assert source.place is not None
     assert source.identity is not None
@@ -36,7 +42,7 @@ def check_job(
     return wish if around.cluster is not None else _as_in_new(wish, restore, source)
 
 
-def _as_in_new(wish: JobWish, restore: Restore, source: Source) -> JobWish:
+def _as_in_new(wish: JobTemplate, restore: Restore, source: RestoreSourceState) -> JobTemplate:
     """With what the new cluster's spec will say. Its image has to come from where its Pods will get it: a registry may
     know the operator's own Secrets alone."""
     given = [restore.spec.target.overrides, source.cluster.spec if source.cluster is not None else None]

@@ -6,12 +6,12 @@ from datetime import datetime
 
 from matriarch.api.restore import Restore
 from matriarch.controller import backup_store, once, restore_in_place, restore_recovery, restore_source
-from matriarch.controller.backup_around import Around, order, over
+from matriarch.controller.backup_around import BackupContext, order, over
 from matriarch.controller.backup_status import is_suspect, parse_time
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.status import JobStatus
 from matriarch.controller.restore_cluster import RESTORED_BY
-from matriarch.controller.restore_source import Source
+from matriarch.controller.restore_source import RestoreSourceState
 from matriarch.decide.jobs import Need, Phase
 from matriarch.decide.restore_facts import (
     NO_JOB,
@@ -25,7 +25,7 @@ from matriarch.decide.restore_facts import (
     StepState,
     TargetFacts,
 )
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import names
 
@@ -39,8 +39,8 @@ async def facts(
     found: Object,
     restore: Restore,
     mode: Mode,
-    around: Around,
-    source: Source,
+    around: BackupContext,
+    source: RestoreSourceState,
     job_of_step: str | None,
     looked: JobStatus,
     env: Env,
@@ -126,7 +126,7 @@ def _skips_safety(restore: Restore) -> bool:
     return restore.spec.in_place is not None and bool(restore.spec.in_place.skip_safety_backup)
 
 
-def _not_in_place(around: Around, *, safety: bool) -> Verdict | None:
+def _not_in_place(around: BackupContext, *, safety: bool) -> Verdict | None:
     """A replica cluster has its source's data. Without a store there is no safety backup, and without that nothing is
     replaced."""
     cluster, replica = around.cluster, around.defaults.replica if around.defaults is not None else None
@@ -135,17 +135,17 @@ def _not_in_place(around: Around, *, safety: bool) -> Verdict | None:
             f"DatabaseCluster {around.name} is a replica cluster, and its data is that of {replica.source}: restore the"
             " source, or promote this cluster first."
         )
-        return Verdict(Standing.STALLED, "ReplicaCluster", message)
+        return Verdict(Readiness.STALLED, "ReplicaCluster", message)
     if not safety or cluster is None or (cluster.spec.backup is not None and cluster.spec.backup.stores):
         return None
     message = (
         f"DatabaseCluster {around.name} has no backup store, and its data is replaced only after a safety backup: set "
         "its spec.backup.stores, or restore into a new cluster."
     )
-    return Verdict(Standing.STALLED, "NoStore", message)
+    return Verdict(Readiness.STALLED, "NoStore", message)
 
 
-def _target(around: Around) -> TargetFacts | None:
+def _target(around: BackupContext) -> TargetFacts | None:
     if around.cluster is None:
         return None
     metadata, status = around.cluster.metadata, around.cluster.status
@@ -159,7 +159,7 @@ def _target(around: Around) -> TargetFacts | None:
     )
 
 
-async def _leftover(around: Around, env: Env) -> str | None:
+async def _leftover(around: BackupContext, env: Env) -> str | None:
     """What a deleted cluster of the target's name left: its data would be adopted, not restored into."""
     for kind in ("PersistentVolumeClaim", "Lease"):
         found = await env.kube.list(kind, around.namespace, {names.CLUSTER_LABEL: around.name})
@@ -168,14 +168,14 @@ async def _leftover(around: Around, env: Env) -> str | None:
     return None
 
 
-def _left(around: Around, hold: HoldFacts | None) -> str:
+def _left(around: BackupContext, hold: HoldFacts | None) -> str:
     stores = around.cluster is not None and around.cluster.spec.backup is not None and around.cluster.spec.backup.stores
     if hold is None or not hold.replaced or not stores:
         return ""
     return backup_store.folder(around.namespace, around.name, hold.replaced)
 
 
-def _rival(restore: Object, around: Around) -> tuple[str | None, bool]:
+def _rival(restore: Object, around: BackupContext) -> tuple[str | None, bool]:
     """The first come is served; the others are refused rather than kept for later: the world has changed by then. And
     whether it gives way, since the backup that it names is not there: this one may be its correction."""
     ahead = [
@@ -190,7 +190,7 @@ def _rival(restore: Object, around: Around) -> tuple[str | None, bool]:
     return (str(found["metadata"]["name"]), not stays) if found is not None else (None, False)
 
 
-def _later(restore: Object, around: Around) -> str | None:
+def _later(restore: Object, around: BackupContext) -> str | None:
     later = (str(r["metadata"]["name"]) for r in around.restores if not over(r) and order(r) > order(restore))
     return next(later, None)
 
@@ -201,7 +201,7 @@ def _lacks_backup(restore: Object) -> bool:
     return status.get("phase") == Phase.PENDING and "MissingBackup" in said
 
 
-def _busy(around: Around, safety_name: str) -> Object | None:
+def _busy(around: BackupContext, safety_name: str) -> Object | None:
     begun = (b for b in around.open if (b.get("status") or {}).get("backupName"))
     return next((b for b in begun if b["metadata"]["name"] != safety_name), None)
 
@@ -211,7 +211,7 @@ def _heard(backup: Object) -> datetime | None:
     return parse_time((status.get("progress") or {}).get("updatedAt") or status.get("startedAt"))
 
 
-def _last_end(around: Around) -> datetime | None:
+def _last_end(around: BackupContext) -> datetime | None:
     ends = (parse_time((b.get("status") or {}).get("finishedAt")) for b in around.backups)
     return max((end for end in ends if end is not None), default=None)
 

@@ -7,14 +7,14 @@ from dataclasses import dataclass, field
 
 from matriarch.api.restore import Restore
 from matriarch.controller import application, restore_recovery
-from matriarch.controller.backup_around import Around
+from matriarch.controller.backup_around import BackupContext
 from matriarch.controller.env import Env
 from matriarch.decide.restore_facts import STEPS, HoldFacts, Mode, Step, StepState, Workload
 from matriarch.kube.errors import Forbidden
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
+class InPlaceState:
     """Fields of RestoreFacts of the same names; what a step does not need is not looked at."""
 
     hold: HoldFacts | None = None
@@ -25,13 +25,13 @@ class Seen:
     refused: str | None = None
 
 
-async def look(env: Env, restore: Restore, around: Around, mode: Mode, step: Step | None) -> Seen:
+async def look(env: Env, restore: Restore, around: BackupContext, mode: Mode, step: Step | None) -> InPlaceState:
     """Of a Restore into a new cluster only the Lease."""
     namespace, in_place = around.namespace, restore.spec.in_place
     if mode is Mode.RECOVER:
-        return Seen(hold=await restore_recovery.look_hold(env, namespace, around.name))
+        return InPlaceState(hold=await restore_recovery.look_hold(env, namespace, around.name))
     if in_place is None:
-        return Seen()
+        return InPlaceState()
     hold = await restore_recovery.look_hold(env, namespace, around.name)
     pods = restore_recovery.Pods()
     unaware: tuple[str, ...] = ()
@@ -42,13 +42,13 @@ async def look(env: Env, restore: Restore, around: Around, mode: Mode, step: Ste
         unaware = (*pods.old, *pods.silent) if step is Step.STOP and not in_place.skip_safety_backup else pods.old
     chosen = application.selector(restore)
     if chosen is None or step not in (Step.CHECK, Step.STOP_APPLICATION, Step.START_APPLICATION):
-        return Seen(hold=hold, pods=pods, unaware=unaware)
+        return InPlaceState(hold=hold, pods=pods, unaware=unaware)
     selects = ",".join(f"{k}={v}" for k, v in sorted(chosen.items()))
     try:
         workloads = await application.look(env, namespace, chosen, ends=step is Step.STOP_APPLICATION)
     except Forbidden as e:  # rights of an older version of the operator
-        return Seen(hold=hold, pods=pods, unaware=unaware, refused=str(e))
-    return Seen(hold=hold, pods=pods, unaware=unaware, selects=selects, workloads=workloads)
+        return InPlaceState(hold=hold, pods=pods, unaware=unaware, refused=str(e))
+    return InPlaceState(hold=hold, pods=pods, unaware=unaware, selects=selects, workloads=workloads)
 
 
 def steps_of(restore: Restore, mode: Mode) -> Mapping[Step, StepState]:

@@ -14,7 +14,7 @@ from typing import Any
 from matriarch.api.restore import Restore, SourceWal
 from matriarch.controller.backup_around import beside_archive, gather
 from matriarch.controller.env import Env
-from matriarch.controller.restore_source import Source
+from matriarch.controller.restore_source import RestoreSourceState
 from matriarch.controller.view import door_of
 from matriarch.decide import leasetext
 from matriarch.decide.restore_moment import BRIEFLY, is_settled, wait_for
@@ -23,7 +23,7 @@ from matriarch.errors import Refused, Unavailable
 from matriarch.resources import names
 
 
-async def settle(env: Env, restore: Restore, source: Source) -> tuple[Restore, Verdict | None]:
+async def settle(env: Env, restore: Restore, source: RestoreSourceState) -> tuple[Restore, Verdict | None]:
     """The Restore with what was said, once; or why to wait for it."""
     if restore.status.source_wal is not None:
         return restore, None
@@ -34,7 +34,7 @@ async def settle(env: Env, restore: Restore, source: Source) -> tuple[Restore, V
     return restore.model_copy(update={"status": status}), None
 
 
-async def _ask(env: Env, restore: Restore, source: Source) -> SourceWal | Verdict | None:
+async def _ask(env: Env, restore: Restore, source: RestoreSourceState) -> SourceWal | Verdict | None:
     """A Verdict: wait. None: the source is gone, archives elsewhere or not at all, and the archive is what there is."""
     wanted, now = restore.spec.recovery_target, env.now()
     if wanted is None or wanted.to == "immediate" or source.cluster is None or source.place is None:

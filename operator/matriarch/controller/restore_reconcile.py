@@ -17,7 +17,7 @@ from matriarch.controller import (
     restore_moment,
     restore_recovery,
 )
-from matriarch.controller.backup_around import OF_CLUSTER, Around, gather, over
+from matriarch.controller.backup_around import OF_CLUSTER, BackupContext, gather, over
 from matriarch.controller.backup_task import RESTORE
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_absent, create_job, read_job, resume_job
@@ -26,14 +26,14 @@ from matriarch.controller.jobs.template import job_template
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.restore_cluster import wanted_cluster
-from matriarch.controller.restore_source import Source, begun_physical, source_of
+from matriarch.controller.restore_source import RestoreSourceState, begun_physical, source_of
 from matriarch.controller.restore_status import restore_status
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore import plan_restore
 from matriarch.decide.restore_facts import Mode, RestorePlan, Step
 from matriarch.kube.client import Object
 from matriarch.resources import names
-from matriarch.resources.job import JobWish, job_name
+from matriarch.resources.job import JobTemplate, job_name
 
 _JOB_STEPS = (Step.VERIFY, Step.RESTORE)
 
@@ -117,7 +117,7 @@ async def _let_go(key: Key, env: Env) -> None:
         env.enqueue("DatabaseCluster", key.namespace, cluster["metadata"]["name"])
 
 
-def _mode(restore: Restore, source: Source) -> Mode:
+def _mode(restore: Restore, source: RestoreSourceState) -> Mode:
     """What was begun goes on, also when the Backup that said so is gone by now."""
     begun = begun_physical(restore)
     physical = source.physical if begun is None else begun
@@ -131,8 +131,8 @@ async def _act(
     found: Object,
     restore: Restore,
     mode: Mode,
-    around: Around,
-    source: Source,
+    around: BackupContext,
+    source: RestoreSourceState,
     plan: RestorePlan,
     name: str,
 ) -> None:
@@ -166,7 +166,7 @@ async def _act(
         await application.stop(env, namespace, workload, restore.metadata.uid)
 
 
-def _safety_backup(restore: Restore, around: Around, mode: Mode) -> Object:
+def _safety_backup(restore: Restore, around: BackupContext, mode: Mode) -> Object:
     return {
         "kind": "Backup",
         "metadata": {
@@ -183,15 +183,17 @@ def _safety_backup(restore: Restore, around: Around, mode: Mode) -> Object:
     }
 
 
-def _verify_job(env: Env, found: Object, restore: Restore, around: Around, source: Source, name: str) -> JobWish:
+def _verify_job(
+    env: Env, found: Object, restore: Restore, around: BackupContext, source: RestoreSourceState, name: str
+) -> JobTemplate:
     assert source.place is not None
     verify = jobspec.VerifyTask(backup=source.backup, method="logical", allow_unencrypted=source.place.key is None)
     return restore_check.check_job(env, found, restore, around, source, name, verify)
 
 
 def _restore_job(
-    env: Env, found: Object, restore: Restore, mode: Mode, around: Around, source: Source, name: str
-) -> JobWish:
+    env: Env, found: Object, restore: Restore, mode: Mode, around: BackupContext, source: RestoreSourceState, name: str
+) -> JobTemplate:
     assert source.place is not None
     assert source.identity is not None
     status = restore.status

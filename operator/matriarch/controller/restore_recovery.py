@@ -13,39 +13,39 @@ from matriarch.api.quantities import quantity
 from matriarch.api.restore import CheckedBackup, Restore
 from matriarch.backup import jobresult, jobspec, storespec
 from matriarch.controller import restore_check
-from matriarch.controller.backup_around import Around
+from matriarch.controller.backup_around import BackupContext
 from matriarch.controller.backup_status import parse_time
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template
-from matriarch.controller.restore_source import Source
+from matriarch.controller.restore_source import RestoreSourceState
 from matriarch.controller.view import door_of
 from matriarch.decide import leasechanges, leasetext
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.pitr import Target
-from matriarch.decide.restore_facts import Door, HoldFacts
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.restore_facts import ClientAccess, HoldFacts
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.errors import MatriarchError, Refused
 from matriarch.kube.client import Object
 from matriarch.resources import names
-from matriarch.resources.job import MEMBER_PATH, JobWish
+from matriarch.resources.job import MEMBER_PATH, JobTemplate
 
 ANSWER = 3.0  # seconds that an agent has to say how much room there is
 
 
-def moment(restore: Restore) -> jobspec.Moment:
+def moment(restore: Restore) -> jobspec.RecoveryTarget:
     """How far the backup is to be replayed."""
     wanted = restore.spec.recovery_target
     if wanted is None:
-        return jobspec.Moment()
+        return jobspec.RecoveryTarget()
     if wanted.to is not None:
-        return jobspec.Moment(kind=wanted.to)
+        return jobspec.RecoveryTarget(kind=wanted.to)
     if wanted.time is not None:
-        return jobspec.Moment(kind="time", value=wanted.time)
+        return jobspec.RecoveryTarget(kind="time", value=wanted.time)
     if wanted.lsn is not None:
-        return jobspec.Moment(kind="lsn", value=wanted.lsn)
+        return jobspec.RecoveryTarget(kind="lsn", value=wanted.lsn)
     if wanted.xid is not None:
-        return jobspec.Moment(kind="xid", value=wanted.xid)
-    return jobspec.Moment(kind="name", value=wanted.name or "")
+        return jobspec.RecoveryTarget(kind="xid", value=wanted.xid)
+    return jobspec.RecoveryTarget(kind="name", value=wanted.name or "")
 
 
 def wrong_moment(restore: Restore) -> Verdict | None:
@@ -55,13 +55,13 @@ def wrong_moment(restore: Restore) -> Verdict | None:
         if wanted.kind != "backup":
             Target(wanted.kind, wanted.value)
     except ValueError as error:
-        return Verdict(Standing.STALLED, "InvalidTarget", f"recoveryTarget: {error}. Make a new Restore with another.")
+        return Verdict(Readiness.STALLED, "InvalidTarget", f"recoveryTarget: {error}. Make a new Restore with another.")
     if wanted.kind == "name" and restore.spec.in_place is not None and _guesses(restore):
         message = (
             "Which backup ended before a restore point nobody knows, and an older one of the same name could be meant: "
             "in place, name the Backup (source.backup, or source.store.backupId) in a new Restore. Nothing was changed."
         )
-        return Verdict(Standing.STALLED, "InvalidTarget", message)
+        return Verdict(Readiness.STALLED, "InvalidTarget", message)
     return None
 
 
@@ -104,7 +104,7 @@ async def _has_volume(env: Env, namespace: str, instance: str) -> bool:
     return claim is not None and "deletionTimestamp" not in claim["metadata"]
 
 
-async def lift(env: Env, around: Around, restore: Restore) -> None:
+async def lift(env: Env, around: BackupContext, restore: Restore) -> None:
     """Let the instances start: one swap of the Lease, which for a new cluster also says from now on what becomes of the
     data when the resource is deleted. Raises Conflict when the Lease is another one by now."""
     found = await env.kube.get("Lease", around.namespace, around.name)
@@ -119,7 +119,7 @@ async def lift(env: Env, around: Around, restore: Restore) -> None:
     await _swap(env, found, read.state, state, notes)
 
 
-async def suspend(env: Env, around: Around, restore: Restore, instance: str) -> None:
+async def suspend(env: Env, around: BackupContext, restore: Restore, instance: str) -> None:
     """Hold the running cluster up by one swap of its Lease, to be restored onto the volume of `instance`. Raises
     Conflict when the Lease is another one by now, Refused for one that no restore may hold up."""
     if around.cluster is not None and around.cluster.spec.replica is not None and around.cluster.spec.replica.enabled:
@@ -151,10 +151,10 @@ class Pods:
     old: tuple[str, ...] = ()
     silent: tuple[str, ...] = ()
     room: int | None = None
-    doors: Mapping[str, Door] = field(default_factory=dict)
+    doors: Mapping[str, ClientAccess] = field(default_factory=dict)
 
 
-async def look_pods(env: Env, around: Around, instance: str, *, ask: bool) -> Pods:
+async def look_pods(env: Env, around: BackupContext, instance: str, *, ask: bool) -> Pods:
     """`ask`: also the agents."""
     found = await env.kube.list("Pod", around.namespace, names.selector(around.name))
     pods = {p["metadata"]["name"]: p for p in found if names.INSTANCE_LABEL in (p["metadata"].get("labels") or {})}
@@ -176,12 +176,12 @@ async def look_pods(env: Env, around: Around, instance: str, *, ask: bool) -> Po
     )
 
 
-def _door(answer: Mapping[str, Any]) -> Door:
+def _door(answer: Mapping[str, Any]) -> ClientAccess:
     told = str(answer.get("told_closed_by") or "")
-    return Door(told=told, closed_by=str(answer["closed_by"]), lets_in=bool(answer.get("lets_in")))
+    return ClientAccess(told=told, closed_by=str(answer["closed_by"]), lets_in=bool(answer.get("lets_in")))
 
 
-async def _ask(env: Env, around: Around, pod: Object) -> Mapping[str, Any] | None:
+async def _ask(env: Env, around: BackupContext, pod: Object) -> Mapping[str, Any] | None:
     authority = await env.kube.get("Secret", around.namespace, names.authority(around.name))
     door, ip = door_of(around.namespace, around.name, authority), (pod.get("status") or {}).get("podIP")
     if door is None or not ip:
@@ -192,7 +192,9 @@ async def _ask(env: Env, around: Around, pod: Object) -> Mapping[str, Any] | Non
         return None
 
 
-def check_job(env: Env, found: Object, restore: Restore, around: Around, source: Source, name: str) -> JobWish:
+def check_job(
+    env: Env, found: Object, restore: Restore, around: BackupContext, source: RestoreSourceState, name: str
+) -> JobTemplate:
     """Says whether the backup is there and leads to the moment."""
     assert source.place is not None
     verify = jobspec.VerifyTask(
@@ -207,7 +209,9 @@ def check_job(env: Env, found: Object, restore: Restore, around: Around, source:
     return replace(wish, image=_image(restore, source) or wish.image)
 
 
-async def recover_job(env: Env, found: Object, restore: Restore, around: Around, source: Source, name: str) -> JobWish:
+async def recover_job(
+    env: Env, found: Object, restore: Restore, around: BackupContext, source: RestoreSourceState, name: str
+) -> JobTemplate:
     """Fills the volume of the instance that begins. It asks for what that instance will ask for, so that the volume is
     made where there is room for both."""
     assert source.place is not None
@@ -260,7 +264,7 @@ def _written(restore: Restore) -> jobspec.WalPoint | None:
     return jobspec.WalPoint(timeline=known.timeline, lsn=known.lsn) if known is not None else None
 
 
-def _image(restore: Restore, source: Source) -> str | None:
+def _image(restore: Restore, source: RestoreSourceState) -> str | None:
     """That of the cluster to be made, where it has one of its own: the check is about what will read the data. In place
     that is the present one, whose image the Jobs have anyhow."""
     if restore.spec.in_place is not None:

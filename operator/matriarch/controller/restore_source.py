@@ -14,12 +14,12 @@ from matriarch.api.stores import BackupStore
 from matriarch.backup import storespec
 from matriarch.controller import archive_begins
 from matriarch.controller.backup_status import is_suspect, parse_time, restored_size
-from matriarch.controller.backup_store import Place, address, place_of, with_archive
+from matriarch.controller.backup_store import StoreLocation, address, place_of, with_archive
 from matriarch.controller.backup_task import SCHEDULE_LABEL
 from matriarch.controller.env import Env
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore_facts import Step, StepState
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.resources.job import job_name
@@ -28,12 +28,12 @@ _FOLDER = re.compile(r"(?:(?P<namespace>[^/]+)/)?(?P<cluster>[^/]+?)-(?P<system>
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Source:
+class RestoreSourceState:
     """The source of one Restore as it stands now."""
 
     verdict: Verdict | None = None
     """What is wrong with it; None: it can be looked at."""
-    place: Place | None = None
+    place: StoreLocation | None = None
     backup: str = "latest"
     """The backup's name in the store, or another form that a person gave."""
     manifest_sha256: str | None = None
@@ -48,7 +48,7 @@ class Source:
     """Bytes of its files, where that is known."""
 
 
-async def source_of(restore: Restore, env: Env) -> Source:
+async def source_of(restore: Restore, env: Env) -> RestoreSourceState:
     """Read the source of a Restore."""
     namespace, asked = restore.metadata.namespace, restore.spec.source
     if asked.backup is not None:
@@ -61,8 +61,8 @@ async def source_of(restore: Restore, env: Env) -> Source:
     found = restore.status.checked.folder if restore.status.checked is not None else None
     folder = "/".join(part for part in ((store.cluster or "").strip("/"), found) if part)
     match = _FOLDER.fullmatch(folder)
-    return Source(
-        place=Place(
+    return RestoreSourceState(
+        place=StoreLocation(
             store=BackupStore(name="source", s3=store.s3, gcs=store.gcs, local=store.local),
             folder=folder,
             key=store.key_secret,
@@ -80,7 +80,7 @@ async def source_of(restore: Restore, env: Env) -> Source:
     )
 
 
-async def _from_schedule(restore: Restore, name: str, env: Env) -> Source:
+async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSourceState:
     """The newest good Backup; for a target the newest physical one that ended before it; once one was checked, that
     one. Where no Backup is known to have done so, only the store can tell: its manifests and its WAL say where a
     transaction or a restore point lies, and it keeps backups for longer than their objects. Then the Job chooses, among
@@ -97,14 +97,14 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> Source:
                 f"There is no BackupSchedule {name} in this namespace, and no good Backup of it. Create it, or make a "
                 "new Restore with another source."
             )
-            return Source(verdict=Verdict(Standing.WORKING, "MissingBackup", message), physical=True)
+            return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message), physical=True)
         clusters = {b["spec"]["cluster"] for b in found}
         if schedule is None and len(clusters) > 1:
             message = (
                 f"BackupSchedule {name} is gone, and its Backups are of several clusters "
                 f"({', '.join(sorted(clusters))}): name a Backup in a new Restore."
             )
-            return Source(verdict=Verdict(Standing.WORKING, "MissingBackup", message), physical=True)
+            return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message), physical=True)
         if schedule is not None:  # it may have been another cluster's
             found = [b for b in found if b["spec"]["cluster"] == schedule["spec"]["cluster"]]
     good = [b for b in found if (wanted is None and begun is None) or _is_physical(b) == (begun is not False)]
@@ -113,7 +113,7 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> Source:
             f"BackupSchedule {name} makes logical Backups, and WAL is replayed onto physical ones only: leave "
             "recoveryTarget out, in a new Restore."
         )
-        return Source(verdict=Verdict(Standing.STALLED, "LogicalBackup", message), physical=True)
+        return RestoreSourceState(verdict=Verdict(Readiness.STALLED, "LogicalBackup", message), physical=True)
     fit = known if chosen is not None else [b for b in good if _ended_before(b, wanted)]
     as_it_ended = wanted is None or wanted.to == "immediate"
     if chosen is None and as_it_ended and restore.spec.in_place is not None:
@@ -125,7 +125,7 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> Source:
         message = (
             f"BackupSchedule {name} has no good Backup of its cluster here. Name a Backup or a store in a new Restore."
         )
-        return Source(verdict=Verdict(Standing.WORKING, "MissingBackup", message), physical=True)
+        return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message), physical=True)
     newest = max(able, key=lambda b: (b["status"]["finishedAt"], b["metadata"]["name"]))
     source = await _from_backup(restore, newest["metadata"]["name"], env)
     # A moment is before or after the Restore that replaced it; LSNs and transaction numbers were used twice.
@@ -150,7 +150,7 @@ def _replaced_since(backup: Object, cluster: DatabaseCluster | None) -> Verdict 
         "fits, and this would bring back what was replaced. Name a physical Backup that was made since in a new "
         f"Restore, or {name} if that data is wanted."
     )
-    return Verdict(Standing.STALLED, "DataReplaced", message)
+    return Verdict(Readiness.STALLED, "DataReplaced", message)
 
 
 def _ended_before(backup: Object, wanted: RecoveryTarget | None) -> bool:
@@ -176,7 +176,7 @@ def begun_physical(restore: Restore) -> bool | None:
     return Step.PREPARE in steps or Step.STOP in steps
 
 
-async def expiring(source: Source, namespace: str, env: Env) -> Verdict | None:
+async def expiring(source: RestoreSourceState, namespace: str, env: Env) -> Verdict | None:
     """Retention that is at work may be about to delete this very backup: its Job was told what to keep before. The
     newest good one of a schedule never goes, and waits for nothing."""
     if source.backup is None or source.backup == "latest":
@@ -199,7 +199,7 @@ async def expiring(source: Source, namespace: str, env: Env) -> Verdict | None:
     message = (
         f"Waits until the retention of BackupSchedule {name} is through, which could delete this backup meanwhile."
     )
-    return Verdict(Standing.WORKING, "RetentionInProgress", message)
+    return Verdict(Readiness.WORKING, "RetentionInProgress", message)
 
 
 def _is_physical(backup: Object) -> bool:
@@ -211,24 +211,26 @@ def _is_good(backup: Object) -> bool:
     return status.get("phase") == Phase.COMPLETE and bool(status.get("finishedAt")) and not is_suspect(backup)
 
 
-async def _from_backup(restore: Restore, name: str, env: Env) -> Source:
+async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceState:
     namespace = restore.metadata.namespace
     found = await env.kube.get("Backup", namespace, name)
     if found is None:
         message = f"There is no Backup {name} in this namespace. Create it, or make a new Restore with another source."
-        return Source(verdict=Verdict(Standing.WORKING, "MissingBackup", message))
+        return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message))
     backup = Backup.model_validate(found)
     status = backup.status
     if status.phase == Phase.FAILED:
         message = f"Backup {name} failed and holds nothing to restore. Make a new Restore with another source."
-        return Source(verdict=Verdict(Standing.STALLED, "BackupFailed", message))
+        return RestoreSourceState(verdict=Verdict(Readiness.STALLED, "BackupFailed", message))
     if status.phase != Phase.COMPLETE or status.store is None or not status.backup_name:
         message = f"Backup {name} is not complete yet."
-        return Source(verdict=Verdict(Standing.WORKING, "BackupNotComplete", message))
+        return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "BackupNotComplete", message))
     cluster = await env.kube.get("DatabaseCluster", namespace, backup.spec.cluster)
     physical, source = _is_physical(found), DatabaseCluster.model_validate(cluster) if cluster is not None else None
-    place = Place(store=status.store, folder=status.folder or "", key=status.key_secret, cluster=backup.spec.cluster)
-    return Source(
+    place = StoreLocation(
+        store=status.store, folder=status.folder or "", key=status.key_secret, cluster=backup.spec.cluster
+    )
+    return RestoreSourceState(
         verdict=_unfit(restore, found, source, physical=physical),
         physical=physical,
         size=restored_size(status),
@@ -253,10 +255,10 @@ def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *,
         if wanted is None:
             return None
         message = f"Backup {name} is logical, and WAL is replayed onto physical ones only: leave recoveryTarget out."
-        return Verdict(Standing.STALLED, "LogicalBackup", message)
+        return Verdict(Readiness.STALLED, "LogicalBackup", message)
     if is_suspect(backup):
         message = f"Pages of Backup {name} failed their checksum. Make a new Restore from another Backup."
-        return Verdict(Standing.STALLED, "Suspect", message)
+        return Verdict(Readiness.STALLED, "Suspect", message)
     place, archive = place_of(Backup.model_validate(backup)), _archive(cluster)
     to_latest = wanted is not None and wanted.to == "latest"  # other moments may be of before the archive moved
     if to_latest and place is not None and archive is not None and _differ(archive, place):
@@ -265,7 +267,7 @@ def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *,
             f"one store. Make a new Restore from a Backup in {archive.name}, or to a `time` from before the archive "
             "was moved there."
         )
-        return Verdict(Standing.STALLED, "ArchiveElsewhere", message)
+        return Verdict(Readiness.STALLED, "ArchiveElsewhere", message)
     return None
 
 
@@ -277,7 +279,7 @@ def _archive(cluster: DatabaseCluster | None) -> BackupStore | None:
     return archive.store if archive is not None else None
 
 
-def _differ(archive: BackupStore, place: Place) -> bool:
+def _differ(archive: BackupStore, place: StoreLocation) -> bool:
     """Whatever they are called: a store may have been renamed."""
     return address(replace(place, store=archive)) != address(place)
 

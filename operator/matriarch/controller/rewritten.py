@@ -20,7 +20,7 @@ LASTS = timedelta(minutes=5)
 
 
 @dataclass(slots=True)
-class Rewritten:
+class MutatedObjects:
     """Of one process."""
 
     _made: dict[tuple[str, str, str], tuple[Object, Any, datetime]] = field(default_factory=dict)

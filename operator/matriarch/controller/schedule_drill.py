@@ -12,7 +12,7 @@ from matriarch.api.backup import Backup
 from matriarch.api.backup_schedule import BackupSchedule
 from matriarch.api.drill import ANNOTATION
 from matriarch.controller import backup_store, drill_task, schedule_cron, schedule_since
-from matriarch.controller.backup_around import OF_CLUSTER, Around
+from matriarch.controller.backup_around import OF_CLUSTER, BackupContext
 from matriarch.controller.backup_status import is_suspect, parse_time
 from matriarch.controller.backup_task import SCHEDULE_LABEL
 from matriarch.controller.drill_status import drill_status, latest
@@ -21,16 +21,16 @@ from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, 
 from matriarch.controller.jobs.status import ABSENT, JobStatus
 from matriarch.decide.conditions import Condition
 from matriarch.decide.cron import NEVER
-from matriarch.decide.drill import Active, DrillFacts, DrillPlan, Good, Last, plan_drill
+from matriarch.decide.drill import ActiveDrill, DrillCandidate, DrillFacts, DrillPlan, LastDrill, plan_drill
 from matriarch.decide.jobs import Phase, lacking
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.errors import Refused
 from matriarch.kube.client import Object
 from matriarch.resources.drilljob import drill_job, has_claim
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DrillSeen:
+class DrillState:
     """What was decided, and what the schedule's status says of it."""
 
     plan: DrillPlan
@@ -47,8 +47,8 @@ class DrillSeen:
 
 
 async def look(
-    found: Object, schedule: BackupSchedule, around: Around, env: Env, resumed: datetime | None
-) -> DrillSeen:
+    found: Object, schedule: BackupSchedule, around: BackupContext, env: Env, resumed: datetime | None
+) -> DrillState:
     """Read and decide; writes nothing."""
     active = schedule.status.drill.active if schedule.status.drill else None
     looked = ABSENT
@@ -68,12 +68,12 @@ async def look(
     if plan.restorable is not None:
         said = plan.restorable
         conditions = (Condition("Restorable", said.status, said.reason, said.message[:4096]),)
-    return DrillSeen(plan=plan, status=status, conditions=conditions, backup=restored, job=looked)
+    return DrillState(plan=plan, status=status, conditions=conditions, backup=restored, job=looked)
 
 
 def _facts(
     schedule: BackupSchedule,
-    around: Around,
+    around: BackupContext,
     backup: Object | None,
     looked: JobStatus,
     resumed: datetime | None,
@@ -93,7 +93,7 @@ def _facts(
         request=(schedule.metadata.annotations.get(ANNOTATION) or "")[:256] or None,
         handled=status.handled if status else None,
         newest=_good(backup),
-        active=Active(
+        active=ActiveDrill(
             backup=active.backup,
             started=parse_time(active.started_at) or around.now,
             scheduled=parse_time(active.scheduled_for),
@@ -103,13 +103,15 @@ def _facts(
         else None,
         job=looked.job,
         result=looked.result,
-        last=Last(passed=last.result == "Passed", backup=last.backup or "", reason=last.reason, message=last.message)
+        last=LastDrill(
+            passed=last.result == "Passed", backup=last.backup or "", reason=last.reason, message=last.message
+        )
         if last is not None
         else None,
     )
 
 
-def _newest_good(around: Around, schedule: str) -> Object | None:
+def _newest_good(around: BackupContext, schedule: str) -> Object | None:
     """The Backup that retention would keep whatever happens."""
     good = [
         b
@@ -123,33 +125,33 @@ def _newest_good(around: Around, schedule: str) -> Object | None:
     return max(good, key=lambda b: (b["status"]["finishedAt"], b["metadata"]["name"]), default=None)
 
 
-def _good(backup: Object | None) -> Good | None:
+def _good(backup: Object | None) -> DrillCandidate | None:
     finished = parse_time(backup["status"]["finishedAt"]) if backup is not None else None
     if backup is None or finished is None:
         return None
-    return Good(name=backup["metadata"]["name"], finished=finished)
+    return DrillCandidate(name=backup["metadata"]["name"], finished=finished)
 
 
-async def _blocked(env: Env, schedule: BackupSchedule, around: Around, backup: Object) -> Verdict | None:
+async def _blocked(env: Env, schedule: BackupSchedule, around: BackupContext, backup: Object) -> Verdict | None:
     """Why no Job could restore it, said before one is made."""
     if around.cluster is None:
         message = f"DatabaseCluster {schedule.spec.cluster} is not there, whose image and settings a drill uses."
-        return Verdict(Standing.STALLED, "MissingCluster", message)
+        return Verdict(Readiness.STALLED, "MissingCluster", message)
     place = backup_store.place_of(Backup.model_validate(backup))
     if place is None:
         message = f"Backup {backup['metadata']['name']} does not say in which store it lies."
-        return Verdict(Standing.STALLED, "UnknownStore", message)
+        return Verdict(Readiness.STALLED, "UnknownStore", message)
     for need in await backup_store.needs(env.kube, around.namespace, place):
         if (verdict := lacking(need)) is not None:
             return verdict
     try:
         drill_task.wish(env, schedule, around, backup, place, "", backup)
     except Refused as error:
-        return Verdict(Standing.STALLED, error.reason, str(error))
+        return Verdict(Readiness.STALLED, error.reason, str(error))
     return None
 
 
-async def act(env: Env, found: Object, schedule: BackupSchedule, around: Around, seen: DrillSeen) -> None:
+async def act(env: Env, found: Object, schedule: BackupSchedule, around: BackupContext, seen: DrillState) -> None:
     """Make the Job, tell the story's turns. After the status was written."""
     plan, active = seen.plan, schedule.status.drill.active if schedule.status.drill else None
     await clean_up(env, seen.job)
@@ -168,7 +170,9 @@ async def act(env: Env, found: Object, schedule: BackupSchedule, around: Around,
             await expire_soon(env, seen.job.manifest)  # its volume stays allocated for as long as the Job exists
 
 
-async def _make(env: Env, found: Object, schedule: BackupSchedule, around: Around, seen: DrillSeen, name: str) -> None:
+async def _make(
+    env: Env, found: Object, schedule: BackupSchedule, around: BackupContext, seen: DrillState, name: str
+) -> None:
     place = backup_store.place_of(Backup.model_validate(seen.backup)) if seen.backup is not None else None
     try:
         if seen.backup is None or place is None:

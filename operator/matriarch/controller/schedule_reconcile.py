@@ -17,7 +17,7 @@ from matriarch.controller import (
     schedule_retention,
     schedule_since,
 )
-from matriarch.controller.backup_around import OF_CLUSTER, Around, cluster_place, created, gather, is_pinned
+from matriarch.controller.backup_around import OF_CLUSTER, BackupContext, cluster_place, created, gather, is_pinned
 from matriarch.controller.backup_status import is_suspect, parse_time, rfc3339
 from matriarch.controller.backup_task import SCHEDULE_LABEL, SCHEDULED_FOR
 from matriarch.controller.env import MANAGER, Env
@@ -25,14 +25,14 @@ from matriarch.controller.jobs.lifecycle import clean_up
 from matriarch.controller.metrics import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
-from matriarch.controller.schedule_drill import DrillSeen
-from matriarch.controller.schedule_retention import RetentionSeen
+from matriarch.controller.schedule_drill import DrillState
+from matriarch.controller.schedule_retention import RetentionState
 from matriarch.decide.chain import MAX_INCREMENTS
 from matriarch.decide.conditions import Condition, conditions, standing
 from matriarch.decide.drill_doubt import DRILL_FAILED
 from matriarch.decide.jobs import Phase
 from matriarch.decide.schedule import Run, RunPhase, ScheduleFacts, SchedulePlan, plan_schedule, run_name
-from matriarch.decide.verdict import Standing
+from matriarch.decide.verdict import Readiness
 from matriarch.errors import Refused
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Conflict
@@ -72,7 +72,7 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
     METRICS.forget_schedule(key.namespace, key.name)  # it may have been another cluster's
     METRICS.schedules[key.namespace, schedule.spec.cluster, key.name] = {
         **drill_status.figures(drill.status, asked=schedule.spec.drill is not None, overdue=drill.plan.overdue),
-        "matriarch_backup_schedule_stalled": float(plan.verdict.standing is Standing.STALLED),
+        "matriarch_backup_schedule_stalled": float(plan.verdict.standing is Readiness.STALLED),
     }
     if plan.create is not None or plan.prune or (plan.last_success and not plan.active):
         env.enqueue(OF_CLUSTER, key.namespace, schedule.spec.cluster)  # its health may have changed
@@ -82,7 +82,7 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
     return min(again, default=None)
 
 
-def _facts(found: Object, schedule: BackupSchedule, around: Around, retention: RetentionSeen) -> ScheduleFacts:
+def _facts(found: Object, schedule: BackupSchedule, around: BackupContext, retention: RetentionState) -> ScheduleFacts:
     spec, status = schedule.spec, schedule.status
     fires, refusal = schedule_cron.read(spec.cron, spec.time_zone, around.now)
     made = parse_time(schedule.metadata.creation_timestamp)
@@ -129,7 +129,7 @@ def _kept_days(spec: BackupScheduleSpec, now: datetime) -> int:
     return max(defaults.kept_days(rules), by_count) + chain
 
 
-def _missing(schedule: Object, around: Around) -> timedelta | None:
+def _missing(schedule: Object, around: BackupContext) -> timedelta | None:
     """For how long there has been no cluster, as the schedule itself says."""
     if around.cluster_object is not None:
         return None
@@ -209,10 +209,10 @@ async def _report(
     env: Env,
     found: Object,
     schedule: BackupSchedule,
-    around: Around,
+    around: BackupContext,
     plan: SchedulePlan,
-    retention: RetentionSeen,
-    drill: DrillSeen,
+    retention: RetentionState,
+    drill: DrillState,
     doubt: str,
 ) -> None:
     generation, previous = found["metadata"].get("generation", 0), found.get("status") or {}
@@ -240,7 +240,7 @@ async def _report(
     since = schedule_since.timed(schedule, around.now)
     status = {
         "observedGeneration": generation,
-        "phase": "Stalled" if plan.verdict.standing is Standing.STALLED else "Suspended" if suspended else "Active",
+        "phase": "Stalled" if plan.verdict.standing is Readiness.STALLED else "Suspended" if suspended else "Active",
         "conditions": conditions(previous.get("conditions") or (), wanted, generation, rfc3339(around.now)),
         "since": rfc3339(since) if since else None,
         "timing": schedule_since.timing(schedule, schedule.spec.cron),
@@ -260,5 +260,5 @@ async def _report(
     if drill.plan.begin is not None or drill.plan.ended is not None:
         metadata["resourceVersion"] = found["metadata"]["resourceVersion"]  # a drill begins and ends once
     await env.kube.apply_status({"kind": "BackupSchedule", "metadata": metadata, "status": status}, manager=MANAGER)
-    if plan.verdict.standing is Standing.STALLED:
+    if plan.verdict.standing is Readiness.STALLED:
         await env.recorder.record(found, plan.verdict.reason, plan.verdict.message, kind="Warning")

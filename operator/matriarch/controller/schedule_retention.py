@@ -17,9 +17,9 @@ from matriarch.backup import jobspec, storespec
 from matriarch.backup.jobresult import Result
 from matriarch.backup.jsonclass import encode
 from matriarch.controller import backup_store, store_tending
-from matriarch.controller.backup_around import Around, is_pinned
+from matriarch.controller.backup_around import BackupContext, is_pinned
 from matriarch.controller.backup_status import rfc3339
-from matriarch.controller.backup_store import Place
+from matriarch.controller.backup_store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, create_job, read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus
@@ -32,7 +32,7 @@ from matriarch.resources.job import CONTAINER, job_name
 
 
 @dataclass(frozen=True, slots=True)
-class RetentionSeen:
+class RetentionState:
     """The newest retention pass: what decisions know of it, and what the status is to say."""
 
     run: RetentionRun | None = None
@@ -42,11 +42,11 @@ class RetentionSeen:
     """The Job has not started and must be deleted."""
 
 
-async def look(schedule: BackupSchedule, around: Around, env: Env, doubt: str) -> RetentionSeen:
+async def look(schedule: BackupSchedule, around: BackupContext, env: Env, doubt: str) -> RetentionState:
     """`doubt`: why nothing may be deleted, by the schedule's drills. It is not in what this returns."""
     remembered = schedule.status.retention
     if remembered is None or not remembered.after:
-        return RetentionSeen()
+        return RetentionState()
     status = remembered.model_dump(by_alias=True, exclude_none=True)
     if status.pop("frozenReason", None) == DRILL_FAILED:  # the caller sets both again while the hold lasts
         status.pop("frozen", None)
@@ -55,15 +55,15 @@ async def look(schedule: BackupSchedule, around: Around, env: Env, doubt: str) -
     deleted = looked.report.deleted if looked.report is not None else ()
     if looked.job is None or looked.manifest is None:  # removed an hour after its end, which nobody may have seen
         status.setdefault("finishedAt", rfc3339(around.now))
-        return RetentionSeen(RetentionRun(after=remembered.after, state="done"), status)
+        return RetentionState(RetentionRun(after=remembered.after, state="done"), status)
     if looked.job.state is JobState.ACTIVE:
         idle = looked.job.pending or looked.job.podless
         if idle and _is_outdated(looked.manifest, schedule, around, remembered.after, doubt):
-            return RetentionSeen(job=looked, outdated=True)  # as if none had begun: another follows at once
+            return RetentionState(job=looked, outdated=True)  # as if none had begun: another follows at once
         status.pop("frozen", None)
         if waits := await _waits(looked, remembered.after, around, env):
             status["frozen"] = waits[:1024]
-        return RetentionSeen(RetentionRun(after=remembered.after, state="active"), status, looked)
+        return RetentionState(RetentionRun(after=remembered.after, state="active"), status, looked)
     status.setdefault("finishedAt", rfc3339(around.now))
     if looked.report is not None and looked.report.ok:
         status["deleted"] = len(deleted)
@@ -73,13 +73,13 @@ async def look(schedule: BackupSchedule, around: Around, env: Env, doubt: str) -
         status.pop("frozen", None)
         if looked.report.warnings:
             status["frozen"] = "; ".join(looked.report.warnings)[:1024]
-        return RetentionSeen(RetentionRun(after=remembered.after, state="done", deleted=deleted), status, looked)
+        return RetentionState(RetentionRun(after=remembered.after, state="done", deleted=deleted), status, looked)
     said = looked.report.message if looked.report is not None else f"Job {name} failed ({looked.job.reason})."
     status["frozen"] = said[:1024]
-    return RetentionSeen(RetentionRun(after=remembered.after, state="failed", deleted=deleted), status, looked)
+    return RetentionState(RetentionRun(after=remembered.after, state="failed", deleted=deleted), status, looked)
 
 
-def _is_outdated(job: Object, schedule: BackupSchedule, around: Around, after: str, doubt: str) -> bool:
+def _is_outdated(job: Object, schedule: BackupSchedule, around: BackupContext, after: str, doubt: str) -> bool:
     """Whether a Job that has not started would get other rules now, or should wait.
 
     It may have been pending since before a backup was pinned, the rules changed, a Restore began or a drill failed.
@@ -93,7 +93,7 @@ def _is_outdated(job: Object, schedule: BackupSchedule, around: Around, after: s
     return any(given.get(key) != value for key, value in wanted.items() if key not in ("asked", "expected"))
 
 
-async def _waits(looked: JobStatus, after: str, around: Around, env: Env) -> str:
+async def _waits(looked: JobStatus, after: str, around: BackupContext, env: Env) -> str:
     """Why the Job does not start, as a sentence."""
     place = _place_after(after, around)
     lacks = await backup_store.unmet(env.kube, around.namespace, place) if place is not None else ""
@@ -112,7 +112,9 @@ def _job_name(schedule: BackupSchedule, after: str) -> str:
     return job_name(schedule.spec.cluster, "retain", after, 1)
 
 
-async def start(env: Env, owner: Object, schedule: BackupSchedule, around: Around, after: str, doubt: str) -> str:
+async def start(
+    env: Env, owner: Object, schedule: BackupSchedule, around: BackupContext, after: str, doubt: str
+) -> str:
     """Start retention for the store of the Backup with this uid. Returns why that can't be done now, as a sentence."""
     place = _place_after(after, around)
     if place is None or around.cluster is None:
@@ -127,7 +129,7 @@ async def start(env: Env, owner: Object, schedule: BackupSchedule, around: Aroun
     return ""
 
 
-def _rules(schedule: BackupSchedule, around: Around, place: Place, doubt: str) -> storespec.Retention:
+def _rules(schedule: BackupSchedule, around: BackupContext, place: StoreLocation, doubt: str) -> storespec.Retention:
     rules = defaults.retention(schedule.spec)
     return storespec.Retention(
         days=rules.days,
@@ -148,14 +150,14 @@ def _rules(schedule: BackupSchedule, around: Around, place: Place, doubt: str) -
     )
 
 
-def _pinned(around: Around) -> tuple[str, ...]:
+def _pinned(around: BackupContext) -> tuple[str, ...]:
     """Those that people want to stay whatever the rules say: by id, or by the name of a record that has none, since it
     came back without its status. The manifest has that name too."""
     pinned = [b for b in around.backups if is_pinned(b)]
     return tuple(str((b.get("status") or {}).get("id") or b["metadata"]["name"]) for b in pinned)
 
 
-def _in_use(schedule: BackupSchedule, around: Around) -> tuple[str, ...]:
+def _in_use(schedule: BackupSchedule, around: BackupContext) -> tuple[str, ...]:
     """The backup that a drill reads at this time."""
     active = schedule.status.drill.active if schedule.status.drill else None
     if active is None:
@@ -164,7 +166,7 @@ def _in_use(schedule: BackupSchedule, around: Around) -> tuple[str, ...]:
     return tuple(str(i) for i in ids if i)
 
 
-def _place_after(after: str, around: Around) -> Place | None:
+def _place_after(after: str, around: BackupContext) -> StoreLocation | None:
     """Where the complete Backup with this uid lies: the store as it was then."""
     backup = next((b for b in around.backups if b["metadata"]["uid"] == after), None)
     if backup is None:
@@ -172,7 +174,7 @@ def _place_after(after: str, around: Around) -> Place | None:
     parsed = Backup.model_validate(backup)
     if parsed.status.store is None:
         return None
-    return Place(
+    return StoreLocation(
         store=parsed.status.store,
         folder=parsed.status.folder or "",
         key=parsed.status.key_secret,

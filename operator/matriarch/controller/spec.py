@@ -13,7 +13,7 @@ from matriarch.api.quantities import quantity
 from matriarch.api.stores import BackupStore
 from matriarch.controller import archive_begins, backup_store
 from matriarch.decide.conditions import LOSS_SEEN
-from matriarch.decide.facts import Instance, Wish
+from matriarch.decide.facts import DesiredCluster, Instance
 from matriarch.errors import MatriarchError
 from matriarch.kube.client import Object
 from matriarch.postgres import parameters
@@ -48,10 +48,10 @@ def _noted(annotation: str | None) -> str | None:
     return annotation if annotation is None else annotation[:256]
 
 
-def wish_of(b: Blueprint) -> Wish:
+def wish_of(b: Blueprint) -> DesiredCluster:
     d, spec, annotations = b.defaults, b.cluster.spec, b.cluster.metadata.annotations
     restore_name, _, restore = annotations.get(names.FILLED_BY, "").partition("/")
-    return Wish(
+    return DesiredCluster(
         cluster=b.name,
         instances=b.instances,
         number=d.sync.number,
@@ -95,7 +95,7 @@ def against_source(b: Blueprint) -> list[str]:
 
 
 def _address(store: BackupStore, folder: str) -> str:
-    return backup_store.address(backup_store.Place(store=store, folder=folder, key=None, cluster=""))
+    return backup_store.address(backup_store.StoreLocation(store=store, folder=folder, key=None, cluster=""))
 
 
 def _buffers(defaults: ClusterDefaults) -> Decimal:

@@ -12,15 +12,15 @@ from typing import Any
 from matriarch.api.defaults import PoolerDefaults
 from matriarch.controller import facts_of
 from matriarch.controller.env import MANAGER, Env
-from matriarch.controller.view import View
+from matriarch.controller.view import ClusterView
 from matriarch.decide import archive, replica_cluster, upgrade
 from matriarch.decide.actions import Plan
 from matriarch.decide.assessment import describe
 from matriarch.decide.conditions import Condition, conditions, of_cluster
-from matriarch.decide.facts import Facts, Instance, Memory
+from matriarch.decide.facts import ClusterSnapshot, Instance, SavedState
 from matriarch.decide.growth import size_text
 from matriarch.decide.lag import lag_bytes, lag_seconds
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import NotFound
 from matriarch.resources import names
@@ -48,7 +48,7 @@ OWN_CONDITIONS = frozenset(
 )
 
 
-async def report(view: View, plan: Plan, memory: Memory, env: Env, *, failed: Verdict | None = None) -> bool:
+async def report(view: ClusterView, plan: Plan, memory: SavedState, env: Env, *, failed: Verdict | None = None) -> bool:
     """Write the status if it says anything new, and say whether. `failed` is said in place of the plan's verdict."""
     resource = view.resource
     before = _mine(resource.get("status") or {})
@@ -68,7 +68,7 @@ async def refuse(resource: Object, verdict: Verdict, env: Env) -> None:
     wanted = _mine(before)
     wanted.pop("observedGeneration", None)
     stands = [Condition("Ready", "False", verdict.reason, verdict.message)]
-    kind = "Stalled" if verdict.standing is Standing.STALLED else "Reconciling"
+    kind = "Stalled" if verdict.standing is Readiness.STALLED else "Reconciling"
     stands.append(Condition(kind, "True", verdict.reason, verdict.message))
     generation, now = resource["metadata"]["generation"], facts_of.timestamp(env.now()) or ""
     wanted["conditions"] = conditions(before.get("conditions") or (), stands, generation, now)
@@ -87,7 +87,7 @@ async def write(resource: Object, status: Object, env: Env) -> None:
         return
 
 
-def status_of(view: View, verdict: Verdict, memory: Memory) -> Object:
+def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object:
     """The status as it should be."""
     b, facts = view.blueprint, view.facts
     metadata, before = view.resource["metadata"], view.resource.get("status") or {}
@@ -97,7 +97,7 @@ def status_of(view: View, verdict: Verdict, memory: Memory) -> Object:
     holder = view.answers.get(facts.holder or "")
     status: Object = {
         "observedGeneration": metadata["generation"],
-        "phase": "Ready" if verdict.standing is Standing.READY else verdict.reason,
+        "phase": "Ready" if verdict.standing is Readiness.READY else verdict.reason,
         "conditions": conditions(
             before.get("conditions") or (), _conditions(facts, verdict, view.now), metadata["generation"], now
         ),
@@ -136,14 +136,14 @@ def status_of(view: View, verdict: Verdict, memory: Memory) -> Object:
     return _present(status)
 
 
-def _conditions(facts: Facts, verdict: Verdict, now: datetime) -> list[Condition]:
+def _conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) -> list[Condition]:
     mine = of_cluster(facts, verdict, now)
     if (wal := archive.condition(facts)) is not None:
         mine.append(wal)
     return [*mine, *replica_cluster.conditions(facts)] if facts.follows else mine
 
 
-def _replica(facts: Facts) -> Object | None:
+def _replica(facts: ClusterSnapshot) -> Object | None:
     lease = facts.lease
     if lease is None or (lease.site is None and not facts.follows):
         return None
@@ -161,7 +161,7 @@ def _replica(facts: Facts) -> Object | None:
     return _present(found) or None
 
 
-def _wal_archive(facts: Facts) -> Object | None:
+def _wal_archive(facts: ClusterSnapshot) -> Object | None:
     holder = facts.get(facts.holder) if facts.holder is not None and facts.wish.archives else None
     told = holder.agent.archive if holder is not None and holder.agent is not None else None
     if told is None:
@@ -180,7 +180,7 @@ def _wal_archive(facts: Facts) -> Object | None:
     )
 
 
-def _endpoints(view: View) -> Object:
+def _endpoints(view: ClusterView) -> Object:
     b = view.blueprint
     doors = b.defaults.pooler.doors if b.defaults.pooler is not None else ()
     return _present(
@@ -199,7 +199,7 @@ def _ready(i: Instance) -> bool:
     return i.pod is not None and i.pod.ready and not i.pod.terminating
 
 
-def _instance(i: Instance, view: View) -> Object:
+def _instance(i: Instance, view: ClusterView) -> Object:
     answer = view.answers.get(i.name) or {}
     lease = view.facts.lease
     named = lease is not None and answer.get("incarnation") in {
@@ -232,7 +232,7 @@ def _message(i: Instance) -> str:
     return describe(i)[:1024]
 
 
-def _effective(view: View) -> Object:
+def _effective(view: ClusterView) -> Object:
     d = view.blueprint.defaults
     return _present(
         {
@@ -275,7 +275,7 @@ def _effective_pooler(d: PoolerDefaults | None) -> Object | None:
     }
 
 
-def _handled(memory: Memory) -> Object | None:
+def _handled(memory: SavedState) -> Object | None:
     found = {
         "primary": memory.primary_handled,
         "switchover": memory.request_handled,
@@ -284,7 +284,7 @@ def _handled(memory: Memory) -> Object | None:
     return _present(found) or None
 
 
-def _rollout(facts: Facts, memory: Memory) -> Object | None:
+def _rollout(facts: ClusterSnapshot, memory: SavedState) -> Object | None:
     found = {
         "currentGeneration": memory.current_generation,
         "beganAt": facts_of.timestamp(memory.updating_since),
@@ -293,7 +293,7 @@ def _rollout(facts: Facts, memory: Memory) -> Object | None:
     return _present(found) or None
 
 
-def _switchover(memory: Memory) -> Object | None:
+def _switchover(memory: SavedState) -> Object | None:
     s = memory.switchover
     if s is None:
         return None

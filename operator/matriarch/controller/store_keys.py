@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from matriarch.controller import backup_key
-from matriarch.controller.backup_around import Around, cluster_place
+from matriarch.controller.backup_around import BackupContext, cluster_place
 from matriarch.controller.env import Env
 from matriarch.decide import keys_needed
 from matriarch.decide.conditions import Condition
@@ -23,7 +23,7 @@ class Keys:
     conditions: tuple[Condition, ...]
 
 
-async def look(env: Env, around: Around) -> Keys:
+async def look(env: Env, around: BackupContext) -> Keys:
     """Makes the operator's key as soon as any store is to have it: a copy can be kept before there is a backup."""
     stores = around.cluster.spec.backup.stores if around.cluster and around.cluster.spec.backup else ()
     places = [place for store in stores if (place := cluster_place(around, store.name)) is not None]
@@ -40,7 +40,7 @@ async def look(env: Env, around: Around) -> Keys:
     return Keys(ids, tuple(protection(of_stores, made=made, saved=backup_key.saved(secrets.get(made)))))
 
 
-async def missed(env: Env, around: Around, keys: Keys, stores: Iterable[Mapping[str, Any]]) -> Condition | None:
+async def missed(env: Env, around: BackupContext, keys: Keys, stores: Iterable[Mapping[str, Any]]) -> Condition | None:
     """Whether backups need a key that is gone. `stores`: as their Jobs saw them, for `status.backup.stores`."""
     needed = backup_key.needs(around.backups)
     gone = keys_needed.keys_present(needed, await backup_key.present(env.kube, around.namespace, needed))

@@ -8,12 +8,12 @@ from typing import Any
 
 from matriarch.backup import jobresult
 from matriarch.backup.progress import size
-from matriarch.controller.backup_around import Around
+from matriarch.controller.backup_around import BackupContext
 from matriarch.controller.backup_status import parse_time, rfc3339
 from matriarch.controller.jobs.status import JobStatus
 from matriarch.decide import holes
 from matriarch.decide.conditions import Condition
-from matriarch.decide.holes import Hole
+from matriarch.decide.holes import WalGap
 from matriarch.decide.jobs import JobState
 from matriarch.decide.tending import Expiry, expiry_verdict
 
@@ -43,7 +43,7 @@ def failed(entry: dict[str, Any], why: str, now: datetime) -> dict[str, Any]:
     }
 
 
-def _succeeded(entry: dict[str, Any], found: jobresult.TendResult, now: datetime) -> dict[str, Any]:
+def _succeeded(entry: dict[str, Any], found: jobresult.MaintenanceResult, now: datetime) -> dict[str, Any]:
     at = rfc3339(now)
     new = {k: v for k, v in entry.items() if k not in ("failures", "error", "lost", "otherKeys")}
     new |= {"finishedAt": at, "lookedAt": at, "backups": found.backups}
@@ -99,7 +99,7 @@ def _gap(found: jobresult.GapResult) -> dict[str, Any]:
     return {"since": since, "lacking": found.lacking[:256]} | ({"until": until} if until else {})
 
 
-def conditions(around: Around, stores: list[dict[str, Any]]) -> list[Condition]:
+def conditions(around: BackupContext, stores: list[dict[str, Any]]) -> list[Condition]:
     found = []
     if stores:
         found.append(_intact(around.name, stores))
@@ -125,12 +125,12 @@ def conditions(around: Around, stores: list[dict[str, Any]]) -> list[Condition]:
     return found
 
 
-def _holes(wal: Mapping[str, Any]) -> list[Hole] | str | None:
+def _holes(wal: Mapping[str, Any]) -> list[WalGap] | str | None:
     """None: nobody has looked yet."""
     if wal.get("gaps") is None:
         return wal.get("gapsUnknown")
     return [
-        Hole(since=since, until=parse_time(gap.get("until")), lacking=gap["lacking"])
+        WalGap(since=since, until=parse_time(gap.get("until")), lacking=gap["lacking"])
         for gap in wal["gaps"]
         if (since := parse_time(gap["since"])) is not None
     ]

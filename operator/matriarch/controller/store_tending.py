@@ -16,9 +16,9 @@ from matriarch.api.database_cluster_status import StoreStatus
 from matriarch.api.stores import BackupStore
 from matriarch.backup import jobspec, storespec
 from matriarch.controller import backup_store, store_status
-from matriarch.controller.backup_around import Around, beside_archive, cluster_place
+from matriarch.controller.backup_around import BackupContext, beside_archive, cluster_place
 from matriarch.controller.backup_status import parse_time, rfc3339
-from matriarch.controller.backup_store import Place
+from matriarch.controller.backup_store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, read_job
 from matriarch.controller.jobs.template import identity, job_template
@@ -26,7 +26,7 @@ from matriarch.controller.store_status import ACCEPT
 from matriarch.decide.backup_health import newest
 from matriarch.decide.conditions import Condition
 from matriarch.decide.jobs import Phase
-from matriarch.decide.tending import LastRun, TendingFacts, due
+from matriarch.decide.tending import LastRun, MaintenanceFacts, due
 from matriarch.resources.job import job_name
 
 AT_MOST = 500
@@ -34,17 +34,17 @@ AT_MOST = 500
 
 
 @dataclass(frozen=True, slots=True)
-class Tended:
+class MaintenanceState:
     stores: tuple[dict[str, Any], ...] = ()
     """`status.backup.stores`."""
     conditions: tuple[Condition, ...] = ()
 
 
-async def tend(env: Env, around: Around) -> Tended:
+async def tend(env: Env, around: BackupContext) -> MaintenanceState:
     """Look at the Jobs of all stores, and make those that are due."""
     cluster = around.cluster
     if cluster is None or cluster.spec.backup is None or cluster.metadata.deletion_timestamp is not None:
-        return Tended()
+        return MaintenanceState()
     known = {entry.name: entry for entry in (cluster.status.backup.stores if cluster.status.backup else None) or ()}
     found = []
     for store in cluster.spec.backup.stores:
@@ -56,10 +56,12 @@ async def tend(env: Env, around: Around) -> Tended:
         entry = await _one(env, around, store, place, entry)
         if entry.get("run"):
             found.append(entry)
-    return Tended(tuple(found), tuple(store_status.conditions(around, found)))
+    return MaintenanceState(tuple(found), tuple(store_status.conditions(around, found)))
 
 
-async def _one(env: Env, around: Around, store: BackupStore, place: Place, entry: dict[str, Any]) -> dict[str, Any]:
+async def _one(
+    env: Env, around: BackupContext, store: BackupStore, place: StoreLocation, entry: dict[str, Any]
+) -> dict[str, Any]:
     where = backup_store.address(place)
     if entry.get("place") != where and entry:  # another bucket: what is remembered is of the old one
         entry = {"run": entry.get("run", 0), "finishedAt": rfc3339(around.now)}
@@ -78,7 +80,7 @@ async def _one(env: Env, around: Around, store: BackupStore, place: Place, entry
     return entry
 
 
-def _facts(around: Around, store: BackupStore, entry: Mapping[str, Any], here: list[Backup]) -> TendingFacts:
+def _facts(around: BackupContext, store: BackupStore, entry: Mapping[str, Any], here: list[Backup]) -> MaintenanceFacts:
     started, wal = parse_time(entry.get("startedAt")), entry.get("wal") or {}
     last = None
     if started is not None:
@@ -89,7 +91,7 @@ def _facts(around: Around, store: BackupStore, entry: Mapping[str, Any], here: l
             failures=int(entry.get("failures") or 0),
             gap=any(not gap.get("until") for gap in wal.get("gaps") or ()),
         )
-    return TendingFacts(
+    return MaintenanceFacts(
         now=around.now,
         filled=bool(here) or (_archives_to(around, store) and _newest_stored(around) is not None),
         newest_backup=newest(parse_time(b.status.finished_at) for b in here),
@@ -99,30 +101,30 @@ def _facts(around: Around, store: BackupStore, entry: Mapping[str, Any], here: l
     )
 
 
-def _busy(around: Around) -> bool:
+def _busy(around: BackupContext) -> bool:
     begun = any((b.get("status") or {}).get("backupName") for b in around.open)
     passes = [(s.get("status") or {}).get("retention") or {} for s in around.schedules]
     return begun or around.restoring is not None or any(p.get("after") and not p.get("finishedAt") for p in passes)
 
 
-def _archives_to(around: Around, store: BackupStore) -> bool:
+def _archives_to(around: BackupContext, store: BackupStore) -> bool:
     wanted = around.defaults.wal_archive if around.defaults is not None else None
     return wanted is not None and wanted.name == store.name
 
 
-def _newest_stored(around: Around) -> str | None:
+def _newest_stored(around: BackupContext) -> str | None:
     archive = around.cluster.status.wal_archive if around.cluster is not None else None
     return archive.last_segment if archive is not None else None
 
 
-def _accepts(around: Around, entry: Mapping[str, Any]) -> bool:
+def _accepts(around: BackupContext, entry: Mapping[str, Any]) -> bool:
     """Somebody looked at this very loss."""
     annotations = around.cluster.metadata.annotations if around.cluster is not None else {}
     since = entry.get("lostSince")
     return bool(since) and annotations.get(ACCEPT) == f"{entry['name']}@{since}" and entry.get("accepted") != since
 
 
-def _complete(around: Around) -> list[Backup]:
+def _complete(around: BackupContext) -> list[Backup]:
     parsed = (Backup.model_validate(b) for b in around.backups)
     return [b for b in parsed if b.status.phase == Phase.COMPLETE and b.status.store is not None and b.status.folder]
 
@@ -131,12 +133,12 @@ def _where(backup: Backup) -> str:
     status = backup.status
     assert status.store is not None
     return backup_store.address(
-        Place(store=status.store, folder=status.folder or "", key=None, cluster=backup.spec.cluster)
+        StoreLocation(store=status.store, folder=status.folder or "", key=None, cluster=backup.spec.cluster)
     )
 
 
 async def _start(
-    env: Env, around: Around, store: BackupStore, place: Place, entry: dict[str, Any], here: list[Backup]
+    env: Env, around: BackupContext, store: BackupStore, place: StoreLocation, entry: dict[str, Any], here: list[Backup]
 ) -> dict[str, Any]:
     """The Job first, then the status that names it: after a crash in between it is made again under its name."""
     if _accepts(around, entry):
@@ -146,7 +148,7 @@ async def _start(
     run = int(entry.get("run") or 0) + 1
     wanted = around.defaults.wal_archive if around.defaults is not None else None
     archives = _archives_to(around, store) and wanted is not None
-    task = jobspec.TendTask(
+    task = jobspec.MaintenanceTask(
         # The first look at a place: what the status names may lie in the one of before.
         expected=expected(entry, here, _newest_stored(around) if archives and entry.get("lookedAt") else None),
         wal=archives,
@@ -166,20 +168,20 @@ async def _start(
     return entry
 
 
-def remembered(around: Around, place: Place) -> storespec.ExpectedStore:
+def remembered(around: BackupContext, place: StoreLocation) -> storespec.ExpectedStore:
     """What a store is to have, for another Job that deletes from it."""
     entry, where = _entry(around, place), backup_store.address(place)
     here = [b for b in _complete(around) if _where(b) == where]
     return expected(entry.model_dump(by_alias=True, exclude_none=True) if entry is not None else {}, here, None)
 
 
-def _entry(around: Around, place: Place) -> StoreStatus | None:
+def _entry(around: BackupContext, place: StoreLocation) -> StoreStatus | None:
     """What the status remembers of it."""
     stores = around.cluster.status.backup.stores if around.cluster and around.cluster.status.backup else None
     return next((e for e in stores or () if e.place == backup_store.address(place)), None)
 
 
-def window_of(around: Around, place: Place) -> int | None:
+def window_of(around: BackupContext, place: StoreLocation) -> int | None:
     """Days of the recovery window where this place has the cluster's archive, or had it: what leads to moments in the
     window stays where it is when the archive moves."""
     wanted = around.defaults.wal_archive if around.defaults is not None else None
@@ -192,12 +194,12 @@ def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | Non
     """What the store is to have: the newest that was seen of it, and every backup whose record says so."""
     head = None
     if entry.get("manifestSha256"):
-        head = storespec.Seen(
+        head = storespec.KnownManifest(
             id=entry.get("newestBackup") or "", sha256=entry["manifestSha256"], sequence=entry.get("sequence") or 0
         )
     accepted = parse_time(entry.get("accepted"))
     records = [
-        storespec.Seen(id=b.status.id, sha256=b.status.manifest_sha256)
+        storespec.KnownManifest(id=b.status.id, sha256=b.status.manifest_sha256)
         for b in here
         if b.status.id
         and b.status.manifest_sha256
@@ -213,7 +215,7 @@ def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | Non
     )
 
 
-def _elsewhere(around: Around, place: Place) -> tuple[str, ...]:
+def _elsewhere(around: BackupContext, place: StoreLocation) -> tuple[str, ...]:
     """Where physical backups in other stores begin: whoever restores one may go on with this archive's WAL.
 
     Those from before an in-place restore go on with the archive of the system that they are of.
@@ -227,11 +229,11 @@ def _elsewhere(around: Around, place: Place) -> tuple[str, ...]:
     return tuple(sorted({start or "" for start in starts}))
 
 
-def _name(around: Around, store: str, run: int) -> str:
+def _name(around: BackupContext, store: str, run: int) -> str:
     """One for each run of each store."""
     digest = hashlib.sha256(f"{_uid(around)}/{store}".encode()).hexdigest()
     return job_name(around.name, "tend", digest, run)
 
 
-def _uid(around: Around) -> str:
+def _uid(around: BackupContext) -> str:
     return around.cluster.metadata.uid if around.cluster is not None else ""

@@ -23,7 +23,7 @@ LONGEST = timedelta(minutes=30)
 
 
 @dataclass(slots=True)
-class Trials:
+class ImageCanary:
     _proven: set[str] = field(default_factory=set)
     _first: dict[str, tuple[Key, datetime]] = field(default_factory=dict)
 

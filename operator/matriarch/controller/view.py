@@ -8,8 +8,8 @@ from datetime import datetime
 from typing import Any
 
 from matriarch import pki
-from matriarch.controller.agents import Door
-from matriarch.decide.facts import Facts, Ref
+from matriarch.controller.agents import AgentCredentials
+from matriarch.decide.facts import ClusterSnapshot, Ref
 from matriarch.decide.leasetext import LeaseRead
 from matriarch.kube.client import Object
 from matriarch.resources import names
@@ -19,13 +19,13 @@ ERASING = "matriarch.dev/erasing"  # on the Lease: a deletion with its data has 
 
 
 @dataclass(slots=True)
-class View:
+class ClusterView:
     """The facts, and the objects behind them for those who act. `existing` grows while actions are carried out."""
 
     resource: Object
     now: datetime
     blueprint: Blueprint
-    facts: Facts
+    facts: ClusterSnapshot
     wanted: dict[Ref, Object]
     existing: dict[Ref, Object]
     lease: LeaseRead | None = None
@@ -47,14 +47,16 @@ class View:
         return self.existing.get(Ref("Secret", names.authority(self.blueprint.name)))
 
     @property
-    def door(self) -> Door | None:
+    def door(self) -> AgentCredentials | None:
         """How to reach the agents, if the cluster has an authority yet."""
         return door_of(self.blueprint.namespace, self.blueprint.name, self.authority)
 
 
-def door_of(namespace: str, cluster: str, authority: Object | None) -> Door | None:
+def door_of(namespace: str, cluster: str, authority: Object | None) -> AgentCredentials | None:
     """How to reach the agents of a cluster, given its authority's Secret."""
     certificate, key = pki.text(authority, "tls.crt"), pki.text(authority, "tls.key")
     if not certificate or not key:
         return None
-    return Door(namespace, cluster, pki.Pair(certificate, key), pki.text(authority, "ca.crt") or certificate)
+    return AgentCredentials(
+        namespace, cluster, pki.Pair(certificate, key), pki.text(authority, "ca.crt") or certificate
+    )

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from matriarch import pki
-from matriarch.controller.view import View
+from matriarch.controller.view import ClusterView
 from matriarch.decide.facts import Instance, Ref
 from matriarch.decide.rollout import STANDBY_NEEDS
 from matriarch.decide.topology import bootstrap
@@ -23,7 +23,7 @@ from matriarch.resources.pooler import pooler
 from matriarch.resources.services import services, slices
 
 
-def wanted_of(view: View, instances: tuple[Instance, ...], *, valid: bool) -> dict[Ref, Object]:
+def wanted_of(view: ClusterView, instances: tuple[Instance, ...], *, valid: bool) -> dict[Ref, Object]:
     """Everything that is written by apply, in the order to write it. Certificates are planned apart. `valid`: the spec
     is; only then its parameters can be compared."""
     b = view.blueprint
@@ -62,7 +62,7 @@ def password_of(secret: Object | None) -> str:
     return pki.text(secret, "password").strip()
 
 
-def credentials(view: View, secret: str, password: str) -> Object:
+def credentials(view: ClusterView, secret: str, password: str) -> Object:
     """The Secret with its password in all forms."""
     b = view.blueprint
     superuser = secret == names.superuser_secret(b.name)
@@ -78,11 +78,11 @@ def credentials(view: View, secret: str, password: str) -> Object:
     return {**made, "type": found["type"]} if found is not None else made  # one that a user made may have another
 
 
-def _config_bootstrap(view: View) -> str:
+def _config_bootstrap(view: ClusterView) -> str:
     return view.lease.state.bootstrap if view.lease is not None else bootstrap(view.facts.wish)
 
 
-def _published(view: View) -> Mapping[str, Any] | None:
+def _published(view: ClusterView) -> Mapping[str, Any] | None:
     found = view.existing.get(Ref("ConfigMap", names.config(view.blueprint.name)))
     try:
         document = json.loads(((found or {}).get("data") or {}).get(KEY) or "null")
@@ -91,7 +91,7 @@ def _published(view: View) -> Mapping[str, Any] | None:
     return document if isinstance(document, dict) else None
 
 
-def _ready_to_archive(b: Blueprint, view: View, instances: tuple[Instance, ...]) -> Blueprint:
+def _ready_to_archive(b: Blueprint, view: ClusterView, instances: tuple[Instance, ...]) -> Blueprint:
     """An archive that nobody asked for begins when every Pod can: one of an earlier version has no credentials."""
     wal, spec, document = b.defaults.wal_archive, b.cluster.spec.backup, _published(view)
     asked = spec is not None and spec.wal_archive is not None
@@ -102,7 +102,7 @@ def _ready_to_archive(b: Blueprint, view: View, instances: tuple[Instance, ...])
     return replace(b, defaults=replace(b.defaults, wal_archive=replace(wal, waits=True)))
 
 
-def _staged(view: View, instances: tuple[Instance, ...]) -> Blueprint:
+def _staged(view: ClusterView, instances: tuple[Instance, ...]) -> Blueprint:
     """Raised and lowered parameters of which standbys need the primary's value are published one after the other.
 
     Raised ones go to the replicas first, lowered ones to the primary first, so both cannot be in one restart.
@@ -134,7 +134,7 @@ def _is_raising(pending: Mapping[str, tuple[str, str]], generation: int, publish
     )
 
 
-def surplus_of(view: View) -> list[Ref]:
+def surplus_of(view: ClusterView) -> list[Ref]:
     b = view.blueprint
     found = []
     optional = {
@@ -157,7 +157,7 @@ def _is_poolers(ref: Ref, obj: Object) -> bool:
     return component == "pooler" and ref.kind not in {"EndpointSlice", "Pod"}
 
 
-def _is_left_over(ref: Ref, obj: Object, view: View) -> bool:
+def _is_left_over(ref: Ref, obj: Object, view: ClusterView) -> bool:
     """Slice and certificate of an instance of which neither Pod nor volume is left."""
     instance = (obj["metadata"].get("labels") or {}).get(names.INSTANCE_LABEL)
     if ref.kind not in {"EndpointSlice", "Secret"} or instance is None or instance in view.blueprint.instances:

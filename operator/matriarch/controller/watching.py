@@ -15,7 +15,7 @@ from dataclasses import fields
 import kopf
 
 from matriarch.controller.env import Env
-from matriarch.controller.feed import Feed
+from matriarch.controller.feed import EventHandlers
 from matriarch.controller.settings import Settings
 from matriarch.errors import Unavailable
 from matriarch.kube.config import lenient
@@ -27,7 +27,7 @@ _LOOK_AGAIN = 3.0  # seconds between looks for a definition that is missing, and
 log = logging.getLogger(__name__)
 
 
-async def watch(feed: Feed, env: Env) -> None:
+async def watch(feed: EventHandlers, env: Env) -> None:
     """Watch until this task is cancelled. Raises what ended Kopf, unless a definition went."""
     while True:
         missing = await _missing_at_first(feed, env)
@@ -52,7 +52,7 @@ async def watch(feed: Feed, env: Env) -> None:
         await asyncio.sleep(_LOOK_AGAIN)
 
 
-async def _missing_at_first(feed: Feed, env: Env) -> frozenset[str]:
+async def _missing_at_first(feed: EventHandlers, env: Env) -> frozenset[str]:
     """Asks until there is an answer: a kind that is missing without our knowledge would never be watched.
 
     Without one for long the process starts again: its Lease runs out, or is not seen on the watch (`health.py`).
@@ -67,7 +67,7 @@ async def _missing_at_first(feed: Feed, env: Env) -> frozenset[str]:
         pause = min(pause * 2, _LOOK_AGAIN)
 
 
-async def _still(missing: frozenset[str], feed: Feed, env: Env) -> bool:
+async def _still(missing: frozenset[str], feed: EventHandlers, env: Env) -> bool:
     """Whether none of them came; so it is taken to be while the API server does not answer."""
     try:
         return await _missing(feed, env) >= missing
@@ -75,19 +75,19 @@ async def _still(missing: frozenset[str], feed: Feed, env: Env) -> bool:
         return True
 
 
-async def _missing(feed: Feed, env: Env) -> frozenset[str]:
+async def _missing(feed: EventHandlers, env: Env) -> frozenset[str]:
     """Kinds of ours that the API server does not serve. Raises what `Kube.served` raises."""
     served = await env.kube.served(GROUP, VERSION)
     return frozenset(kind for kind in feed.roots if KINDS[kind].plural not in served)
 
 
-def _run(feed: Feed, settings: Settings, loop: asyncio.AbstractEventLoop, stop: asyncio.Event) -> None:
+def _run(feed: EventHandlers, settings: Settings, loop: asyncio.AbstractEventLoop, stop: asyncio.Event) -> None:
     """Kopf on a thread and a loop of its own: it wants the process's signals and reaps every task of its loop."""
     with asyncio.Runner(loop_factory=lambda: loop) as runner:
         runner.run(_operate(feed, settings, stop))
 
 
-async def _operate(feed: Feed, settings: Settings, stop: asyncio.Event) -> None:
+async def _operate(feed: EventHandlers, settings: Settings, stop: asyncio.Event) -> None:
     """Returns after `stop`; raises what ended Kopf. With an event of threads Kopf would wait for it in a thread that
     outlives a failure, and kill the process."""
     registry, kopf_settings = kopf.OperatorRegistry(), _kopf_settings()

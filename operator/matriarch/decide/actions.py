@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from matriarch.decide.certificates import CertificatePlan
-from matriarch.decide.facts import Memory, Ref
+from matriarch.decide.facts import Ref, SavedState
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.verdict import Verdict
 
@@ -224,5 +224,5 @@ class Plan:
 
     actions: tuple[Action, ...]
     verdict: Verdict
-    memory: Memory = field(default_factory=Memory)
+    memory: SavedState = field(default_factory=SavedState)
     requeue: float = 10.0

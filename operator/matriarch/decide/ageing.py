@@ -14,7 +14,7 @@ MOST = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Ageing:
+class XidAge:
     """A database. `name` as SQL wants it quoted; `age` in transactions or in multixacts, whichever is more."""
 
     name: str
@@ -22,7 +22,7 @@ class Ageing:
     resorted: bool  # its collation has another version than when it was made
 
 
-def warnings(found: Sequence[Ageing]) -> tuple[str, ...]:
+def warnings(found: Sequence[XidAge]) -> tuple[str, ...]:
     """A sentence for each: what it means, and what to do."""
     old = [
         f"database {each.name} was not frozen for {each.age // 1_000_000} million transactions, and at 2100 million all"

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from matriarch.decide.conditions import Condition
-from matriarch.decide.facts import Facts
+from matriarch.decide.facts import ClusterSnapshot
 
 LATE = 60.0  # seconds that a finished file may wait: with archive_timeout this is when the promised RPO is missed
 
 
-def condition(facts: Facts) -> Condition | None:
+def condition(facts: ClusterSnapshot) -> Condition | None:
     """ArchivingWal; None where there is no archive. The figures are in the status: they move all the time."""
     if not facts.wish.archives and facts.wish.archive_trouble:
         message = (

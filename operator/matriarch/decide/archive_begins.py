@@ -16,7 +16,7 @@ TRIAL = timedelta(minutes=10)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Begun:
+class AutoArchiveState:
     """What the status remembers of it."""
 
     store: str
@@ -34,7 +34,7 @@ class Begun:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Look:
+class AutoArchiveFacts:
     """What is known at one moment."""
 
     now: datetime
@@ -53,7 +53,7 @@ class Look:
     problem: str = ""
 
 
-def wants_to_begin(begun: Begun | None, look: Look) -> bool:
+def wants_to_begin(begun: AutoArchiveState | None, look: AutoArchiveFacts) -> bool:
     if look.default is None or look.backup is None or look.pressure or (begun is not None and begun.proven):
         return False
     if begun is None or begun.store not in look.buckets:
@@ -61,21 +61,21 @@ def wants_to_begin(begun: Begun | None, look: Look) -> bool:
     return begun.gave_up is not None and look.backup > begun.gave_up
 
 
-def store(begun: Begun, buckets: tuple[str, ...]) -> str | None:
+def store(begun: AutoArchiveState, buckets: tuple[str, ...]) -> str | None:
     """Where it goes on: in its own store, and one that worked in another when that was taken away."""
     if begun.store in buckets:
         return begun.store
     return buckets[0] if begun.proven and buckets else None
 
 
-def step(begun: Begun | None, look: Look, *, can_begin: bool) -> Begun | None:
+def step(begun: AutoArchiveState | None, look: AutoArchiveFacts, *, can_begin: bool) -> AutoArchiveState | None:
     """What is to be remembered from now on; None: nothing is archived, and never was."""
     if can_begin and wants_to_begin(begun, look) and look.default is not None:
-        return Begun(store=look.default, since=look.now)
+        return AutoArchiveState(store=look.default, since=look.now)
     if begun is None or (goes_to := store(begun, look.buckets)) is None:
         return None
     if look.stored and begun.gave_up is None:
-        return Begun(store=goes_to, proven=True)
+        return AutoArchiveState(store=goes_to, proven=True)
     if begun.proven or begun.gave_up is not None:
         return begun  # its store may come back: an edit that is corrected in a minute moves nothing
     if not look.failing:  # nothing to store is no failure

@@ -8,9 +8,9 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 
 from matriarch.decide import doomed
-from matriarch.decide.facts import Facts, Instance, Memory
+from matriarch.decide.facts import ClusterSnapshot, Instance, SavedState
 from matriarch.decide.lease import LeaseState
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 
 LOST_AFTER = timedelta(minutes=3)
 """An instance that a closed door waits for, and that does not answer for so long, is no restart."""
@@ -25,13 +25,13 @@ STREAMS_WITHIN = timedelta(minutes=1)
 """A replica whose Pod was replaced is back by then."""
 
 
-def assess(facts: Facts, memory: Memory, under_way: Verdict | None, now: datetime) -> Verdict:
+def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None, now: datetime) -> Verdict:
     """How the cluster stands. `under_way` is what the plan is doing to a cluster that serves."""
     lease, wish = facts.lease, facts.wish
     forced = lease is not None and lease.loss is not None and lease.loss.forced
     promoted = lease is not None and lease.site is not None and lease.epoch > 1 and not facts.serving
     if lease is None or not (lease.opened or facts.follows or forced or promoted):
-        return Verdict(Standing.WORKING, "Creating", _creating(facts))
+        return Verdict(Readiness.WORKING, "Creating", _creating(facts))
     if not facts.serving:
         if under_way is not None and under_way.reason == "SwitchingOver":
             return under_way
@@ -44,7 +44,7 @@ def assess(facts: Facts, memory: Memory, under_way: Verdict | None, now: datetim
         return stuck
     if facts.closed_for:
         message = f"Clients are refused while {facts.closed_for} replaces the data."
-        return Verdict(Standing.WORKING, "Restoring", message)
+        return Verdict(Readiness.WORKING, "Restoring", message)
     left = [i.name for i in facts.instances if i.name not in wish.instances and (i.pod or i.claim)]
     keeping = [i.name for i in facts.instances if i.name in left and i.pod and doomed.keeps_replaced(lease, i)]
     if silent := [name for name in keeping if (found := facts.get(name)) is None or found.agent is None]:
@@ -53,32 +53,32 @@ def assess(facts: Facts, memory: Memory, under_way: Verdict | None, now: datetim
             f"{', '.join(silent)} may have data that a Restore in place replaced, and does not answer. If its node is"
             f" gone for good: `kubectl delete {objects}`."
         )
-        return Verdict(Standing.WORKING, "Scaling", message)
+        return Verdict(Readiness.WORKING, "Scaling", message)
     if keeping:
         message = (
             f"{', '.join(keeping)} stays for the data that a Restore in place replaced, which would go with the "
             f"volume: say by the annotation {doomed.FORGET_REPLACED} that nobody needs it."
         )
-        return Verdict(Standing.WORKING, "Scaling", message)
+        return Verdict(Readiness.WORKING, "Scaling", message)
     if left:
-        return Verdict(Standing.WORKING, "Scaling", f"Removing {', '.join(left)}.{_held(facts, lease, left)}")
+        return Verdict(Readiness.WORKING, "Scaling", f"Removing {', '.join(left)}.{_held(facts, lease, left)}")
     behind = [i for i in facts.instances if i.name in wish.instances and not fine(i)]
     if behind:
         said = "; ".join(f"{i.name}: {describe(i)}" for i in behind)
-        return Verdict(Standing.WORKING, "InstancesNotReady", said)
+        return Verdict(Readiness.WORKING, "InstancesNotReady", said)
     unaware = [i.name for i in facts.instances if i.agent and i.agent.config_generation < facts.config_generation]
     if unaware:
         message = f"{', '.join(unaware)} to take on the configuration."
-        return Verdict(Standing.WORKING, "ApplyingConfiguration", message)
+        return Verdict(Readiness.WORKING, "ApplyingConfiguration", message)
     if facts.follows:  # its pooler for writes lets nobody in before a promotion
         said = f"{facts.holder} follows {wish.source}, {_replicas(facts)}."
-        return Verdict(Standing.READY, "AllInstancesReady", said)
+        return Verdict(Readiness.READY, "AllInstancesReady", said)
     if short := poolers_short(facts):
-        return Verdict(Standing.WORKING, "PoolerNotReady", short)
-    return Verdict(Standing.READY, "AllInstancesReady", f"{facts.holder} is primary, {_replicas(facts)}.")
+        return Verdict(Readiness.WORKING, "PoolerNotReady", short)
+    return Verdict(Readiness.READY, "AllInstancesReady", f"{facts.holder} is primary, {_replicas(facts)}.")
 
 
-def _held(facts: Facts, lease: LeaseState, left: list[str]) -> str:
+def _held(facts: ClusterSnapshot, lease: LeaseState, left: list[str]) -> str:
     """Why what leaves is still there."""
     if facts.short_of_copies:
         able = [i for i in facts.instances if i.name in facts.wish.instances and i.name not in facts.wish.nonvoting]
@@ -96,7 +96,7 @@ def _held(facts: Facts, lease: LeaseState, left: list[str]) -> str:
     )
 
 
-def writes_stopped(facts: Facts) -> Verdict | None:
+def writes_stopped(facts: ClusterSnapshot) -> Verdict | None:
     """The primary's volume is full: only a person can say how much larger it may be."""
     holder = facts.get(facts.holder) if facts.holder else None
     if holder is None or holder.agent is None or not holder.agent.writes_stopped:
@@ -106,21 +106,21 @@ def writes_stopped(facts: Facts) -> Verdict | None:
         claim.requested < facts.wish.storage or (claim.capacity or claim.requested) < claim.requested
     ):
         said = f" Its claim says: {claim.resizing}." if claim.resizing else ""
-        return Verdict(Standing.WORKING, "VolumeGrowing", f"The volume of {holder.name} is full and grows.{said}")
+        return Verdict(Readiness.WORKING, "VolumeGrowing", f"The volume of {holder.name} is full and grows.{said}")
     message = (
         f"The volume of {holder.name} is full{room(holder)} and no replica has room to take over, so writes are "
         "stopped; reads go on. Raise spec.storage.size. To make room instead, begin a session with "
         "SET default_transaction_read_only = off and DROP or TRUNCATE what is not needed."
     )
-    return Verdict(Standing.STALLED, "VolumeFull", message)
+    return Verdict(Readiness.STALLED, "VolumeFull", message)
 
 
-def not_committing(facts: Facts) -> Verdict | None:
+def not_committing(facts: ClusterSnapshot) -> Verdict | None:
     """The primary lets clients in, and their writes wait or fail."""
     holder = facts.get(facts.holder) if facts.holder else None
     if holder is None or holder.agent is None or not holder.agent.stuck:
         return None
-    return Verdict(Standing.WORKING, "NotCommitting", f"{holder.name} takes no writes: {holder.agent.stuck}.")
+    return Verdict(Readiness.WORKING, "NotCommitting", f"{holder.name} takes no writes: {holder.agent.stuck}.")
 
 
 def room(i: Instance) -> str:
@@ -129,7 +129,7 @@ def room(i: Instance) -> str:
     return f" ({i.agent.free_bytes >> 20} of {i.agent.total_bytes >> 20} MiB are free)"
 
 
-def poolers_short(facts: Facts) -> str:
+def poolers_short(facts: ClusterSnapshot) -> str:
     """Which poolers lack Pods, for people; empty when none does."""
     said = []
     for name in facts.wish.poolers:
@@ -141,7 +141,7 @@ def poolers_short(facts: Facts) -> str:
     return "; ".join(said)
 
 
-def _replicas(facts: Facts) -> str:
+def _replicas(facts: ClusterSnapshot) -> str:
     count = len(facts.wish.instances) - 1
     if count == 0:
         return "it is the only instance"
@@ -175,12 +175,12 @@ def _time(at: datetime) -> str:
     return f"{at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def _creating(facts: Facts) -> str:
+def _creating(facts: ClusterSnapshot) -> str:
     said = [f"{i.name}: {describe(i)}" for i in facts.instances if not fine(i)]
     return "; ".join(said) or "Waiting for the first primary to let clients in."
 
 
-def _not_serving(facts: Facts, memory: Memory, now: datetime) -> Verdict:
+def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> Verdict:
     lease = facts.lease
     assert lease is not None
     holder = facts.get(facts.holder) if facts.holder else None
@@ -203,27 +203,27 @@ def _not_serving(facts: Facts, memory: Memory, now: datetime) -> Verdict:
             f"{_by_force(facts)}{_said(facts)}"
         )
         if holder is not None and holder.pod is not None and holder.pod.running and since < STARTING_FOR:
-            return Verdict(Standing.WORKING, "Starting", f"{facts.holder}: {state}")
+            return Verdict(Readiness.WORKING, "Starting", f"{facts.holder}: {state}")
         long = since >= HOPELESS_AFTER
-        return Verdict(Standing.STALLED if long else Standing.WORKING, "QuorumLost", message)
+        return Verdict(Readiness.STALLED if long else Readiness.WORKING, "QuorumLost", message)
     if len(facts.wish.instances) == 1 or lease.mode == "alone":
         if (last := doomed.verdict(facts)) is not None:
             return last
         if facts.returned is not None:
             return _returned(facts, facts.returned)
         if len(facts.wish.instances) == 1 or (since < STARTING_FOR and not gone):
-            return Verdict(Standing.WORKING, "Starting", f"{facts.holder}: {state}")
+            return Verdict(Readiness.WORKING, "Starting", f"{facts.holder}: {state}")
         message = (
             f"{facts.holder} acknowledged writes alone before it was lost ({state}), so no replica may have them all "
             f"and none is elected. Bring its node or volume back, or restore a backup. {_by_force(facts)}"
         )
         hopeless = gone or since >= HOPELESS_AFTER
-        return Verdict(Standing.STALLED if hopeless else Standing.WORKING, "PrimaryMissing", message)
+        return Verdict(Readiness.STALLED if hopeless else Readiness.WORKING, "PrimaryMissing", message)
     message = f"{facts.holder} does not serve ({state}); its replicas elect.{_said(facts)}"
-    return Verdict(Standing.WORKING, "FailingOver", message)
+    return Verdict(Readiness.WORKING, "FailingOver", message)
 
 
-def _door_closed(facts: Facts, lease: LeaseState, why: str, since: timedelta) -> Verdict:
+def _door_closed(facts: ClusterSnapshot, lease: LeaseState, why: str, since: timedelta) -> Verdict:
     """The primary has everything that was not given up, so whoever is lost beside it may be copied anew."""
     message = f"{facts.holder} is primary but lets nobody in yet: {why}"
     able = set(facts.wish.instances) - {facts.holder, *facts.wish.nonvoting}
@@ -231,25 +231,25 @@ def _door_closed(facts: Facts, lease: LeaseState, why: str, since: timedelta) ->
     lost = [i.name for i in others if i.agent is None]
     needed = max(lease.k if lease.mode == "quorum" else facts.wish.number, 1)
     if since < LOST_AFTER or not lost or len(others) - len(lost) >= needed:
-        return Verdict(Standing.WORKING, "DoorClosed", message)
+        return Verdict(Readiness.WORKING, "DoorClosed", message)
     objects = " ".join(f"pvc/{name} pod/{name}" for name in lost)
     message += (
         f". {' and '.join(lost)} {'do' if len(lost) > 1 else 'does'} not answer: bring the nodes back, or, where they"
         f" are gone for good, let new copies be made: `kubectl delete {objects}`."
     )
-    return Verdict(Standing.STALLED, "DoorClosed", message)
+    return Verdict(Readiness.STALLED, "DoorClosed", message)
 
 
-def _unreachable(facts: Facts) -> Verdict:
+def _unreachable(facts: ClusterSnapshot) -> Verdict:
     """The kubelet finds that the primary lets clients in: what is wrong is on the operator's own way."""
     message = (
         f"The Pod of {facts.holder} is ready, so clients are most likely served, but no instance answers the operator "
         "at TCP 7443. Let it in by the namespace's NetworkPolicies (manifests/samples/network-policy.yaml)."
     )
-    return Verdict(Standing.WORKING, "AgentsUnreachable", message)
+    return Verdict(Readiness.WORKING, "AgentsUnreachable", message)
 
 
-def _returned(facts: Facts, i: Instance) -> Verdict:
+def _returned(facts: ClusterSnapshot, i: Instance) -> Verdict:
     """Only a person knows whether the volume is the one that led, or a copy from before its last writes."""
     claim = f"claim {i.name}, UID {i.claim.uid}" if i.claim is not None else "its claim is gone"
     message = (
@@ -258,11 +258,11 @@ def _returned(facts: Facts, i: Instance) -> Verdict:
         f"`matriarch promote {facts.wish.cluster} {i.name} --force`."
     )
     if i.agent is None or i.agent.role != "replica":
-        return Verdict(Standing.WORKING, "PrimaryMissing", f"{message} It is not up yet: {describe(i)}.")
-    return Verdict(Standing.STALLED, "PrimaryMissing", message)
+        return Verdict(Readiness.WORKING, "PrimaryMissing", f"{message} It is not up yet: {describe(i)}.")
+    return Verdict(Readiness.STALLED, "PrimaryMissing", message)
 
 
-def _by_force(facts: Facts) -> str:
+def _by_force(facts: ClusterSnapshot) -> str:
     """The way out that costs writes."""
     replicas = [i.name for i in facts.instances if i.agent is not None and i.agent.role == "replica"]
     if not replicas:
@@ -274,22 +274,22 @@ def _by_force(facts: Facts) -> str:
     )
 
 
-def _said(facts: Facts) -> str:
+def _said(facts: ClusterSnapshot) -> str:
     """Why replicas do not elect, in their own words; empty when none says anything."""
     said = [f"{i.name} says: {i.agent.refusal}." for i in facts.instances if i.agent is not None and i.agent.refusal]
     return " " + " ".join(said) if said else ""
 
 
-def _no_async_primary(facts: Facts, state: str, since: timedelta) -> Verdict:
+def _no_async_primary(facts: ClusterSnapshot, state: str, since: timedelta) -> Verdict:
     """In mode async a replica takes over when the Lease ran out, if it lacks little."""
     message = f"{facts.holder} does not serve ({state}). It is started again where it is, which loses nothing;"
     message += f" without it a replica takes over after 15 s.{_said(facts)}"
     if since >= STARTING_FOR:  # then none is near enough
         message += f" {_by_force(facts)}"
-    return Verdict(Standing.WORKING, "FailingOver", message)
+    return Verdict(Readiness.WORKING, "FailingOver", message)
 
 
-def without_stream(facts: Facts, i: Instance, now: datetime) -> str:
+def without_stream(facts: ClusterSnapshot, i: Instance, now: datetime) -> str:
     """What is said of a replica that has had no stream for a minute although the primary serves; empty for others.
 
     An agent that answers says so itself: it may be copying, or replay what it has before it streams.

@@ -16,7 +16,7 @@ from matriarch.postgres.timeline import WalPosition, follows
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class AttachFacts:
     """`confirmed`: voters of S that the holder saw flush past its promotion record, or None while it doesn't answer."""
 
     me: Member
@@ -29,46 +29,50 @@ class Facts:
     rewind_failed: bool = False
 
 
-def replaced(facts: Facts, *, confirmed: tuple[Member, ...] | None, streaming: tuple[Member, ...] = ()) -> Facts:
+def replaced(
+    facts: AttachFacts, *, confirmed: tuple[Member, ...] | None, streaming: tuple[Member, ...] = ()
+) -> AttachFacts:
     """The same facts after the holder was asked."""
     return replace(facts, confirmed=confirmed, streaming=streaming)
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class AttachDecision:
     kind: Literal["attach", "wait", "rewind", "clone"]
     why: str = ""
 
 
-def verdict(f: Facts) -> Verdict:
+def verdict(f: AttachFacts) -> AttachDecision:
     """What this standby does about the Lease's holder. Sources: `docs/protocol.md`, step 9; S3, I3."""
     lease = f.lease
     if f.promised > lease.epoch and lease.mode != "follow":  # where nobody writes it is of a time before
-        return Verdict("wait", f"epoch {f.promised} is promised, the Lease is at {lease.epoch}")
+        return AttachDecision("wait", f"epoch {f.promised} is promised, the Lease is at {lease.epoch}")
     if f.rewind_failed:
-        return Verdict("clone", "a rewind failed, or the WAL that is needed is gone")
+        return AttachDecision("clone", "a rewind failed, or the WAL that is needed is gone")
     match _relation(f.position, lease):
         case "ancestor":
-            return Verdict("attach")
+            return AttachDecision("attach")
         case "unknown":
-            return Verdict("wait", "the holder's promotion is not recorded yet")
+            return AttachDecision("wait", "the holder's promotion is not recorded yet")
         case "diverged" if lease.mode == "follow":
             # The designated primary is past the fork by its own rules (`decide/source.py`); nobody writes here.
             if lost := unsaved(f.position, lease.site, lease.timeline, lease.lineage):
-                return Verdict("wait", lost)
-            return Verdict("rewind", "the source's line left the WAL here")
+                return AttachDecision("wait", lost)
+            return AttachDecision("rewind", "the source's line left the WAL here")
         case "diverged":
             pass
     if f.confirmed is None:
-        return Verdict("wait", "the holder does not answer, and only it or what it confirmed may be rewound from")
+        return AttachDecision(
+            "wait", "the holder does not answer, and only it or what it confirmed may be rewound from"
+        )
     others = [v for v in lease.voters if v != f.me]
     enough = sum(v in f.confirmed for v in others) >= lease.k
     if f.me not in lease.voters or len(others) < lease.k or enough:
-        return Verdict("rewind", "the WAL here goes past the fork")
+        return AttachDecision("rewind", "the WAL here goes past the fork")
     if f.waited and sum(v in f.streaming for v in others) < lease.k:
         # No k other live voters are left: from the live holder, then (two would wait for each other for ever).
-        return Verdict("rewind", "the other voters are away")
-    return Verdict("wait", "too few other voters hold the new timeline: this one may still be needed as it is")
+        return AttachDecision("rewind", "the other voters are away")
+    return AttachDecision("wait", "too few other voters hold the new timeline: this one may still be needed as it is")
 
 
 def _relation(position: WalPosition, lease: LeaseState) -> Literal["ancestor", "unknown", "diverged"]:

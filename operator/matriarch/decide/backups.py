@@ -23,7 +23,7 @@ from matriarch.decide.jobs import (
     why_failed,
 )
 from matriarch.decide.unbegun import another, given_up, never_begins
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 
 START_WITHIN = timedelta(hours=1)
 """How long a Backup waits for what it lacks (a Secret that Git brings a moment later, a Job that the API server takes)
@@ -130,7 +130,7 @@ def _waiting(facts: BackupFacts) -> BackupPlan:
         if obstacle.reason != RESTORING:
             since = min(facts.lacks_since or facts.now, facts.now)  # not in the future, by a clock that was ahead
         late = age > QUEUE_WITHIN if since is None else facts.now - since > START_WITHIN
-        if obstacle.standing is Standing.STALLED or late:
+        if obstacle.standing is Readiness.STALLED or late:
             return _failed(facts, obstacle.reason, obstacle.message)
         return BackupPlan(phase=Phase.PENDING, verdict=obstacle, lacks_since=since, requeue=LOOK_AGAIN)
     ahead = _ahead(facts)
@@ -139,11 +139,11 @@ def _waiting(facts: BackupFacts) -> BackupPlan:
             return _failed(
                 facts, "NeverStarted", f"{ahead} for {_hours(QUEUE_WITHIN)}. Make a new Backup when it is done."
             )
-        verdict = Verdict(Standing.WORKING, "Queued", f"{ahead}; one backup of a cluster runs at a time.")
+        verdict = Verdict(Readiness.WORKING, "Queued", f"{ahead}; one backup of a cluster runs at a time.")
         return BackupPlan(phase=Phase.PENDING, verdict=verdict, requeue=LOOK_AGAIN)
     return BackupPlan(
         phase=Phase.RUNNING,
-        verdict=Verdict(Standing.WORKING, "Starting", "The backup's Job is being made."),
+        verdict=Verdict(Readiness.WORKING, "Starting", "The backup's Job is being made."),
         begin=True,
         jobs_made=1,
         requeue=timedelta(0),
@@ -161,7 +161,7 @@ def _running(facts: BackupFacts) -> BackupPlan:
     if job is None and not facts.job_seen and facts.physical and facts.cluster is None:
         return _failed(facts, "ClusterDeleted", "The cluster was deleted before its files were read.")
     if job is None and not facts.job_seen:
-        verdict = Verdict(Standing.WORKING, "Starting", "The backup's Job is being made.")
+        verdict = Verdict(Readiness.WORKING, "Starting", "The backup's Job is being made.")
         return BackupPlan(
             phase=Phase.RUNNING, verdict=verdict, make_job=True, jobs_made=made, requeue=timedelta(seconds=5)
         )
@@ -181,7 +181,7 @@ def _running(facts: BackupFacts) -> BackupPlan:
     # It succeeded but its result is lost, or it vanished: the same task again tells, or finishes it.
     if made < MAX_JOBS:
         verdict = Verdict(
-            Standing.WORKING,
+            Readiness.WORKING,
             "Retrying",
             "The backup's Job is gone and left no result; it is made again for the same backup.",
         )
@@ -201,12 +201,12 @@ def _complete(result: Result) -> Verdict:
             f"The backup is complete and Suspect: {result.suspect} pages fail their checksum. It is kept and does not "
             "count as good; look at the disk of the instance that was read, then make another one."
         )
-    return Verdict(Standing.READY, "Suspect" if result.suspect else "Complete", said)
+    return Verdict(Readiness.READY, "Suspect" if result.suspect else "Complete", said)
 
 
 def refused(facts: BackupFacts, why: str) -> BackupPlan:
     """The API server does not take the Job that was to be made, for a quota or a policy."""
-    return _held_up(facts, Verdict(Standing.WORKING, "JobRefused", f"The backup's Job can't be made: {why}"))
+    return _held_up(facts, Verdict(Readiness.WORKING, "JobRefused", f"The backup's Job can't be made: {why}"))
 
 
 def _held_up(facts: BackupFacts, verdict: Verdict) -> BackupPlan:
@@ -224,7 +224,7 @@ def _never_began(facts: BackupFacts, job: JobFacts) -> BackupPlan:
         return replace(_failed(facts, "NeverStarted", given_up(job, physical=facts.physical)), drop_job=True)
     return BackupPlan(
         phase=Phase.RUNNING,
-        verdict=Verdict(Standing.WORKING, "Retrying", another(job, physical=facts.physical)),
+        verdict=Verdict(Readiness.WORKING, "Retrying", another(job, physical=facts.physical)),
         drop_job=True,
         jobs_made=facts.jobs_made,
         job_seen=True,
@@ -239,14 +239,14 @@ def _obstacle(facts: BackupFacts) -> Verdict | None:
         return facts.again
     if cluster is None:
         return Verdict(
-            Standing.WORKING,
+            Readiness.WORKING,
             "MissingCluster",
             f"There is no DatabaseCluster {facts.cluster_name} in this namespace. Create it, or make a new Backup with "
             "another spec.cluster.",
         )
     if cluster.deleting:
         return Verdict(
-            Standing.STALLED,
+            Readiness.STALLED,
             "ClusterDeleted",
             f"DatabaseCluster {facts.cluster_name} is being deleted: back it up before that.",
         )
@@ -257,13 +257,13 @@ def _obstacle(facts: BackupFacts) -> Verdict | None:
             return verdict
     if cluster.restoring is not None and cluster.safety_backup != facts.name:
         return Verdict(
-            Standing.WORKING,
+            Readiness.WORKING,
             RESTORING,
             f"Restore {cluster.restoring} replaces this cluster's data; the backup starts when that is over.",
         )
     if cluster.ready_instances == 0:
         return Verdict(
-            Standing.WORKING,
+            Readiness.WORKING,
             "ClusterNotReady",
             f"No instance of {facts.cluster_name} is ready; see `kubectl describe dbc {facts.cluster_name}`.",
         )
@@ -285,20 +285,20 @@ def _ahead(facts: BackupFacts) -> str | None:
 
 def _at_work(job: JobFacts, result: Result | None) -> Verdict:
     if job.waiting:
-        return Verdict(Standing.WORKING, "PodWaiting", job.waiting)
+        return Verdict(Readiness.WORKING, "PodWaiting", job.waiting)
     if job.out_of_memory:
-        return Verdict(Standing.WORKING, "Retrying", f"An attempt failed and is repeated. {too_little('backup')}")
+        return Verdict(Readiness.WORKING, "Retrying", f"An attempt failed and is repeated. {too_little('backup')}")
     if result is not None:
         return Verdict(
-            Standing.WORKING, "Retrying", f"An attempt failed and is repeated: {result.message or result.reason}"
+            Readiness.WORKING, "Retrying", f"An attempt failed and is repeated: {result.message or result.reason}"
         )
-    return Verdict(Standing.WORKING, "Running", f"Job {job.name} is at work; see status.progress.")
+    return Verdict(Readiness.WORKING, "Running", f"Job {job.name} is at work; see status.progress.")
 
 
 def _failed(facts: BackupFacts, reason: str, message: str) -> BackupPlan:
     return BackupPlan(
         phase=Phase.FAILED,
-        verdict=Verdict(Standing.STALLED, reason, message),
+        verdict=Verdict(Readiness.STALLED, reason, message),
         jobs_made=facts.jobs_made,
         job_seen=facts.job_seen or facts.job is not None,
         finished=True,

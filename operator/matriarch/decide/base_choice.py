@@ -10,17 +10,17 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from matriarch.decide.pitr import Archive, Route, Target, newest_before, route
-from matriarch.decide.recovery import Base
+from matriarch.decide.recovery import BaseBackup
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
 _WRAP = 1 << 32  # PostgreSQL's own numbers of transactions, and those in its WAL, begin again here
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
+class BaseChoice:
     """`guessed`: it is the oldest that may lead there, and a later one that does would be quicker."""
 
-    made: Base
+    made: BaseBackup
     guessed: bool = False
 
     def says(self, name: str, target: Target) -> str:
@@ -38,31 +38,33 @@ class Choice:
         )
 
 
-def choose(bases: Iterable[Base], target: Target, archive: Archive) -> Choice | None:
+def choose(bases: Iterable[BaseBackup], target: Target, archive: Archive) -> BaseChoice | None:
     """The newest backup that ended before `target`; where that is not known the oldest from which WAL leads on to the
     newest, so that the target is met if it is in the archive at all."""
     bases = sorted(bases, key=lambda b: (b.finished, b.id))
     newest = newest_before(bases, target, archive)
     if newest is None or target.kind not in ("xid", "name"):
-        return None if newest is None else Choice(newest)
+        return None if newest is None else BaseChoice(newest)
     earliest = min(bases, key=lambda b: b.timeline)
     if archive.hides(earliest) is not None:  # it may be the one, and says itself what is wrong
-        return Choice(earliest)
+        return BaseChoice(earliest)
     way = route(newest, archive, target)
     if not isinstance(way, Route):
-        return Choice(newest)  # which says itself what is wrong
+        return BaseChoice(newest)  # which says itself what is wrong
     if target.kind == "xid":
         began = _whole(int(target.value), bases)
         known = (b for b in reversed(bases) if b.next_xid is not None and b.next_xid <= began)
         if (found := next((b for b in known if _leads(b, way.timeline, 0, archive, target)), None)) is not None:
-            return Choice(found)
+            return BaseChoice(found)
     # The segment in which the newest ended may not be archived yet.
     until = newest.stop // SEGMENT_SIZE * SEGMENT_SIZE
     first = next((b for b in bases if _leads(b, way.timeline, until, archive, target)), newest)
-    return Choice(first, guessed=first != newest)
+    return BaseChoice(first, guessed=first != newest)
 
 
-def choose_accepting(good: Iterable[Base], suspect: Iterable[Base], target: Target, archive: Archive) -> Choice | None:
+def choose_accepting(
+    good: Iterable[BaseBackup], suspect: Iterable[BaseBackup], target: Target, archive: Archive
+) -> BaseChoice | None:
     """As `choose`, for who also takes backups whose pages were bad: where no good one is known to lead to `target`."""
     good = list(good)
     every = [*good, *suspect]
@@ -72,7 +74,7 @@ def choose_accepting(good: Iterable[Base], suspect: Iterable[Base], target: Targ
     return choose(every, target, archive)
 
 
-def _surely(made: Base, bases: Sequence[Base], target: Target) -> bool:
+def _surely(made: BaseBackup, bases: Sequence[BaseBackup], target: Target) -> bool:
     """Whether it ended before `target`. Of what `choose` took for a moment or an LSN that is so."""
     if target.kind == "xid":
         bases = sorted(bases, key=lambda b: (b.finished, b.id))
@@ -80,13 +82,13 @@ def _surely(made: Base, bases: Sequence[Base], target: Target) -> bool:
     return target.kind != "name"
 
 
-def _leads(made: Base, timeline: int, until: int, archive: Archive, target: Target) -> bool:
+def _leads(made: BaseBackup, timeline: int, until: int, archive: Archive, target: Target) -> bool:
     """Whether its WAL goes on to the timeline that counts, and without a hole to that LSN."""
     found = route(made, archive, target)
     return isinstance(found, Route) and found.timeline == timeline and found.end >= until
 
 
-def _whole(xid: int, bases: Sequence[Base]) -> int:
+def _whole(xid: int, bases: Sequence[BaseBackup]) -> int:
     """All 64 bits of a transaction's number. Of 32 (`xmin`, the server's log) it is the one nearest to the newest
     backup: so PostgreSQL compares them too."""
     near = next((b.next_xid for b in reversed(bases) if b.next_xid is not None), None)

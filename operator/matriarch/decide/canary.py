@@ -34,7 +34,7 @@ def is_watched(*, clients: bool, stopping: bool, primary_for: int) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class CanaryFacts:
     """Instants are boot-time nanoseconds. `waiting`: when each attempt under way began, oldest first.
 
     `succeeded`: when the newest attempt that ended well ended; the moment of watching at first. `starved`: when the
@@ -51,7 +51,7 @@ class Seen:
 Verdict = Literal["good", "late", "hung"]
 
 
-def verdict(seen: Seen) -> Verdict:
+def verdict(seen: CanaryFacts) -> Verdict:
     """`hung` when nothing committed for DEADLINE while two attempts at least had most of that time."""
     since = max(seen.succeeded, seen.starved)
     old = sum(began >= seen.succeeded and seen.now - began >= DEADLINE - EVERY for began in seen.waiting)

@@ -48,7 +48,7 @@ class Certificate:
 
 
 @dataclass(frozen=True, slots=True)
-class Authority:
+class CertificateAuthority:
     """The Secret of the authority; `usable` means that certificate and key are there and belong together."""
 
     current: Certificate | None
@@ -95,7 +95,7 @@ class CertificatePlan:
     """Nothing can be done without a person."""
 
 
-def plan_certificates(authority: Authority | None, leaves: Iterable[Leaf], now: datetime) -> CertificatePlan:
+def plan_certificates(authority: CertificateAuthority | None, leaves: Iterable[Leaf], now: datetime) -> CertificatePlan:
     """Decide what is due at `now`.
 
     An authority whose Secret is there but unreadable is never replaced silently: that would cut every client that
@@ -117,7 +117,7 @@ def plan_certificates(authority: Authority | None, leaves: Iterable[Leaf], now: 
 
 
 def _authority_step(
-    authority: Authority, leaves: tuple[Leaf, ...], trusted: frozenset[str], now: datetime
+    authority: CertificateAuthority, leaves: tuple[Leaf, ...], trusted: frozenset[str], now: datetime
 ) -> Step | None:
     assert authority.current is not None
     if not authority.heartbeat:
@@ -140,7 +140,7 @@ def _must_be_issued(leaf: Leaf, signer: Certificate, former: Certificate | None,
     return not trusted or now - signer.not_before >= PUBLISHED
 
 
-def next_look(authority: Authority | None, leaves: Mapping[str, Certificate], now: datetime) -> timedelta:
+def next_look(authority: CertificateAuthority | None, leaves: Mapping[str, Certificate], now: datetime) -> timedelta:
     """How long nothing will be due by time alone."""
     found = [*leaves.values()]
     if authority is not None and authority.current is not None:

@@ -18,7 +18,7 @@ MAX_INCREMENTS = 6
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class Stretch:
+class WalRange:
     """WAL of one timeline from `start` up to, without, `end`."""
 
     timeline: int
@@ -30,7 +30,7 @@ class Stretch:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Candidate:
+class ParentCandidate:
     """A physical backup that may become the parent. LSNs in bytes."""
 
     id: str
@@ -47,7 +47,7 @@ class Candidate:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Source:
+class SourceServer:
     """The server that is about to be read, in backup mode."""
 
     system: str
@@ -62,26 +62,30 @@ class Source:
 
 
 @dataclass(frozen=True, slots=True)
-class Full:
+class FullBackup:
     """A full backup, and why; `because` is a sentence."""
 
     because: str
 
 
-def choose_parent(newest_first: Sequence[Candidate], source: Source, max_increments: int) -> Candidate | Full:
+def choose_parent(
+    newest_first: Sequence[ParentCandidate], source: SourceServer, max_increments: int
+) -> ParentCandidate | FullBackup:
     """The newest backup that fits; if none does, what is wrong with the newest one."""
     first: str | None = None
     for candidate in newest_first:
         why = _unfit(candidate, source)
         if why is None:
             if candidate.increments >= max_increments:
-                return Full(f"The chain of {candidate.id} has {candidate.increments} increments, which is the most.")
+                return FullBackup(
+                    f"The chain of {candidate.id} has {candidate.increments} increments, which is the most."
+                )
             return candidate
         first = first or f"{candidate.id} can't be built on: {why}."
-    return Full(first or "There is no physical backup in the store to build on.")
+    return FullBackup(first or "There is no physical backup in the store to build on.")
 
 
-def _unfit(candidate: Candidate, source: Source) -> str | None:
+def _unfit(candidate: ParentCandidate, source: SourceServer) -> str | None:
     if candidate.fault is not None:
         return candidate.fault
     if candidate.system != source.system:
@@ -101,25 +105,25 @@ def _unfit(candidate: Candidate, source: Source) -> str | None:
     return None
 
 
-def needed(parent: Candidate, source: Source) -> tuple[Stretch, ...]:
+def needed(parent: ParentCandidate, source: SourceServer) -> tuple[WalRange, ...]:
     """The WAL between the parent's beginning and this one's, oldest first, along the line of timelines."""
     bounds = {s.timeline: s for s in source.line}
-    found: list[Stretch] = []
+    found: list[WalRange] = []
     timeline, end = source.timeline, source.start
     while True:
         own = bounds.get(timeline)
         begin = own.lsn if own is not None and timeline != parent.timeline else parent.start
         if begin < end:
-            found.append(Stretch(timeline, begin, end))
+            found.append(WalRange(timeline, begin, end))
         if timeline == parent.timeline or own is None:
             return tuple(reversed(found))
         timeline, end = own.parent, own.lsn
 
 
-def covering(wanted: Iterable[Stretch], summaries: Iterable[Stretch]) -> tuple[Stretch, ...] | Stretch:
+def covering(wanted: Iterable[WalRange], summaries: Iterable[WalRange]) -> tuple[WalRange, ...] | WalRange:
     """The summaries that together hold all of `wanted`, or the first stretch that none has."""
     known = sorted(summaries)
-    used: list[Stretch] = []
+    used: list[WalRange] = []
     for piece in wanted:
         at = piece.start
         for summary in known:
@@ -130,11 +134,11 @@ def covering(wanted: Iterable[Stretch], summaries: Iterable[Stretch]) -> tuple[S
             used.append(summary)
             at = summary.end
         if at < piece.end:
-            return Stretch(piece.timeline, at, piece.end)
+            return WalRange(piece.timeline, at, piece.end)
     return tuple(dict.fromkeys(used))
 
 
-def parted(before: Mapping[Stretch, str], now: Mapping[Stretch, str]) -> Stretch | None:
+def parted(before: Mapping[WalRange, str], now: Mapping[WalRange, str]) -> WalRange | None:
     """Where two looks at the summaries of one timeline show that the WAL was not the same; None: nothing shows.
 
     Both are digests by what they cover. Each summary ends at a checkpoint, and begins at one if it is not the first
@@ -150,7 +154,7 @@ def parted(before: Mapping[Stretch, str], now: Mapping[Stretch, str]) -> Stretch
     return None
 
 
-def _follows_one(summary: Stretch, known: Iterable[Stretch]) -> bool:
+def _follows_one(summary: WalRange, known: Iterable[WalRange]) -> bool:
     return any(other.end == summary.start for other in known)
 
 

@@ -14,9 +14,9 @@ from typing import Any, Literal
 
 from matriarch.decide import doomed
 from matriarch.decide.assessment import fine, not_committing, poolers_short, room, without_stream, writes_stopped
-from matriarch.decide.facts import Facts
+from matriarch.decide.facts import ClusterSnapshot
 from matriarch.decide.lease import UNKNOWN, LeaseState
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 
 LOSS_SEEN = "matriarch.dev/loss-seen"
 """The annotation by which somebody says that a possible loss was looked at; its value is the epoch."""
@@ -35,16 +35,16 @@ class Condition:
 def standing(verdict: Verdict) -> list[Condition]:
     """Ready, Reconciling and Stalled, as the contract wants them."""
     conditions = [
-        Condition("Ready", "True" if verdict.standing is Standing.READY else "False", verdict.reason, verdict.message)
+        Condition("Ready", "True" if verdict.standing is Readiness.READY else "False", verdict.reason, verdict.message)
     ]
-    if verdict.standing is Standing.WORKING:
+    if verdict.standing is Readiness.WORKING:
         conditions.append(Condition("Reconciling", "True", verdict.reason, verdict.message))
-    elif verdict.standing is Standing.STALLED:
+    elif verdict.standing is Readiness.STALLED:
         conditions.append(Condition("Stalled", "True", verdict.reason, verdict.message))
     return conditions
 
 
-def of_cluster(facts: Facts, verdict: Verdict, now: datetime) -> list[Condition]:
+def of_cluster(facts: ClusterSnapshot, verdict: Verdict, now: datetime) -> list[Condition]:
     """All conditions of a DatabaseCluster but those of other writers (BackupHealthy)."""
     found = standing(verdict)
     if facts.follows:
@@ -81,7 +81,7 @@ def of_cluster(facts: Facts, verdict: Verdict, now: datetime) -> list[Condition]
     return found
 
 
-def _throttled(facts: Facts) -> str:
+def _throttled(facts: ClusterSnapshot) -> str:
     """Said of a CPU limit that the spec does not ask for. An outdated Pod may have it of an earlier one."""
     limits = {
         i.name: i.pod.cpu_limit
@@ -98,7 +98,7 @@ def _throttled(facts: Facts) -> str:
     )
 
 
-def _lost(facts: Facts, lease: LeaseState) -> Condition | None:
+def _lost(facts: ClusterSnapshot, lease: LeaseState) -> Condition | None:
     """A takeover that may have lost writes, until somebody says that it was looked at."""
     loss = lease.loss
     if loss is None or facts.wish.loss_seen == str(loss.epoch):
@@ -119,7 +119,7 @@ def _lost(facts: Facts, lease: LeaseState) -> Condition | None:
     return Condition("PossibleLoss", "True", "ForcedTakeover" if loss.forced else "AsyncFailover", message)
 
 
-def _kept(facts: Facts) -> Condition | None:
+def _kept(facts: ClusterSnapshot) -> Condition | None:
     """Data that a Restore in place replaced, until somebody says that nobody needs it."""
     kept = [(i.name, uid) for i in facts.instances if i.agent is not None for uid in i.agent.kept_data]
     if not kept:
@@ -137,7 +137,7 @@ def _bytes(count: int) -> str:
     return f"{count >> 20} MiB" if count >= 1 << 20 else f"{count >> 10} KiB" if count >= 1 << 10 else f"{count} bytes"
 
 
-def _healthy(facts: Facts, now: datetime) -> Condition:
+def _healthy(facts: ClusterSnapshot, now: datetime) -> Condition:
     """What the replica doctors say, and what the primary does: a doctor that does not reach it finds nothing."""
     ill = [(i.name, i.agent.illness) for i in facts.instances if i.agent is not None and i.agent.illness is not None]
     said = [
@@ -151,7 +151,7 @@ def _healthy(facts: Facts, now: datetime) -> Condition:
     return Condition("ReplicasHealthy", "False", ill[0][1].ailment if ill else "NoStream", "; ".join(said)[:1024])
 
 
-def _synchronous(facts: Facts) -> Condition:
+def _synchronous(facts: ClusterSnapshot) -> Condition:
     """Whether a commit is on as many replicas as the spec asks before it is acknowledged."""
     lease = facts.lease
     assert lease is not None
@@ -186,7 +186,7 @@ def _synchronous(facts: Facts) -> Condition:
     )
 
 
-def _pooler(facts: Facts) -> Condition:
+def _pooler(facts: ClusterSnapshot) -> Condition:
     none = [n for n in facts.wish.poolers if not any(p.name == n and p.ready for p in facts.poolers)]
     if none:
         return Condition("PoolerAvailable", "False", "NoPod", f"No Pod of {', '.join(none)} lets clients in.")

@@ -20,7 +20,7 @@ LONGEST = 5 * SECOND
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Facts:
+class ShutdownFacts:
     """Boot-time instants in nanoseconds; 0: never."""
 
     now: int
@@ -32,7 +32,7 @@ class Facts:
     """Voters beside this member. A single one needs this pod's next start for its commits: then nothing is delayed."""
 
 
-def stays(f: Facts) -> bool:
+def stays(f: ShutdownFacts) -> bool:
     """Whether the pod is to be there a little longer."""
     if f.others < 2 or not f.led_here or f.now >= f.ended + LONGEST:
         return False

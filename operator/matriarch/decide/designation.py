@@ -22,7 +22,7 @@ TURN = 5 * SECOND
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class DesignationFacts:
     """`standbys`: those that answer and could follow the source, this one included, with the end of their WAL.
     `silent`: for how many ns the Lease was not renewed, as far as this process saw."""
 
@@ -33,7 +33,7 @@ class Facts:
     priorities: Mapping[str, int] = field(default_factory=dict)
 
 
-def stands(f: Facts) -> bool:
+def stands(f: DesignationFacts) -> bool:
     """Whether this instance should name itself now."""
     holder = f.lease.holder
     if f.lease.mode != "follow" or holder is None or holder == f.me or f.me not in f.standbys:

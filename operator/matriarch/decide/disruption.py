@@ -11,15 +11,15 @@ from datetime import datetime, timedelta
 
 from matriarch.decide import doomed, rollout, switchover, upgrade
 from matriarch.decide.actions import Action, BeginSwitchover, DeletePod
-from matriarch.decide.facts import Facts, Memory
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.facts import ClusterSnapshot, SavedState
+from matriarch.decide.verdict import Readiness, Verdict
 
 _TAKEN = timedelta(minutes=2)
 
 
 def one_disruption(
-    facts: Facts, memory: Memory, now: datetime, *, busy: bool
-) -> tuple[list[Action], Memory, Verdict | None]:
+    facts: ClusterSnapshot, memory: SavedState, now: datetime, *, busy: bool
+) -> tuple[list[Action], SavedState, Verdict | None]:
     """At most one step that takes something away from clients, by urgency. Returns what to say about it as well."""
     if facts.lease is None:
         return [], memory, None
@@ -28,9 +28,9 @@ def one_disruption(
     if facts.closed_for:  # a Restore in place loads into the primary, perhaps for hours: only what is dead is replaced
         return [a for a in rollout.broken(facts, now) if isinstance(a, DeletePod) and not a.replaced], memory, None
     if memory.switchover is not None and memory.switchover.state == "running":
-        return [], memory, Verdict(Standing.WORKING, "SwitchingOver", f"Switching over to {memory.switchover.to}.")
+        return [], memory, Verdict(Readiness.WORKING, "SwitchingOver", f"Switching over to {memory.switchover.to}.")
     if broken := rollout.broken(facts, now, waits=upgrade.waits(facts)):
-        return list(broken), memory, Verdict(Standing.WORKING, "RollingUpdate", "Replacing Pods that could not start.")
+        return list(broken), memory, Verdict(Readiness.WORKING, "RollingUpdate", "Replacing Pods that could not start.")
     if facts.holder not in facts.wish.instances or facts.holder in facts.wish.nonvoting:
         return _hand_over_leaving(facts, memory, now)
     asked, memory, note = switchover.asked_for(facts, memory, now)
@@ -48,7 +48,9 @@ def one_disruption(
     return steps, memory, rolling or note
 
 
-def _hand_over_leaving(facts: Facts, memory: Memory, now: datetime) -> tuple[list[Action], Memory, Verdict | None]:
+def _hand_over_leaving(
+    facts: ClusterSnapshot, memory: SavedState, now: datetime
+) -> tuple[list[Action], SavedState, Verdict | None]:
     assert facts.holder is not None
     if (last := doomed.verdict(facts)) is not None:
         return [], memory, last
@@ -57,16 +59,16 @@ def _hand_over_leaving(facts: Facts, memory: Memory, now: datetime) -> tuple[lis
     target = switchover.best_target(facts, among=lasting) or switchover.best_target(facts, among=staying)
     if target is None:
         message = f"{facts.holder} is primary and leaves; waiting for an instance that stays to stream."
-        verdict = Verdict(Standing.WORKING, "Scaling", message)
+        verdict = Verdict(Readiness.WORKING, "Scaling", message)
         return list(_restarted_to_hand_over(facts, lasting, now)), memory, verdict
-    note = Verdict(Standing.WORKING, "Scaling", f"{facts.holder} leaves: switching over to {target}.")
+    note = Verdict(Readiness.WORKING, "Scaling", f"{facts.holder} leaves: switching over to {target}.")
     if switchover.too_soon(memory, now):
         return [], memory, switchover.paused(memory, note, now)
     action = BeginSwitchover(facts.holder, target, "scale down")
     return [action], switchover.begun(memory, action, now), note
 
 
-def _restarted_to_hand_over(facts: Facts, lasting: frozenset[str], now: datetime) -> Iterable[Action]:
+def _restarted_to_hand_over(facts: ClusterSnapshot, lasting: frozenset[str], now: datetime) -> Iterable[Action]:
     """An agent from before this version went on alone as soon as one instance was wanted, and hands over to nobody. One
     of this version takes a replica that is ready for its voter within seconds."""
     holder = facts.get(facts.holder) if facts.holder is not None else None

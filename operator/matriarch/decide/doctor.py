@@ -3,7 +3,7 @@
 Signs are facts of the agent, each with the time since when it is so. A remedy that did not help within its time is
 not tried again for the same ailment; a standby that was well for `CLOSED_AFTER` begins anew. New copies are few: they
 load the primary, and one that did not help will hardly help the next time. Instants are boot-time nanoseconds in
-`Signs`, and seconds of the wall clock in `Case`, which outlives restarts. Pure.
+`StandbyObservation`, and seconds of the wall clock in `RepairHistory`, which outlives restarts. Pure.
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ _UNSEEN = Space()
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class PrimaryReport:
     """The holder as it answers: whether it keeps what this standby needs next, and who else streams from it.
 
     `oldest_lsn`: the first byte of WAL that it still has. `others`: voters beside this one that stream now.
@@ -129,7 +129,7 @@ class Source:
 
 
 @dataclass(frozen=True, slots=True)
-class Signs:
+class StandbyObservation:
     """One look at a standby. Instants are 0 where the thing is not so; `source` is None while the holder is silent.
 
     `reader_patience` is max_standby_streaming_delay in ns, None for "for ever". `k` counts only while `voter`.
@@ -160,7 +160,7 @@ class Signs:
     voter: bool = False
     rest: int = 0  # voters beside this one
     k: int = 0
-    source: Source | None = None
+    source: PrimaryReport | None = None
     space: Space = _UNSEEN
 
     @property
@@ -179,7 +179,7 @@ class Diagnosis:
 
 
 @dataclass(frozen=True, slots=True)
-class Case:
+class RepairHistory:
     """What was tried. `clones`: when new copies were finished; `failed`: how many in a row were not."""
 
     ailment: Ailment | None = None
@@ -195,7 +195,7 @@ _WAL_MISSING = Diagnosis("WalMissing", "the primary no longer has the WAL that i
 _REWIND_FAILED = Diagnosis("RewindFailed", "its WAL has left the primary's line, and pg_rewind failed")
 
 
-def diagnose(s: Signs) -> Diagnosis | None:
+def diagnose(s: StandbyObservation) -> Diagnosis | None:
     """The ailment that explains the others first; None when there is none, or only the holder's absence."""
     ends = [end for end in s.ends if s.now - end <= CRASHES_WITHIN]
     recent = len(ends)
@@ -225,7 +225,7 @@ def diagnose(s: Signs) -> Diagnosis | None:
     return _of_stream(s) or _of_replay(s)
 
 
-def _of_stream(s: Signs) -> Diagnosis | None:
+def _of_stream(s: StandbyObservation) -> Diagnosis | None:
     if s.source is None:
         return None  # nobody to stream from: an election's business
     if s.rewind_failed and s.no_stream_since:
@@ -246,7 +246,7 @@ def _of_stream(s: Signs) -> Diagnosis | None:
     return None
 
 
-def _of_replay(s: Signs) -> Diagnosis | None:
+def _of_replay(s: StandbyObservation) -> Diagnosis | None:
     if _longer(s.now, s.paused_since, PAUSED_FOR) and s.lacks:
         return Diagnosis("ReplayPaused", f"its replay is paused, for the primary has more {', '.join(s.lacks)}")
     if _longer(s.now, s.paused_since, PAUSED_FOR):
@@ -264,39 +264,39 @@ def _longer(now: int, since: int, limit: int) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class Treatment:
+class RepairAction:
     """What to do now; `wait` with its reason is an answer as well."""
 
     remedy: Remedy
     why: str = ""
 
 
-def treat(diagnosis: Diagnosis, case: Case, signs: Signs, now: float) -> Treatment:
+def treat(diagnosis: Diagnosis, case: RepairHistory, signs: StandbyObservation, now: float) -> RepairAction:
     """The next remedy. `now`: the wall clock in seconds."""
     ladder = LADDERS[diagnosis.ailment]
     if not ladder:
-        return Treatment("wait", "its log says why; it is tried again, and at once when they are corrected")
+        return RepairAction("wait", "its log says why; it is tried again, and at once when they are corrected")
     tried = case.tried if case.ailment == diagnosis.ailment else ()
     if tried and now - case.tried_at < TIMES[tried[-1]]:
-        return Treatment("wait", f"{tried[-1]} was tried, and gets its time")
+        return RepairAction("wait", f"{tried[-1]} was tried, and gets its time")
     if diagnosis.ailment == "NoConnections" and not _longer(signs.now, signs.frozen_since, FROZEN_FOR):
-        return Treatment("wait", "it may go on by itself")
+        return RepairAction("wait", "it may go on by itself")
     if diagnosis.ailment == "ReplayPaused" and signs.lacks:
-        return Treatment("restart")  # however often: each raise on the primary needs one, and to resume is a crash
+        return RepairAction("restart")  # however often: each raise on the primary needs one, and to resume is a crash
     remedy = next((r for r in ladder if r not in tried), ladder[-1])
     if remedy == "free-space" and signs.server != "standby":
-        return Treatment("wait", "it starts with what its ballast left")
+        return RepairAction("wait", "it starts with what its ballast left")
     if signs.held and remedy not in ("free-space", "carry-on"):
-        return Treatment("wait", "somebody paused the replay of this delayed replica, so it stays as it is")
+        return RepairAction("wait", "somebody paused the replay of this delayed replica, so it stays as it is")
     if remedy == "free-space" and remedy in tried and now - case.tried_at >= ROOM_EVERY:
-        return Treatment(remedy)  # what waited for the archive may be stored by now
+        return RepairAction(remedy)  # what waited for the archive may be stored by now
     if remedy in tried and remedy != "clone":
-        return Treatment("wait", f"{', '.join(tried)} did not help")
+        return RepairAction("wait", f"{', '.join(tried)} did not help")
     if remedy == "restart" and signs.needed and diagnosis.ailment in _ACKNOWLEDGES:
-        return Treatment("wait", "a restart is needed, but commits wait for this instance and no other")
+        return RepairAction("wait", "a restart is needed, but commits wait for this instance and no other")
     if remedy == "clone":
         return _clone(case, signs, now, ruined=diagnosis.ailment in _RUINED)
-    return Treatment(remedy)
+    return RepairAction(remedy)
 
 
 _ACKNOWLEDGES: frozenset[Ailment] = frozenset({"NoConnections", "ReplayPaused", "ReplayStuck"})
@@ -306,22 +306,22 @@ _RUINED = frozenset({"DataUnreadable", "RewindFailed"})
 """Data that can't vote, so that keeping it helps nobody."""
 
 
-def _clone(case: Case, signs: Signs, now: float, *, ruined: bool) -> Treatment:
+def _clone(case: RepairHistory, signs: StandbyObservation, now: float, *, ruined: bool) -> RepairAction:
     if signs.needed:
-        return Treatment("wait", "a new copy is needed, but commits wait for this instance and no other")
+        return RepairAction("wait", "a new copy is needed, but commits wait for this instance and no other")
     if signs.source is None:
-        return Treatment("wait", "a new copy is needed, but the primary does not answer")
+        return RepairAction("wait", "a new copy is needed, but the primary does not answer")
     least = max(signs.k, 1)
     if not ruined and signs.voter and signs.rest >= least > signs.source.others:
         # It would stop for nothing: the primary gives up no voter while too few others stream.
-        return Treatment("wait", "a new copy is needed, but too few other replicas stream to do without this one")
+        return RepairAction("wait", "a new copy is needed, but too few other replicas stream to do without this one")
     left = clone_pause(case, now)
     if left > 0:
-        return Treatment("wait", f"a new copy is due in {left:.0f} s, for the last ones did not help")
-    return Treatment("clone")
+        return RepairAction("wait", f"a new copy is due in {left:.0f} s, for the last ones did not help")
+    return RepairAction("clone")
 
 
-def clone_pause(case: Case, now: float) -> float:
+def clone_pause(case: RepairHistory, now: float) -> float:
     """Seconds until this instance may be copied anew."""
     today = [t for t in case.clones if now - t < DAY]
     if len(today) >= CLONES_A_DAY:
@@ -333,23 +333,23 @@ def clone_pause(case: Case, now: float) -> float:
     return max(0.0, left)
 
 
-def noted(case: Case, diagnosis: Diagnosis, remedy: Remedy, now: float) -> Case:
+def noted(case: RepairHistory, diagnosis: Diagnosis, remedy: Remedy, now: float) -> RepairHistory:
     """The case after `remedy` was begun."""
     tried = case.tried if case.ailment == diagnosis.ailment else ()
     again = (*(r for r in tried if r != remedy), remedy)
     return replace(case, ailment=diagnosis.ailment, tried=again, tried_at=now, well_since=0.0)
 
 
-def clone_begun(case: Case, now: float) -> Case:
+def clone_begun(case: RepairHistory, now: float) -> RepairHistory:
     """Before a copy: it counts as failed until it is finished, also when the agent dies over it."""
     return replace(case, failed=case.failed + 1, clone_begun=now)
 
 
-def clone_finished(case: Case, now: float) -> Case:
+def clone_finished(case: RepairHistory, now: float) -> RepairHistory:
     return replace(case, failed=0, clones=(*(t for t in case.clones if now - t < DAY), now))
 
 
-def by_now(case: Case, now: float) -> Case:
+def by_now(case: RepairHistory, now: float) -> RepairHistory:
     """The case with nothing in the future, where a clock that was ahead puts it: no pause gets longer by that."""
     return replace(
         case,
@@ -360,16 +360,16 @@ def by_now(case: Case, now: float) -> Case:
     )
 
 
-def well(case: Case, now: float) -> Case:
+def well(case: RepairHistory, now: float) -> RepairHistory:
     """The case after a look that found nothing."""
     if case.ailment is None:
         return case
     if case.ailment == "NoConnections":
-        return Case(clones=case.clones)  # whatever was tried helped, and may again
+        return RepairHistory(clones=case.clones)  # whatever was tried helped, and may again
     if not case.well_since:
         return replace(case, well_since=now)
     if now - case.well_since >= CLOSED_AFTER:
-        return Case(clones=case.clones)
+        return RepairHistory(clones=case.clones)
     return case
 
 

@@ -6,16 +6,16 @@ stays, the instance is replaced like one that is out of date (`rollout.py`), and
 
 from __future__ import annotations
 
-from matriarch.decide.facts import Facts, Instance
+from matriarch.decide.facts import ClusterSnapshot, Instance
 from matriarch.decide.lease import LeaseState
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 
 FORGET_REPLACED = "matriarch.dev/forget-replaced"
 """The annotation by which somebody says that data which a Restore in place replaced is not needed: the Restore's uid,
 or several with commas."""
 
 
-def _able(facts: Facts) -> list[Instance]:
+def _able(facts: ClusterSnapshot) -> list[Instance]:
     """Those that stay and may lead."""
     return [i for i in facts.instances if i.name in facts.wish.instances and i.name not in facts.wish.nonvoting]
 
@@ -34,14 +34,14 @@ def keeps_replaced(lease: LeaseState, i: Instance) -> bool:
     return bool(lease.replaced) and (i.agent is None or bool(i.agent.kept_data))
 
 
-def _source_has_it(facts: Facts) -> bool:
+def _source_has_it(facts: ClusterSnapshot) -> bool:
     """Of a replica cluster that streams: the other site has all of it, and it can be copied from there again."""
     holder = facts.get(facts.holder) if facts.holder is not None and facts.follows else None
     site = holder.agent.site if holder is not None and holder.agent is not None else None
     return site is not None and site.streaming
 
 
-def needed(facts: Facts, i: Instance) -> bool:
+def needed(facts: ClusterSnapshot, i: Instance) -> bool:
     """Whether its Pod must not end: nobody who may lead is known to have the data on a volume that stays, or it has
     what a Restore in place replaced, which is nowhere else."""
     if not doomed(i):
@@ -56,7 +56,7 @@ def needed(facts: Facts, i: Instance) -> bool:
     return not any(o.name in have and o.name != i.name and o.claim is not None and not doomed(o) for o in _able(facts))
 
 
-def verdict(facts: Facts) -> Verdict | None:
+def verdict(facts: ClusterSnapshot) -> Verdict | None:
     """What a person has to do where the volumes of all that may lead are doomed; None while one stays."""
     able = _able(facts)
     if not able or not all(doomed(i) for i in able) or _source_has_it(facts):
@@ -74,4 +74,4 @@ def verdict(facts: Facts) -> Verdict | None:
         message += f"then raise spec.instances to {more}: the data is copied, and the number may go back after that."
     else:
         message += "then delete the Pod if it does not serve again, and bring the volume back under a new claim."
-    return Verdict(Standing.STALLED, "VolumeBeingDeleted", message)
+    return Verdict(Readiness.STALLED, "VolumeBeingDeleted", message)

@@ -24,7 +24,7 @@ LOOK_EVERY = timedelta(seconds=30)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Good:
+class DrillCandidate:
     """The newest complete Backup of the schedule whose pages were sound."""
 
     name: str
@@ -32,7 +32,7 @@ class Good:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Active:
+class ActiveDrill:
     """The drill that the status says is at work."""
 
     backup: str
@@ -43,7 +43,7 @@ class Active:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Last:
+class LastDrill:
     """The newest drill that is over."""
 
     passed: bool
@@ -64,17 +64,17 @@ class DrillFacts(CronFacts):
     """The annotation's value."""
     handled: str | None
     """The value that was carried out last."""
-    newest: Good | None
+    newest: DrillCandidate | None
     blocked: Verdict | None = None
     """Why no Job could restore it."""
-    active: Active | None = None
+    active: ActiveDrill | None = None
     job: JobFacts | None = None
     result: Result | None = None
-    last: Last | None = None
+    last: LastDrill | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Begin:
+class StartDrill:
     """A drill to write down now."""
 
     backup: str
@@ -82,7 +82,7 @@ class Begin:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ended:
+class FinishedDrill:
     """A drill that is over."""
 
     passed: bool
@@ -106,8 +106,8 @@ class Restorable:
 class DrillPlan:
     """What is written first, then whether to make the Job of the drill that was written down earlier."""
 
-    begin: Begin | None = None
-    ended: Ended | None = None
+    begin: StartDrill | None = None
+    ended: FinishedDrill | None = None
     make_job: bool = False
     job_seen: bool = False
     since: datetime | None = None
@@ -133,10 +133,12 @@ def plan_drill(facts: DrillFacts) -> DrillPlan:
         handled = facts.request if _requested(facts) else handled
         if (why := _why_not(facts)) is not None:
             name = facts.newest.name if facts.newest is not None else None
-            ended = Ended(passed=False, backup=name, reason=why[0], message=why[1], started=facts.now, scheduled=due)
+            ended = FinishedDrill(
+                passed=False, backup=name, reason=why[0], message=why[1], started=facts.now, scheduled=due
+            )
         else:
             assert facts.newest is not None
-            begin = Begin(backup=facts.newest.name, scheduled=due)
+            begin = StartDrill(backup=facts.newest.name, scheduled=due)
     overdue = facts.active is None and begin is None and ended is None and cron.missed
     at_work = begin is not None or (facts.active is not None and ended is None)
     return DrillPlan(
@@ -166,13 +168,13 @@ def _why_not(facts: DrillFacts) -> tuple[str, str] | None:
     return None
 
 
-def _ended(facts: DrillFacts, active: Active) -> Ended | None:
+def _ended(facts: DrillFacts, active: ActiveDrill) -> FinishedDrill | None:
     """What became of the drill at work; None while it is."""
     found = _outcome(facts, active)
     if found is None:
         return None
     passed, reason, message = found
-    return Ended(
+    return FinishedDrill(
         passed=passed,
         backup=active.backup,
         reason=reason,
@@ -182,7 +184,7 @@ def _ended(facts: DrillFacts, active: Active) -> Ended | None:
     )
 
 
-def _outcome(facts: DrillFacts, active: Active) -> tuple[bool, str, str] | None:
+def _outcome(facts: DrillFacts, active: ActiveDrill) -> tuple[bool, str, str] | None:
     job, result = facts.job, facts.result
     if job is None:
         if active.seen:
@@ -208,11 +210,11 @@ def _outcome(facts: DrillFacts, active: Active) -> tuple[bool, str, str] | None:
 
 
 def _restorable(
-    facts: DrillFacts, ended: Ended | None, next_run: datetime | None, *, overdue: bool, at_work: bool
+    facts: DrillFacts, ended: FinishedDrill | None, next_run: datetime | None, *, overdue: bool, at_work: bool
 ) -> Restorable | None:
     last = facts.last
     if ended is not None:
-        last = Last(passed=ended.passed, backup=ended.backup or "", reason=ended.reason, message=ended.message)
+        last = LastDrill(passed=ended.passed, backup=ended.backup or "", reason=ended.reason, message=ended.message)
     when = f"the next drill is at {next_run:%Y-%m-%dT%H:%M:%SZ}" if next_run else "no drill is planned"
     if last is not None and not last.passed:
         what = f"The drill of Backup {last.backup} failed" if last.backup else "The drill failed"
@@ -231,7 +233,9 @@ def _restorable(
     return None
 
 
-def _requeue(facts: DrillFacts, begin: Begin | None, ended: Ended | None, cron: CronPlan) -> timedelta | None:
+def _requeue(
+    facts: DrillFacts, begin: StartDrill | None, ended: FinishedDrill | None, cron: CronPlan
+) -> timedelta | None:
     if begin is not None or ended is not None:  # its Job; or what was asked for meanwhile
         return CLOCK_SLACK
     return LOOK_EVERY if facts.active is not None else cron.requeue

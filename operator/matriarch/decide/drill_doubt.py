@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from matriarch.decide.drill import Last
+from matriarch.decide.drill import LastDrill
 
 _SAYS_NOTHING = frozenset(
     {
@@ -30,18 +30,18 @@ DRILL_FAILED = "DrillFailed"
 """`status.retention.frozenReason` while retention is on hold."""
 
 
-def doubted(newest_first: Iterable[Last]) -> Last | None:
+def doubted(newest_first: Iterable[LastDrill]) -> LastDrill | None:
     """The drill for which retention stands still: the newest that says anything of a backup, if it failed."""
     telling = next((d for d in newest_first if tells(d)), None)
     return telling if telling is not None and not telling.passed else None
 
 
-def tells(drill: Last) -> bool:
+def tells(drill: LastDrill) -> bool:
     """Whether it says anything of the backup."""
     return drill.passed or (drill.reason not in _SAYS_NOTHING and _FULL not in drill.message)
 
 
-def frozen_by(drill: Last, schedule: str) -> str:
+def frozen_by(drill: LastDrill, schedule: str) -> str:
     """For `status.retention.frozen`."""
     return (
         f"The drill of Backup {drill.backup} failed ({drill.reason}), and the same may be wrong with those after it. "

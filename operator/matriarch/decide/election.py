@@ -45,7 +45,7 @@ Evidence = Literal["fresh", "silent", "gone", "fenced"]
 
 
 @dataclass(frozen=True, slots=True)
-class Sight:
+class LeaderLiveness:
     """What one voter sees of the Lease's holder, by its own eyes.
 
     `granted_until` is the end of the newest peer lease it gave that holder at that epoch. A heartbeat process that
@@ -88,13 +88,13 @@ class Voter:
     me: Member
     lease: LeaseState
     promised: int
-    sight: Sight
+    sight: LeaderLiveness
     unable: str = ""
     renewal_seen: int = 0  # when this process last saw the Lease's renew time change
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class VoteResponse:
     """`wait`: nanoseconds after which the same question may find a yes; None when time does not help."""
 
     yes: bool
@@ -102,30 +102,30 @@ class Answer:
     wait: int | None = None
 
 
-def would_promise(voter: Voter, epoch: int) -> Answer:
+def would_promise(voter: Voter, epoch: int) -> VoteResponse:
     """Whether `voter` may promise `epoch`. Asked before (pre-vote, without effect) and again at the promise itself."""
     lease, sight = voter.lease, voter.sight
     if lease.mode == "alone":
-        return Answer(yes=False, why=f"nobody is elected in mode {lease.mode}")
+        return VoteResponse(yes=False, why=f"nobody is elected in mode {lease.mode}")
     if voter.me not in lease.voters:
-        return Answer(yes=False, why=f"{voter.me} is no voter of epoch {lease.epoch}")
+        return VoteResponse(yes=False, why=f"{voter.me} is no voter of epoch {lease.epoch}")
     if voter.unable:
-        return Answer(yes=False, why=voter.unable)
+        return VoteResponse(yes=False, why=voter.unable)
     if epoch <= lease.epoch:
-        return Answer(yes=False, why=f"epoch {epoch} is not above {lease.epoch}")
+        return VoteResponse(yes=False, why=f"epoch {epoch} is not above {lease.epoch}")
     if epoch < voter.promised:
-        return Answer(yes=False, why=f"epoch {voter.promised} is promised")
+        return VoteResponse(yes=False, why=f"epoch {voter.promised} is promised")
     if lease.mode == "async":
         return lease_is_over(voter)
     if sight.evidence(lease) in ("fenced", "gone"):
-        return Answer(yes=True)
+        return VoteResponse(yes=True)
     left = sight.lease_until - sight.now
     if left > 0:
-        return Answer(yes=False, why="the holder was heard a moment ago", wait=left)
-    return Answer(yes=True)
+        return VoteResponse(yes=False, why="the holder was heard a moment ago", wait=left)
+    return VoteResponse(yes=True)
 
 
-def lease_is_over(voter: Voter) -> Answer:
+def lease_is_over(voter: Voter) -> VoteResponse:
     """Mode async: whether the holder's time is over, as far as this voter saw.
 
     A holder that said "fenced" is over at once, but for one that stopped cleanly: what it hands over is awaited, for
@@ -133,11 +133,11 @@ def lease_is_over(voter: Voter) -> Answer:
     """
     lease, sight = voter.lease, voter.sight
     if sight.evidence(lease) == "fenced" and lease.clean_stop is None:
-        return Answer(yes=True)
+        return VoteResponse(yes=True)
     left = voter.renewal_seen + ASYNC_LEASE - sight.now
     if left > 0:
-        return Answer(yes=False, why="the Lease was renewed a moment ago", wait=left)
-    return Answer(yes=True)
+        return VoteResponse(yes=False, why="the Lease was renewed a moment ago", wait=left)
+    return VoteResponse(yes=True)
 
 
 def shortfall(lease: LeaseState, position: WalPosition) -> str:
@@ -162,26 +162,26 @@ class Candidate:
     others_answering: int = 0  # other voters that answered the pre-vote
 
 
-def may_stand(candidate: Candidate) -> Answer:
+def may_stand(candidate: Candidate) -> VoteResponse:
     """Whether to begin an election at all: suspicion, and the second witness where one vote would be enough (L5)."""
     lease, sight = candidate.voter.lease, candidate.voter.sight
     if lease.mode == "async":
         return lease_is_over(candidate.voter)
     evidence = sight.evidence(lease)
     if evidence == "fresh":
-        return Answer(yes=False, why="the holder beats", wait=sight.suspected_at - sight.now)
+        return VoteResponse(yes=False, why="the holder beats", wait=sight.suspected_at - sight.now)
     if lease.election_quorum > 1 or evidence == "fenced":
-        return Answer(yes=True)
+        return VoteResponse(yes=True)
     if lease.no_voters and candidate.others_answering:
-        return Answer(yes=True)
+        return VoteResponse(yes=True)
     until = max(sight.last_sign, candidate.voter.renewal_seen) + LEASE
     if sight.now < until:
-        return Answer(yes=False, why="one vote elects here, and the Lease was renewed", wait=until - sight.now)
-    return Answer(yes=True)
+        return VoteResponse(yes=False, why="one vote elects here, and the Lease was renewed", wait=until - sight.now)
+    return VoteResponse(yes=True)
 
 
 @dataclass(frozen=True, slots=True)
-class Reply:
+class PreVoteReply:
     """One voter in a pre-vote that failed. `why`: it said no. None: it did not answer, and was last heard `age` ns ago
     (None: never)."""
 
@@ -191,7 +191,7 @@ class Reply:
     age: int | None = None
 
 
-def no_quorum(need: int, replies: Sequence[Reply]) -> str:
+def no_quorum(need: int, replies: Sequence[PreVoteReply]) -> str:
     """Why nobody is elected, for people: how many are missing, what each said, and when the silent were last seen."""
     yes = sum(r.yes for r in replies)
     answered = sum(r.yes or r.why is not None for r in replies)

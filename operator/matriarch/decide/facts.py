@@ -22,7 +22,7 @@ class Ref(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
+class DesiredCluster:
     """The effective spec, as far as decisions need it. `instances` are in order of their numbers."""
 
     cluster: str
@@ -96,7 +96,7 @@ class Stream:
 
 
 @dataclass(frozen=True, slots=True)
-class Illness:
+class ReplicaFault:
     """What the replica doctor of an instance found, and what it does."""
 
     ailment: str
@@ -158,7 +158,7 @@ class Agent:
     switchover: tuple[str, str, str] | None = None  # to, state, message
     site: Site | None = None
     warnings: tuple[str, ...] = ()
-    illness: Illness | None = None
+    illness: ReplicaFault | None = None
     volume: str = "ok"  # ok, low or full
     writes_stopped: bool = False  # for want of room
     stuck: str = ""  # a primary that lets clients in: why it commits nothing all the same
@@ -212,7 +212,7 @@ class Switchover:
 
 
 @dataclass(frozen=True, slots=True)
-class Memory:
+class SavedState:
     """What the status remembers from one look to the next, and nothing else does."""
 
     primary_handled: str | None = None  # the value of spec.primary that was carried out
@@ -230,10 +230,10 @@ class Memory:
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class ClusterSnapshot:
     """Everything about one cluster. `lease` is None when there is none; `lease_problem` when it can't be read."""
 
-    wish: Wish
+    wish: DesiredCluster
     instances: tuple[Instance, ...]
     lease: LeaseState | None = None
     lease_problem: str = ""
@@ -250,7 +250,7 @@ class Facts:
     passwords: tuple[str, ...] = ()  # credentials Secrets without a password
     kept_passwords: tuple[str, ...] = ()  # those of them whose password the controller kept
     passwords_changed: bool = False  # it keeps another one than a Secret has
-    memory: Memory = field(default_factory=Memory)
+    memory: SavedState = field(default_factory=SavedState)
     poolers: tuple[Pooler, ...] = ()
     restore_problem: str = ""  # held or suspended: why the Restore will not bring its data any more, as a sentence
     restore_name: str = ""  # suspended: of the Restore

@@ -23,7 +23,7 @@ seconds, and less often while it waits for an answer of PostgreSQL."""
 
 
 @dataclass(frozen=True, slots=True)
-class Knock:
+class ProbeAttempt:
     """A connection that waits for the postmaster. Instants are boot-time ns.
 
     `turns`: which process that is, and how often it had run before. `since`: from then on until now it did not run.
@@ -34,13 +34,13 @@ class Knock:
     seen: int
 
 
-def looked(knock: Knock, turns: tuple[int, int] | None, now: int) -> Knock | None:
+def looked(knock: ProbeAttempt, turns: tuple[int, int] | None, now: int) -> ProbeAttempt | None:
     """After another look; None when it ran. `turns`: None also while it waits for nothing but a processor."""
     if turns != knock.turns:
         return None
     return replace(knock, seen=now, since=knock.since + max(0, now - knock.seen - LONGEST_GAP))
 
 
-def frozen_since(knock: Knock | None) -> int:
+def frozen_since(knock: ProbeAttempt | None) -> int:
     """0 while it is not."""
     return knock.since if knock is not None and knock.seen - knock.since >= FROZEN_AFTER else 0

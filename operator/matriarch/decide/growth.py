@@ -5,14 +5,14 @@ from __future__ import annotations
 from dataclasses import replace
 
 from matriarch.decide.assessment import writes_stopped
-from matriarch.decide.facts import Facts
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.facts import ClusterSnapshot
+from matriarch.decide.verdict import Readiness, Verdict
 
 _CLASS = "must support resize"
 """In the API server's words where a storage class is the reason. Else it may be a quota, a policy or a right."""
 
 
-def not_grown(facts: Facts, verdict: Verdict, instance: str, storage_class: str, said: str) -> Verdict:
+def not_grown(facts: ClusterSnapshot, verdict: Verdict, instance: str, storage_class: str, said: str) -> Verdict:
     """`verdict` where the volume of `instance` was refused its new size. What else there is to say goes first."""
     asked = max((i.claim.requested for i in facts.instances if i.claim is not None), default=0)
     why = said.rstrip(".")
@@ -29,8 +29,8 @@ def not_grown(facts: Facts, verdict: Verdict, instance: str, storage_class: str,
     )
     if (full := writes_stopped(replace(facts, wish=replace(facts.wish, storage=0)))) is not None:
         return replace(full, message=f"{full.message} {message}")
-    if verdict.standing is Standing.READY:
-        return Verdict(Standing.STALLED, "VolumeNotGrown", message)
+    if verdict.standing is Readiness.READY:
+        return Verdict(Readiness.STALLED, "VolumeNotGrown", message)
     return replace(verdict, message=f"{verdict.message} {message}")
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.member import Member
-from matriarch.decide.voters import Change
+from matriarch.decide.voters import VoterChange
 
 RESTART = 30_000_000_000
 """A start may take so long (ns) before the lead is given up. In mode async it loses nothing, and an election may. In
@@ -45,7 +45,7 @@ def gives_way(lease: LeaseState, since_served: int) -> bool:
     return lease.mode in ("async", "quorum") and since_served // RESTART % 2 == 1
 
 
-def guard_during(lease: LeaseState, change: Change) -> Guard | None:
+def guard_during(lease: LeaseState, change: VoterChange) -> Guard | None:
     """What must be in force before the first step of `change`, until its last; None: what the Lease asks for.
 
     From alone to quorum it is put in force right before the last step (`agent/voters.py`).

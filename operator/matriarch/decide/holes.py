@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 from types import MappingProxyType
 
 from matriarch.decide.conditions import Condition
-from matriarch.decide.recovery import Base, begin_of, leads, reach, timeline_at
+from matriarch.decide.recovery import BaseBackup, begin_of, leads, reach, timeline_at
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import Switch, history_file
 
@@ -25,7 +25,7 @@ _TIME = "%Y-%m-%dT%H:%M:%SZ"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Hole:
+class WalGap:
     since: datetime
     """What was committed until then can be restored."""
     until: datetime | None
@@ -35,12 +35,12 @@ class Hole:
 
 
 def holes(
-    bases: Iterable[Base],
+    bases: Iterable[BaseBackup],
     stored: Mapping[tuple[int, int], datetime],
     histories: Mapping[int, tuple[Switch, ...]],
     now: datetime,
     unread: Mapping[int, str] = MappingProxyType({}),
-) -> tuple[Hole, ...] | str:
+) -> tuple[WalGap, ...] | str:
     """Along the newest timeline, oldest first; or why nobody can tell. `stored`: (timeline, number of the segment) →
     when; `unread`: timelines whose history is there and can't be read here, with why."""
     newest = max((at for at, when in stored.items() if now - when >= SETTLED), default=None)
@@ -57,21 +57,21 @@ def holes(
     if not led:
         own = reach(bases[-1], bases[-1].timeline, histories.get(bases[-1].timeline, ()), stored)
         why = f"no backup leads to timeline {timeline}." if line else f"{history_file(timeline)} is missing."
-        return (Hole(since=own.last_time, until=None, lacking=why),)
+        return (WalGap(since=own.last_time, until=None, lacking=why),)
     found = [reach(b, timeline, line, stored) for b in led]
     begun = min(number for _, number in stored)
-    ends: dict[int, Hole] = {}
+    ends: dict[int, WalGap] = {}
     for base, one in zip(led, found, strict=True):
         first = one.last // SEGMENT_SIZE  # that is missing, if one is
         if not one.gap or (timeline_at(begin_of(base, line), first), first) > newest:  # it may be on its way
             continue
         until = next((r.first_time for r in found if r.first > one.last), None)
         if until is None or first >= begun:  # before that there was no archive
-            ends[one.last] = Hole(since=one.last_time, until=until, lacking=one.gap)
+            ends[one.last] = WalGap(since=one.last_time, until=until, lacking=one.gap)
     return tuple(ends.values())
 
 
-def condition(found: Sequence[Hole] | str) -> Condition:
+def condition(found: Sequence[WalGap] | str) -> Condition:
     """WalContinuous; `found`: as holes() says it."""
     if isinstance(found, str):
         return Condition(TYPE, "Unknown", "NotKnown", found)

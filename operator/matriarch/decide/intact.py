@@ -22,7 +22,7 @@ class Link:
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class KnownBackup:
     """A backup that was complete in this store."""
 
     id: str
@@ -30,14 +30,14 @@ class Known:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Expected:
+class ExpectedContents:
     """What is remembered of a store. Nothing is remembered of one that was never looked at."""
 
     head: Link | None = None
     """The newest that was there, whether or not it has gone by retention since."""
     wal: str | None = None
     """The newest segment of its archive."""
-    backups: tuple[Known, ...] = ()
+    backups: tuple[KnownBackup, ...] = ()
     accepted: int = 0
     """A person looked at what was lost up to the manifest of this number."""
 
@@ -47,7 +47,7 @@ class Expected:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Holdings:
+class StoreContents:
     """What a store has. `buried`: tombstones of what was looked for, and of those that precede a manifest."""
 
     owned: bool
@@ -58,7 +58,7 @@ class Holdings:
     """Names of its segments; None: they were not looked at."""
 
 
-def what_is_lost(expected: Expected, holds: Holdings) -> tuple[str, ...]:
+def what_is_lost(expected: ExpectedContents, holds: StoreContents) -> tuple[str, ...]:
     """One sentence for each thing that should be there. Empty: the store is as it was left."""
     if not holds.owned:
         return () if expected.nothing else ("The folder is empty or says no more whose it is, and had backups.",)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
 
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 
 MAX_JOBS = 3
 """A Job that vanished before its result was known is made again so often, all in all. Within one Job pods that were
@@ -94,20 +94,20 @@ def lacking(need: Need) -> Verdict | None:
     """What is wrong with something that a Job would mount; None when it is as it should be."""
     if need.found is None:
         return Verdict(
-            Standing.WORKING,
+            Readiness.WORKING,
             f"Missing{'Claim' if need.kind == 'PersistentVolumeClaim' else need.kind}",
             f"{need.kind} {need.name} does not exist, and it should hold {need.holds}. Create it in this namespace.",
         )
     missing = [key for key in need.keys if key not in need.found]
     if missing:
         return Verdict(
-            Standing.WORKING,
+            Readiness.WORKING,
             "MissingSecretKey",
             f"Secret {need.name} has no {' and no '.join(missing)}, and it should hold {need.holds}. Add "
             f"{'it' if len(missing) == 1 else 'them'}, or name other keys in the cluster's spec.backup.",
         )
     if need.problem:
-        return Verdict(Standing.WORKING, need.reason or f"Invalid{need.kind}", need.problem)
+        return Verdict(Readiness.WORKING, need.reason or f"Invalid{need.kind}", need.problem)
     return None
 
 

@@ -17,14 +17,14 @@ _SHOWN = 3  # Backups that a message names
 
 
 @dataclass(frozen=True, slots=True)
-class Needs:
+class KeyDependency:
     """A complete Backup, and the Secret that it was encrypted with."""
 
     backup: str
     secret: str
 
 
-def keys_present(needed: Iterable[Needs], present: Set[str]) -> Condition | None:
+def keys_present(needed: Iterable[KeyDependency], present: Set[str]) -> Condition | None:
     """`present`: the Secrets that are there and hold a key. None while none is missing."""
     missing: dict[str, list[str]] = {}
     for need in needed:

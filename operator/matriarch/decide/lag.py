@@ -5,10 +5,10 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from matriarch.decide.facts import Facts, Instance
+from matriarch.decide.facts import ClusterSnapshot, Instance
 
 
-def lag_bytes(facts: Facts, i: Instance) -> int | None:
+def lag_bytes(facts: ClusterSnapshot, i: Instance) -> int | None:
     """WAL that the primary has and `i` has not replayed; None where nobody knows."""
     holder = facts.get(facts.holder) if facts.serving and facts.holder is not None else None
     stream = facts.stream_of(i.name)
@@ -22,7 +22,7 @@ def lag_bytes(facts: Facts, i: Instance) -> int | None:
     return max(own, holder.agent.lsn - i.agent.replayed_lsn)
 
 
-def lag_seconds(facts: Facts, i: Instance, now: datetime) -> float | None:
+def lag_seconds(facts: ClusterSnapshot, i: Instance, now: datetime) -> float | None:
     """How old the last transaction is that `i` replayed, where there is more; at least since when it gets nothing."""
     if i.agent is None:
         return None

@@ -69,7 +69,7 @@ UNKNOWN = WalPosition(0, 0)
 
 
 @dataclass(frozen=True, slots=True)
-class Filling:
+class RestoreHold:
     """The data comes from the Restore of this uid, and nobody starts before it is `done`.
 
     At epoch 0 it is the first data, which then never comes from initdb. Above it replaces what there is: until `done`
@@ -106,7 +106,7 @@ class LeaseState:
     wal: WalPosition | None = None  # where the holder's WAL ended at its last renewal
     loss: Loss | None = None  # the newest takeover that may have lost writes
     revision: int = 0  # counts what is written, renewals apart; 0: an agent wrote it that knows no such count
-    filling: Filling | None = None  # a Restore brings the data
+    filling: RestoreHold | None = None  # a Restore brings the data
     replaced: tuple[str, ...] = ()  # identifiers of the database systems that Restores in place did away with
 
     @property

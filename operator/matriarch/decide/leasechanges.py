@@ -20,11 +20,11 @@ from matriarch.decide.lease import (
     REPLACED,
     UNKNOWN,
     CleanStop,
-    Filling,
     LeaseState,
     Loss,
     Mode,
     Promotion,
+    RestoreHold,
     plain,
 )
 from matriarch.decide.member import Member
@@ -33,7 +33,7 @@ from matriarch.postgres.timeline import Switch, WalPosition
 
 def initial(bootstrap: str, restore: str = "") -> LeaseState:
     """Epoch 0: nobody leads, `bootstrap` may initialise; with `restore`, the Restore of that uid fills its volume."""
-    return LeaseState(epoch=0, holder=None, bootstrap=bootstrap, filling=Filling(restore) if restore else None)
+    return LeaseState(epoch=0, holder=None, bootstrap=bootstrap, filling=RestoreHold(restore) if restore else None)
 
 
 def suspended(state: LeaseState, restore: str, instance: str = "") -> LeaseState:
@@ -46,7 +46,7 @@ def suspended(state: LeaseState, restore: str, instance: str = "") -> LeaseState
     _require(state.mode != "follow", "a replica cluster has its source's data")
     _require(state.filling is None or state.filling.done, "another restore fills this cluster")
     assert state.holder is not None
-    return replace(state, bootstrap=instance or state.holder.instance, filling=Filling(restore, epoch=state.epoch))
+    return replace(state, bootstrap=instance or state.holder.instance, filling=RestoreHold(restore, epoch=state.epoch))
 
 
 def resumed(state: LeaseState, restore: str) -> LeaseState:

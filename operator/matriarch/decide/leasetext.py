@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from matriarch.decide.lease import CleanStop, Filling, LeaseState, Loss, Mode, Promotion
+from matriarch.decide.lease import CleanStop, LeaseState, Loss, Mode, Promotion, RestoreHold
 from matriarch.decide.member import Member
 from matriarch.decide.site import encode_site, parse_site
 from matriarch.postgres.timeline import Switch, WalPosition
@@ -107,11 +107,11 @@ def _parse_loss(value: list[Any] | None, *, forced: bool) -> Loss | None:
     return Loss(int(epoch), holder, WalPosition(timeline, lsn), WalPosition(own_timeline, own_lsn), forced)
 
 
-def _parse_filling(value: list[Any] | None, epoch: int) -> Filling | None:
+def _parse_filling(value: list[Any] | None, epoch: int) -> RestoreHold | None:
     """None for one of another epoch: it is void."""
     if not value:
         return None
-    found = Filling(str(value[0]), bool(value[1]), int(value[2]) if len(value) > 2 else 0)
+    found = RestoreHold(str(value[0]), bool(value[1]), int(value[2]) if len(value) > 2 else 0)
     return found if found.epoch == epoch else None
 
 

@@ -12,7 +12,7 @@ from collections.abc import Collection, Sequence
 from matriarch.decide.lease import LeaseState
 from matriarch.decide.leasechanges import successors
 from matriarch.decide.member import Member
-from matriarch.decide.voters import Change
+from matriarch.decide.voters import VoterChange
 
 
 def waited_for(
@@ -37,13 +37,13 @@ def waited_for_if_elected(lease: LeaseState, me: Member) -> tuple[Member, ...]:
 
 
 def waited_for_after(
-    change: Change, streaming: Collection[Member] = (), present: Sequence[Member] = ()
+    change: VoterChange, streaming: Collection[Member] = (), present: Sequence[Member] = ()
 ) -> tuple[Member, ...]:
     """The same under the rule that `change` brings."""
     return _chosen(change.voters, change.k, streaming, present) if change.mode == "quorum" else ()
 
 
-def ends_consumers(change: Change, used: Collection[Member], number: int) -> bool:
+def ends_consumers(change: VoterChange, used: Collection[Member], number: int) -> bool:
     """Whether what was sent under an earlier list may be unknown to k of the voters that `change` brings.
 
     `used`: every member that a list named since consumers last began anew; `number`: the shortest of those lists. A

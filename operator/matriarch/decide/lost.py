@@ -21,7 +21,7 @@ from matriarch.decide.member import Member
 
 
 @dataclass(frozen=True, slots=True)
-class Mended:
+class RecoveredLease:
     """The Lease to write, and from whose copy."""
 
     state: LeaseState
@@ -29,7 +29,7 @@ class Mended:
 
 
 @dataclass(frozen=True, slots=True)
-class Refused:
+class LeaseUnrecoverable:
     """Why it cannot be written again, for people."""
 
     why: str
@@ -52,26 +52,26 @@ def is_behind(lease: LeaseState | None, instances: Iterable[Instance]) -> bool:
     return known is not None and (lease is None or is_older(lease, known))
 
 
-def mend(lease: LeaseState | None, instances: Sequence[Instance]) -> Mended | Refused:
+def mend(lease: LeaseState | None, instances: Sequence[Instance]) -> RecoveredLease | LeaseUnrecoverable:
     """What to write in place of `lease` (None: it is gone, or cannot be read)."""
     known = newest(instances)
     if known is None or known.holder is None:
         silent = [i.name for i in instances if i.agent is None]
-        return Refused(f"no member tells of a copy; {_silent(silent)}" if silent else "no member has a copy")
+        return LeaseUnrecoverable(f"no member tells of a copy; {_silent(silent)}" if silent else "no member has a copy")
     forked = next((i for i in instances if _differs(i, known)), None)
     if forked is not None:
-        return Refused(f"{forked.name} knows another Lease of the same age; a person must choose")
+        return LeaseUnrecoverable(f"{forked.name} knows another Lease of the same age; a person must choose")
     sitting = next((i for i in instances if _leads(i, known)), None)
     why = _unconfirmed(known, instances)
     if sitting is not None and not why:
-        return Mended(_again(known, lease, instances), sitting.name)
+        return RecoveredLease(_again(known, lease, instances), sitting.name)
     missing = _missing(known, instances)
     if not missing:
         source = next(i.name for i in instances if i.agent is not None and i.agent.lease == known)
-        return Mended(_again(known, lease, instances), source)
+        return RecoveredLease(_again(known, lease, instances), source)
     if sitting is not None:
-        return Refused(f"{sitting.name} still leads, but {why}")
-    return Refused(f"nobody leads, and a newer copy may be where nobody answers: {_silent(missing)}")
+        return LeaseUnrecoverable(f"{sitting.name} still leads, but {why}")
+    return LeaseUnrecoverable(f"nobody leads, and a newer copy may be where nobody answers: {_silent(missing)}")
 
 
 def _leads(i: Instance, known: LeaseState) -> bool:

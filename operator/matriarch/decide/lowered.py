@@ -13,7 +13,7 @@ MOST = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Lowered:
+class SyncCommitOverride:
     """A row of pg_db_role_setting. Names as SQL wants them quoted; empty: every role, or every database."""
 
     role: str
@@ -22,7 +22,7 @@ class Lowered:
     subscription: str = ""  # one in `database`
 
 
-def warnings(found: Sequence[Lowered]) -> tuple[str, ...]:
+def warnings(found: Sequence[SyncCommitOverride]) -> tuple[str, ...]:
     """A sentence for each: who, what it means, how to undo it."""
     said = [_said(each) for each in found[:MOST]]
     if len(found) > MOST:
@@ -30,7 +30,7 @@ def warnings(found: Sequence[Lowered]) -> tuple[str, ...]:
     return tuple(said)
 
 
-def _said(found: Lowered) -> str:
+def _said(found: SyncCommitOverride) -> str:
     if found.subscription:
         return (
             f"a failover may lose changes that subscription {found.subscription} of database {found.database} has"

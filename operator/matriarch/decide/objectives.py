@@ -15,7 +15,7 @@ stored; see docs/backup.md."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Measured:
+class DrillMeasurement:
     """The latest drill of one schedule."""
 
     schedule: str
@@ -39,7 +39,7 @@ class ObjectiveFacts:
     archive_works: bool
     archive_waits: int
     """Seconds that the oldest finished file has waited for the store."""
-    drills: tuple[Measured, ...]
+    drills: tuple[DrillMeasurement, ...]
     lost: str | None = None
     """A store that lacks backups or WAL that it had: none of its backups counts as good."""
 
@@ -52,7 +52,7 @@ class Compliance:
     reason: str
     message: str
     exposure: float | None
-    drill: Measured | None
+    drill: DrillMeasurement | None
 
 
 def exposure(facts: ObjectiveFacts) -> float | None:
@@ -70,14 +70,14 @@ def comply(facts: ObjectiveFacts) -> Compliance:
     return Compliance(status=status, reason=reason, message=message, exposure=lost, drill=drill)
 
 
-def _best(facts: ObjectiveFacts) -> Measured | None:
+def _best(facts: ObjectiveFacts) -> DrillMeasurement | None:
     """The drill of the way back that one would take: one that meets both objectives, else the newest good one."""
     good = [d for d in facts.drills if d.passed]
     meeting = [d for d in good if _within(d.rto, facts.rto) and _within(d.rpo, facts.rpo)]
     return newest(meeting or good)
 
 
-def newest(drills: Iterable[Measured]) -> Measured | None:
+def newest(drills: Iterable[DrillMeasurement]) -> DrillMeasurement | None:
     return max(drills, key=lambda d: (d.finished, d.schedule), default=None)
 
 
@@ -86,7 +86,7 @@ def _within(measured: float | None, wanted: int | None) -> bool:
 
 
 def _verdict(
-    facts: ObjectiveFacts, lost: float | None, drill: Measured | None
+    facts: ObjectiveFacts, lost: float | None, drill: DrillMeasurement | None
 ) -> tuple[Literal["True", "False", "Unknown"], str, str]:
     if facts.rpo is not None and (lost is None or lost > facts.rpo):
         return "False", "RpoMissed", f"More than {facts.rpo} s of writes could be lost: {_why(facts)}"

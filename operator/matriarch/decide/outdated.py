@@ -14,7 +14,7 @@ from matriarch.decide.lease import LeaseState
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class VolumeFacts:
     """`timeline`: the newest that the control file knows. `reaches`: whether the WAL here goes as far as `lease.wal`,
     which the holder had flushed when it last renewed the Lease."""
 
@@ -28,7 +28,7 @@ def matters(lease: LeaseState) -> bool:
     return lease.mode == "quorum" and lease.promoting is None
 
 
-def why(f: Facts) -> str:
+def why(f: VolumeFacts) -> str:
     """Why this holder must not lead; empty when it may."""
     lease = f.lease
     if not matters(lease):

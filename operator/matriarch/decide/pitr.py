@@ -15,8 +15,8 @@ from datetime import UTC, datetime
 from typing import Literal
 
 from matriarch.decide.holes import SETTLED
-from matriarch.decide.recovery import Base, begin_of, leads, reach, timeline_at
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.recovery import BaseBackup, begin_of, leads, reach, timeline_at
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
 from matriarch.postgres.timeline import Switch
 
@@ -69,7 +69,7 @@ class Archive:
     segments: Mapping[tuple[int, int], datetime]
     unread: Mapping[int, Verdict] = field(default_factory=dict)
 
-    def hides(self, made: Base) -> Verdict | None:
+    def hides(self, made: BaseBackup) -> Verdict | None:
         """The history that may be the one that counts for a backup, or that PostgreSQL asks for on its way from there.
         It asks for none of before, whose lines are in the later ones too."""
         return next((why for timeline, why in sorted(self.unread.items()) if timeline >= made.timeline), None)
@@ -108,7 +108,7 @@ class Route:
 
 
 def route(
-    made: Base, archive: Archive, target: Target, written: Written | None = None, *, torn: bool = False
+    made: BaseBackup, archive: Archive, target: Target, written: Written | None = None, *, torn: bool = False
 ) -> Route | Verdict:
     """The way to `target`, or why there is none: then nothing may be changed. `written` is about a time.
 
@@ -138,7 +138,7 @@ def route(
     )
 
 
-def _left_behind(made: Base, archive: Archive) -> tuple[Switch, datetime] | None:
+def _left_behind(made: BaseBackup, archive: Archive) -> tuple[Switch, datetime] | None:
     """Where the newest timeline left the backup's line, if before the backup's end, and when its first WAL was stored.
 
     So it is after a failover for a backup of who did not follow, and after a restore in place to an earlier moment. A
@@ -154,7 +154,7 @@ def _left_behind(made: Base, archive: Archive) -> tuple[Switch, datetime] | None
     return fork, min(stored for (t, _), stored in archive.segments.items() if t in since)
 
 
-def _given_up(made: Base, archive: Archive, target: Target, found: Route) -> Verdict | None:
+def _given_up(made: BaseBackup, archive: Archive, target: Target, found: Route) -> Verdict | None:
     """What was given up is restored for who names a moment of it, and never as the newest there is."""
     if target.kind not in ("latest", "time") or (left := _left_behind(made, archive)) is None:
         return None
@@ -171,7 +171,7 @@ def _given_up(made: Base, archive: Archive, target: Target, found: Route) -> Ver
     )
 
 
-def _unfollowed(made: Base, timeline: int, archive: Archive) -> tuple[int, int] | None:
+def _unfollowed(made: BaseBackup, timeline: int, archive: Archive) -> tuple[int, int] | None:
     """A later timeline with WAL and without its history, and the number of its first segment: the one that begins
     first. One that begins before the backup's end did not come out of it."""
     first: dict[int, int] = {}
@@ -182,7 +182,7 @@ def _unfollowed(made: Base, timeline: int, archive: Archive) -> tuple[int, int] 
     return min(able, key=lambda found: (found[1], found[0]), default=None)
 
 
-def newest_before(bases: Iterable[Base], target: Target, archive: Archive) -> Base | None:
+def newest_before(bases: Iterable[BaseBackup], target: Target, archive: Archive) -> BaseBackup | None:
     """The backup to take for `target`: the newest that ended before it. For a transaction or a name it is simply the
     newest, and `base_choice` says more.
 
@@ -198,13 +198,13 @@ def newest_before(bases: Iterable[Base], target: Target, archive: Archive) -> Ba
     return next((b for b in able if _is_followed(b, archive, target)), able[0] if able else None)
 
 
-def _is_followed(made: Base, archive: Archive, target: Target) -> bool:
+def _is_followed(made: BaseBackup, archive: Archive, target: Target) -> bool:
     if _left_behind(made, archive) is None:
         return True
     return target.kind == "time" and isinstance(route(made, archive, target), Route)
 
 
-def expected_end(made: Base, archive: Archive, found: Route, target: Target) -> int:
+def expected_end(made: BaseBackup, archive: Archive, found: Route, target: Target) -> int:
     """About where replay to `target` ends, for a progress in bytes."""
     if target.kind == "lsn":
         return min(max(parse_lsn(target.value), made.stop), found.end)
@@ -222,7 +222,7 @@ def expected_end(made: Base, archive: Archive, found: Route, target: Target) -> 
 
 
 def _refusal(
-    made: Base,
+    made: BaseBackup,
     archive: Archive,
     target: Target,
     found: Route,
@@ -270,7 +270,7 @@ def _refusal(
 
 
 def _no(reason: str, message: str) -> Verdict:
-    return Verdict(Standing.STALLED, reason, message)
+    return Verdict(Readiness.STALLED, reason, message)
 
 
 def _at(time: datetime) -> str:

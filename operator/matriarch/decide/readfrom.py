@@ -11,14 +11,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 
 MAX_LAG = 60.0
 """Seconds; a replica further behind would make an old backup. As for logical backups."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Candidate:
+class SourceCandidate:
     """One member as the cluster's status has it. Lag in bytes and seconds."""
 
     name: str
@@ -37,7 +37,7 @@ class Candidate:
     """The store's volume is on its node, or none is."""
 
 
-def choose(candidates: Iterable[Candidate], *, number: int, primary: bool, attempt: int = 1) -> str | Verdict:
+def choose(candidates: Iterable[SourceCandidate], *, number: int, primary: bool, attempt: int = 1) -> str | Verdict:
     """The member to read, or why there is none now.
 
     `attempt` counts from 1: each later one takes the next member, for the one before had no room for the Job's Pod or
@@ -64,11 +64,11 @@ def choose(candidates: Iterable[Candidate], *, number: int, primary: bool, attem
     return _why(there, primary=primary)
 
 
-def _why(there: tuple[Candidate, ...], *, primary: bool) -> Verdict:
+def _why(there: tuple[SourceCandidate, ...], *, primary: bool) -> Verdict:
     wanted = [c for c in there if c.ready and c.claim and (c.role == "primary" or not primary)]
     if wanted and not any(c.shared for c in wanted):
         return Verdict(
-            Standing.STALLED,
+            Readiness.STALLED,
             "VolumeNotShared",
             f"The volume of {wanted[0].name} lets a single Pod mount it (ReadWriteOncePod), and a physical backup "
             "reads it from a second one: make a logical backup, or give the instances volumes that are ReadWriteOnce.",
@@ -76,7 +76,7 @@ def _why(there: tuple[Candidate, ...], *, primary: bool) -> Verdict:
     what = "the primary is" if primary else "no replica that keeps up, nor the primary, is"
     verb = "not ready" if primary else "ready"
     return Verdict(
-        Standing.WORKING,
+        Readiness.WORKING,
         "NoMember",
         f"A physical backup reads the files of a member, and {what} {verb} to be read.",
     )

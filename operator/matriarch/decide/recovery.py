@@ -17,7 +17,7 @@ from matriarch.postgres.timeline import Switch, history_file
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Base:
+class BaseBackup:
     """A physical backup. LSNs in bytes."""
 
     id: str
@@ -38,7 +38,7 @@ class Segment:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Reach:
+class RecoveryRange:
     """From `first` (consistent) to `last` on `timeline`; everything in between can be chosen."""
 
     backup: str
@@ -54,8 +54,8 @@ class Reach:
 
 
 @dataclass(frozen=True, slots=True)
-class Recovery:
-    reaches: tuple[Reach, ...]
+class RecoveryWindow:
+    reaches: tuple[RecoveryRange, ...]
     gaps: tuple[str, ...]
     """What is missing, one sentence each, that a backup would need."""
     unreachable: tuple[int, ...] = ()
@@ -63,12 +63,12 @@ class Recovery:
 
 
 def recovery(
-    backups: Iterable[Base],
+    backups: Iterable[BaseBackup],
     segments: Iterable[Segment],
     histories: Mapping[int, tuple[Switch, ...]],
     unread: Mapping[int, str] = MappingProxyType({}),
     damaged: Collection[tuple[int, int]] = frozenset(),
-) -> Recovery:
+) -> RecoveryWindow:
     """`histories` are those that could be read, `unread` those that could not, with why; a timeline above 1 without
     one cannot be followed. `damaged`: (timeline, number) of segments that are there and of no use."""
     stored = {(s.timeline, s.start // SEGMENT_SIZE): s.stored for s in segments}
@@ -92,10 +92,10 @@ def recovery(
         gaps.append(f"{history_file(timeline)} {why}: the WAL of timeline {timeline} cannot be followed.")
     gaps += [f"{r.backup}, timeline {r.timeline}: {r.gap}" for r in reaches if r.gap]
     lonely = tuple(t for t in timelines if t not in reached and any(t == of for of, _ in stored))
-    return Recovery(tuple(reaches), tuple(gaps), lonely)
+    return RecoveryWindow(tuple(reaches), tuple(gaps), lonely)
 
 
-def leads(base: Base, line_of: Iterable[Switch]) -> bool:
+def leads(base: BaseBackup, line_of: Iterable[Switch]) -> bool:
     """Whether the line goes through the backup's timeline and leaves it after the backup's end."""
     return any(s.parent == base.timeline and s.lsn >= base.stop for s in line_of)
 
@@ -114,7 +114,7 @@ def _passed(
     )
 
 
-def begin_of(base: Base, line_of: Iterable[Switch]) -> list[tuple[int, int]]:
+def begin_of(base: BaseBackup, line_of: Iterable[Switch]) -> list[tuple[int, int]]:
     """The timelines from the backup's on, each with the number of the segment in which it begins."""
     return [(base.timeline, 0)] + [(s.timeline, s.lsn // SEGMENT_SIZE) for s in line_of if s.timeline > base.timeline]
 
@@ -125,12 +125,12 @@ def timeline_at(begins: Sequence[tuple[int, int]], number: int) -> int:
 
 
 def reach(
-    base: Base,
+    base: BaseBackup,
     timeline: int,
     line_of: tuple[Switch, ...],
     stored: Mapping[tuple[int, int], datetime],
     damaged: Collection[tuple[int, int]] = frozenset(),
-) -> Reach:
+) -> RecoveryRange:
     """How far the WAL reaches; `stored`: (timeline, number of the segment) → when, also of those that are damaged."""
     begins = begin_of(base, line_of)
     limit = max((n for t, n in stored if t == timeline), default=-1)
@@ -144,7 +144,7 @@ def reach(
             break
         last, last_time = max(last, (number + 1) * SEGMENT_SIZE), max(last_time, found)
         number += 1
-    return Reach(
+    return RecoveryRange(
         backup=base.id,
         timeline=timeline,
         first=base.stop,

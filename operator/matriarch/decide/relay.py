@@ -28,7 +28,7 @@ STILL_FOR = 10 * SECOND
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class RelayStatus:
     """What a relay says of itself. `upstream`: whom it gets WAL from now, empty for nobody; `lsn`: how far it got."""
 
     member: Member
@@ -38,13 +38,13 @@ class Told:
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class RelayObservation:
     """One look of a cascading replica. `told` is None while the relay does not answer, and `lsn` how far the WAL here
     reached before it was asked. Instants are boot-time ns, 0 where the thing is not so."""
 
     now: int
     lease: LeaseState
-    told: Told | None
+    told: RelayStatus | None
     lsn: int
     runs: bool = True  # it follows somebody already: what has just started begins at the primary
     votes: bool = False  # commits may wait for it yet: the primary has to see its stream
@@ -53,7 +53,7 @@ class Look:
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
+class RelayState:
     """What a cascading replica remembers from one look to the next. `relay` is set while WAL is to come from there."""
 
     holder: Member | None = None
@@ -76,11 +76,11 @@ def chosen(wanted: str, own: str, lease: LeaseState, before: str) -> str:
     return voters[int(own.rpartition("-")[2]) % len(voters)]  # several replicas take several relays
 
 
-def after(way: Way, look: Look) -> Way:
+def after(way: RelayState, look: RelayObservation) -> RelayState:
     """The way after one look."""
     lease, told, now = look.lease, look.told, look.now
     if way.holder != lease.holder or lease.mode == "follow" or look.votes or not look.runs:
-        way = Way(lease.holder, left=way.left)
+        way = RelayState(lease.holder, left=way.left)
     if told is not None and told.epoch > lease.epoch:
         return way  # the Lease known here is the older one
     if told is not None and way.seen != told.member:
@@ -100,7 +100,7 @@ def after(way: Way, look: Look) -> Way:
     return replace(way, relay=way.seen, since=now)
 
 
-def _unfit(look: Look) -> str:
+def _unfit(look: RelayObservation) -> str:
     """Why the relay must not be streamed from; empty when it may."""
     holder, told = look.lease.holder, look.told
     if holder is None or look.lease.mode == "follow":
@@ -116,7 +116,7 @@ def _unfit(look: Look) -> str:
     return ""
 
 
-def _left(way: Way, why: str) -> Way:
+def _left(way: RelayState, why: str) -> RelayState:
     return replace(way, relay=None, since=0, ill_since=0, left=way.left + 1, why=why)
 
 

@@ -6,18 +6,18 @@ from datetime import UTC
 
 from matriarch.decide.assessment import describe
 from matriarch.decide.conditions import Condition
-from matriarch.decide.facts import Facts, Site
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.facts import ClusterSnapshot, Site
+from matriarch.decide.verdict import Readiness, Verdict
 
 
-def assess(facts: Facts) -> Verdict | None:
+def assess(facts: ClusterSnapshot) -> Verdict | None:
     """What a replica cluster has to say before anything else; None when it is well so far, or a primary cluster that
     nobody wants to be another."""
     if not facts.follows:
         return _demoting(facts) if facts.wish.replica and facts.lease is not None and facts.lease.epoch else None
     if facts.lease is None or facts.lease.holder is None:
         said = "; ".join(f"{i.name}: {describe(i)}" for i in facts.instances if i.agent is None or not i.agent.ready)
-        return Verdict(Standing.WORKING, "Creating", said or f"Copying {facts.wish.source}.")
+        return Verdict(Readiness.WORKING, "Creating", said or f"Copying {facts.wish.source}.")
     site = _site(facts)
     if not facts.wish.replica:
         return _promoting(site)
@@ -25,14 +25,14 @@ def assess(facts: Facts) -> Verdict | None:
         holder = facts.get(facts.holder or "")
         state = describe(holder) if holder is not None else "it does not exist"
         message = f"The designated primary {facts.holder} is away ({state}); another takes its place in 15 s."
-        return Verdict(Standing.WORKING, "DesignatedPrimaryAway", message)
+        return Verdict(Readiness.WORKING, "DesignatedPrimaryAway", message)
     if not site.streaming and not site.replays:
         message = f"Nothing arrives from {facts.wish.source}: {site.problem or 'the stream begins'}."
-        return Verdict(Standing.WORKING, "SourceAway", message)
+        return Verdict(Readiness.WORKING, "SourceAway", message)
     return None
 
 
-def conditions(facts: Facts) -> list[Condition]:
+def conditions(facts: ClusterSnapshot) -> list[Condition]:
     """Those that only a replica cluster has, or has in another form."""
     message = f"This is a replica cluster of {facts.wish.source} and takes no writes."
     found = [Condition("Available", "False", "ReplicaCluster", message)]
@@ -57,7 +57,7 @@ def conditions(facts: Facts) -> list[Condition]:
     return found
 
 
-def _replaying(facts: Facts, site: Site) -> str:
+def _replaying(facts: ClusterSnapshot, site: Site) -> str:
     """To the minute: the condition is written each time that it changes."""
     message = f"{facts.holder} replays the WAL archive of the source"
     if site.last_commit is not None:
@@ -65,23 +65,23 @@ def _replaying(facts: Facts, site: Site) -> str:
     return f"{message}, because no stream comes: {site.problem}." if site.problem else f"{message}."
 
 
-def _site(facts: Facts) -> Site:
+def _site(facts: ClusterSnapshot) -> Site:
     holder = facts.get(facts.holder) if facts.holder is not None else None
     return (holder.agent.site if holder is not None and holder.agent is not None else None) or Site()
 
 
 def _promoting(site: Site) -> Verdict:
     if site.promotion == "refuse":
-        return Verdict(Standing.STALLED, "PromotionRefused", f"Not promoted: {site.message}.")
+        return Verdict(Readiness.STALLED, "PromotionRefused", f"Not promoted: {site.message}.")
     message = f"To be promoted: {site.message}." if site.message else "The designated primary is to be promoted."
-    return Verdict(Standing.WORKING, "Promoting", message)
+    return Verdict(Readiness.WORKING, "Promoting", message)
 
 
-def _demoting(facts: Facts) -> Verdict:
+def _demoting(facts: ClusterSnapshot) -> Verdict:
     site = _site(facts)
     if site.promotion == "refuse":
-        return Verdict(Standing.STALLED, "DemotionRefused", f"Not demoted: {site.message}.")
+        return Verdict(Readiness.STALLED, "DemotionRefused", f"Not demoted: {site.message}.")
     message = f"{facts.holder} is to stop, and this cluster to follow {facts.wish.source}."
     if site.message:
         message = f"Not demoted yet: {site.message}."
-    return Verdict(Standing.WORKING, "Demoting", message)
+    return Verdict(Readiness.WORKING, "Demoting", message)

@@ -34,7 +34,7 @@ from matriarch.decide.restore_steps import (
     through_job,
     wait,
 )
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 
 
 def plan_restore(facts: RestoreFacts) -> RestorePlan:
@@ -92,7 +92,7 @@ def _check(facts: RestoreFacts) -> RestorePlan:
     # A failover in the middle of a long backup, or one that ended it, is no reason to give up, either.
     if verdict.reason in (BUSY, "BackupNotComplete", "ClusterNotReady") and facts.busy_heard is not None:
         since = max(since, min(facts.busy_heard, facts.now))
-    if verdict.standing is Standing.STALLED or facts.now - since > START_WITHIN:
+    if verdict.standing is Readiness.STALLED or facts.now - since > START_WITHIN:
         return failed(facts, Step.CHECK, verdict.reason, verdict.message)
     return at_work(facts, Step.CHECK, verdict, phase=Phase.PENDING)
 
@@ -184,7 +184,7 @@ def _verify(facts: RestoreFacts) -> RestorePlan:
 
 def _create(facts: RestoreFacts) -> RestorePlan:
     if facts.target is None:
-        verdict = Verdict(Standing.WORKING, "CreatingCluster", f"DatabaseCluster {facts.target_name} is being made.")
+        verdict = Verdict(Readiness.WORKING, "CreatingCluster", f"DatabaseCluster {facts.target_name} is being made.")
         return at_work(facts, Step.CREATE, verdict, create_cluster=True, again=timedelta(seconds=2))
     if facts.target.made_by != facts.uid:
         return failed(
@@ -212,7 +212,7 @@ def _ready(facts: RestoreFacts) -> RestorePlan:
             f"{READY_WITHIN // timedelta(minutes=1)} minutes; see `kubectl describe dbc {facts.target_name}`. It is "
             "empty: delete it and make a new Restore.",
         )
-    verdict = Verdict(Standing.WORKING, "WaitingForCluster", f"DatabaseCluster {facts.target_name} is starting.")
+    verdict = Verdict(Readiness.WORKING, "WaitingForCluster", f"DatabaseCluster {facts.target_name} is starting.")
     return at_work(facts, Step.READY, verdict, again=timedelta(seconds=5))
 
 
@@ -220,7 +220,9 @@ def _safety(facts: RestoreFacts) -> RestorePlan:
     if (lost := target_lost(facts, Step.SAFETY)) is not None:
         return lost
     verdict = Verdict(
-        Standing.WORKING, "SafetyBackup", f"Backup {facts.safety_name} of the data that will be replaced is being made."
+        Readiness.WORKING,
+        "SafetyBackup",
+        f"Backup {facts.safety_name} of the data that will be replaced is being made.",
     )
     if facts.skip_safety:
         return done(facts, Step.SAFETY)
@@ -268,7 +270,7 @@ def _prepare(facts: RestoreFacts) -> RestorePlan:
             f"DatabaseCluster {name} was made and got no volume within {READY_WITHIN // timedelta(minutes=1)} minutes; "
             f"see `kubectl describe dbc {name}`. {_held(facts)}",
         )
-    verdict = Verdict(Standing.WORKING, "WaitingForVolume", f"The first volume of {name} is being made.")
+    verdict = Verdict(Readiness.WORKING, "WaitingForVolume", f"The first volume of {name} is being made.")
     return at_work(facts, Step.PREPARE, verdict, again=timedelta(seconds=2))
 
 
@@ -277,7 +279,7 @@ def _start(facts: RestoreFacts) -> RestorePlan:
         return lost
     hold, name, target = facts.hold, facts.target_name, facts.target
     assert target is not None
-    verdict = Verdict(Standing.WORKING, "WaitingForCluster", f"DatabaseCluster {name} starts on what was restored.")
+    verdict = Verdict(Readiness.WORKING, "WaitingForCluster", f"DatabaseCluster {name} starts on what was restored.")
     if hold is not None and hold.restore == facts.uid and not hold.lifted:
         return at_work(facts, Step.START, verdict, lift=True, again=timedelta(seconds=2))
     if target.ready and target.system == facts.system:

@@ -12,7 +12,7 @@ from datetime import timedelta
 
 from matriarch.decide.restore_facts import RestoreFacts, RestorePlan, Step, StepState
 from matriarch.decide.restore_steps import at_work, done, failed, late, target_lost
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 
 APPLICATION_WITHIN = timedelta(minutes=15)
 """How long Pods of the application may take to end: longer than any grace that is usual."""
@@ -45,7 +45,7 @@ def stop_application(facts: RestoreFacts) -> RestorePlan:
             f"{who} did not end within {minutes} minutes. Nothing was changed, and the application is started again."
         )
         return failed(facts, step, "ApplicationDoesNotStop", message)
-    verdict = Verdict(Standing.WORKING, "StoppingApplication", f"Waits until {who} has ended.")
+    verdict = Verdict(Readiness.WORKING, "StoppingApplication", f"Waits until {who} has ended.")
     return at_work(facts, step, verdict, scale=runs, again=LOOK)
 
 
@@ -83,7 +83,7 @@ def _letting_in(facts: RestoreFacts) -> Verdict | None:
         waits = (holder or facts.target_name,)
     if not waits:
         return None
-    return Verdict(Standing.WORKING, "ClosingDoor", f"Waits until {', '.join(waits)} refuses clients.")
+    return Verdict(Readiness.WORKING, "ClosingDoor", f"Waits until {', '.join(waits)} refuses clients.")
 
 
 def too_old(facts: RestoreFacts) -> Verdict | None:
@@ -94,7 +94,7 @@ def too_old(facts: RestoreFacts) -> Verdict | None:
         f"The agents of {', '.join(facts.unaware)} are of a version that lets clients in whatever a Restore wants: "
         "bring their Pods to the present image."
     )
-    return Verdict(Standing.WORKING, "AgentsNotReady", message)
+    return Verdict(Readiness.WORKING, "AgentsNotReady", message)
 
 
 def open_again(facts: RestoreFacts) -> RestorePlan:
@@ -104,7 +104,7 @@ def open_again(facts: RestoreFacts) -> RestorePlan:
     opened = found is not None and found.lets_in and not found.told
     if opened or late(facts, DOOR_WITHIN):
         return done(facts, Step.OPEN)
-    verdict = Verdict(Standing.WORKING, "OpeningDoor", f"Waits until {holder or facts.target_name} lets clients in.")
+    verdict = Verdict(Readiness.WORKING, "OpeningDoor", f"Waits until {holder or facts.target_name} lets clients in.")
     return at_work(facts, Step.OPEN, verdict, again=LOOK)
 
 
@@ -113,7 +113,7 @@ def start_application(facts: RestoreFacts) -> RestorePlan:
     stopped = tuple(w for w in facts.workloads if w.stopped_by == facts.uid)
     if not stopped:
         return done(facts, Step.START_APPLICATION)
-    verdict = Verdict(Standing.WORKING, "StartingApplication", "The application is being started again.")
+    verdict = Verdict(Readiness.WORKING, "StartingApplication", "The application is being started again.")
     return at_work(facts, Step.START_APPLICATION, verdict, start=True, again=LOOK)
 
 
@@ -125,4 +125,4 @@ def nothing_selected(facts: RestoreFacts) -> Verdict | None:
         f"inPlace.applicationSelector ({facts.selects}) matches no Deployment or StatefulSet in this namespace: "
         "correct it in a new Restore, or leave it out."
     )
-    return Verdict(Standing.WORKING, "MissingApplication", message)
+    return Verdict(Readiness.WORKING, "MissingApplication", message)

@@ -160,7 +160,7 @@ class Workload:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Door:
+class ClientAccess:
     """What one instance does with clients. Restores by uid."""
 
     told: str = ""
@@ -237,7 +237,7 @@ class RestoreFacts:
     selects: str | None = None
     """The selector of the application's workloads, for people; None: there is none."""
     workloads: tuple[Workload, ...] = ()
-    doors: Mapping[str, Door] = field(default_factory=dict)
+    doors: Mapping[str, ClientAccess] = field(default_factory=dict)
     """Of the instances that answer."""
     rival_gives_way: bool = False
     """`rival` names a backup that is not there, and is over as soon as it is looked at."""

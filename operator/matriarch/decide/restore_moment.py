@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 
 SETTLED = timedelta(seconds=3)
 """A commit gets its time before its record is written."""
@@ -26,4 +26,4 @@ def wait_for(moment: datetime, now: datetime, patience: timedelta = PATIENCE) ->
     if moment > now or now - moment > patience:
         return None
     message = f"Waits until what was written up to {moment.isoformat()} is archived."
-    return Verdict(Standing.WORKING, "WaitingForWal", message)
+    return Verdict(Readiness.WORKING, "WaitingForWal", message)

@@ -10,7 +10,7 @@ from datetime import timedelta
 
 from matriarch.decide.restore_facts import HoldFacts, Mode, RestoreFacts, RestorePlan, Step
 from matriarch.decide.restore_steps import READY_WITHIN, at_work, done, failed, late, target_lost, unknown
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 
 STOP_WITHIN = timedelta(minutes=15)
 """How long Pods may take to end; a node that is away would take for ever."""
@@ -36,7 +36,9 @@ def stop(facts: RestoreFacts) -> RestorePlan:
         if overdue:
             message = f"The Lease {name} is gone or cannot be read. {unchanged(facts)}"
             return failed(facts, Step.STOP, "LeaseUnreadable", message)
-        verdict = Verdict(Standing.WORKING, "LeaseUnreadable", f"Waits for the Lease {name}, which cannot be read now.")
+        verdict = Verdict(
+            Readiness.WORKING, "LeaseUnreadable", f"Waits for the Lease {name}, which cannot be read now."
+        )
         return at_work(facts, Step.STOP, verdict, again=LOOK)
     if hold.restore not in (None, facts.uid) and not hold.lost:
         message = f"Another Restore holds {name} up. {unchanged(facts)}"
@@ -57,8 +59,8 @@ def stop(facts: RestoreFacts) -> RestorePlan:
             if overdue:
                 message = f"{message} Bring their Pods to the present image. {unchanged(facts)}"
                 return failed(facts, Step.STOP, "AgentsNotReady", message)
-            return at_work(facts, Step.STOP, Verdict(Standing.WORKING, "AgentsNotReady", message), again=LOOK)
-        verdict = Verdict(Standing.WORKING, "Stopping", f"DatabaseCluster {name} is being stopped.")
+            return at_work(facts, Step.STOP, Verdict(Readiness.WORKING, "AgentsNotReady", message), again=LOOK)
+        verdict = Verdict(Readiness.WORKING, "Stopping", f"DatabaseCluster {name} is being stopped.")
         return at_work(facts, Step.STOP, verdict, suspend=hold.instance, again=LOOK)
     if not facts.pods:
         return done(facts, Step.STOP)
@@ -69,7 +71,7 @@ def stop(facts: RestoreFacts) -> RestorePlan:
             f"may still write there. {unchanged(facts)}"
         )
         return failed(facts, Step.STOP, "InstancesDoNotStop", message)
-    verdict = Verdict(Standing.WORKING, "Stopping", f"Waits until {', '.join(facts.pods)} have ended.")
+    verdict = Verdict(Readiness.WORKING, "Stopping", f"Waits until {', '.join(facts.pods)} have ended.")
     return at_work(facts, Step.STOP, verdict, again=LOOK)
 
 
@@ -146,7 +148,7 @@ def start(facts: RestoreFacts) -> RestorePlan:
         )
         return failed(facts, Step.START, "TargetDeleted", message)
     assert target is not None
-    verdict = Verdict(Standing.WORKING, "WaitingForCluster", f"DatabaseCluster {name} starts on what was restored.")
+    verdict = Verdict(Readiness.WORKING, "WaitingForCluster", f"DatabaseCluster {name} starts on what was restored.")
     if hold is not None and hold.restore == facts.uid and not hold.lifted:
         return at_work(facts, Step.START, verdict, lift=True, again=LOOK)
     if hold is not None and hold.system and hold.restore != facts.uid and hold.system != facts.system:

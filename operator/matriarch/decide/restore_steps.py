@@ -7,7 +7,7 @@ from datetime import timedelta
 
 from matriarch.decide.jobs import LOOK_AGAIN, MAX_JOBS, JobState, Phase, why_failed
 from matriarch.decide.restore_facts import STEPS, Mode, RestoreFacts, RestorePlan, Step, StepState, Workload
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 
 READY_WITHIN = timedelta(minutes=30)
 """How long a cluster may take to become ready."""
@@ -46,7 +46,7 @@ def through_job(facts: RestoreFacts, step: Step, what: str, *, after: str, repea
     """A step that one Job does. `repeatable`: running it a second time harms nobody."""
     work, job = facts.work, facts.work.job
     reason = "Verifying" if step is Step.VERIFY else "Restoring"
-    working = Verdict(Standing.WORKING, reason, f"The {what}'s Job is at work.")
+    working = Verdict(Readiness.WORKING, reason, f"The {what}'s Job is at work.")
     if work.result is not None and work.result.ok and work.noted:
         return done(facts, step)
     if not work.noted:
@@ -58,7 +58,7 @@ def through_job(facts: RestoreFacts, step: Step, what: str, *, after: str, repea
     if job is None or (job.state is JobState.SUCCEEDED and work.result is None):
         if repeatable and work.made < MAX_JOBS:
             retry = Verdict(
-                Standing.WORKING, "Retrying", f"The {what}'s Job is gone without a result; it is made again."
+                Readiness.WORKING, "Retrying", f"The {what}'s Job is gone without a result; it is made again."
             )
             return at_work(facts, step, retry, jobs_made=work.made + 1, again=SOON)
         if not repeatable and job is not None:
@@ -74,10 +74,10 @@ def through_job(facts: RestoreFacts, step: Step, what: str, *, after: str, repea
     if work.suspended:
         return at_work(facts, step, working, jobs_made=work.made, job_noted=True, resume_job=True)
     if job.waiting:
-        working = Verdict(Standing.WORKING, "PodWaiting", job.waiting)
+        working = Verdict(Readiness.WORKING, "PodWaiting", job.waiting)
     elif work.result is not None:
         said = work.result.message or work.result.reason
-        working = Verdict(Standing.WORKING, "Retrying", f"An attempt failed and is repeated: {said}")
+        working = Verdict(Readiness.WORKING, "Retrying", f"An attempt failed and is repeated: {said}")
     return at_work(facts, step, working, jobs_made=work.made, job_noted=True)
 
 
@@ -113,7 +113,7 @@ def complete(facts: RestoreFacts) -> RestorePlan:
     return RestorePlan(
         phase=Phase.COMPLETE,
         verdict=Verdict(
-            Standing.READY,
+            Readiness.READY,
             "Complete",
             message,
         ),
@@ -131,7 +131,7 @@ def done(facts: RestoreFacts, step: Step, note_target: str | None = None, remark
         return complete(replace(facts, steps=steps))
     return RestorePlan(
         phase=Phase.RUNNING,
-        verdict=Verdict(Standing.WORKING, "Running", f"Step {step} is done, step {following} begins."),
+        verdict=Verdict(Readiness.WORKING, "Running", f"Step {step} is done, step {following} begins."),
         steps=steps,
         step=following,
         remark=remark,
@@ -182,7 +182,7 @@ def at_work(
 def failed(facts: RestoreFacts, step: Step, reason: str, message: str) -> RestorePlan:
     return RestorePlan(
         phase=Phase.FAILED,
-        verdict=Verdict(Standing.STALLED, reason, message),
+        verdict=Verdict(Readiness.STALLED, reason, message),
         steps={**facts.steps, step: StepState.FAILED},
         step=step,
         message=message,
@@ -194,8 +194,8 @@ def failed(facts: RestoreFacts, step: Step, reason: str, message: str) -> Restor
 
 
 def no(reason: str, message: str) -> Verdict:
-    return Verdict(Standing.STALLED, reason, message)
+    return Verdict(Readiness.STALLED, reason, message)
 
 
 def wait(reason: str, message: str) -> Verdict:
-    return Verdict(Standing.WORKING, reason, message)
+    return Verdict(Readiness.WORKING, reason, message)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-from matriarch.decide.lease import Filling, LeaseState
+from matriarch.decide.lease import LeaseState, RestoreHold
 from matriarch.decide.member import Member
 
 Data = Literal["none", "primary", "standby", "broken"]
@@ -36,7 +36,7 @@ HEIR_GRACE = 1_000_000_000
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class RoleFacts:
     """`me` is None while the volume has no incarnation. Instants: boot-time nanoseconds.
 
     `authority`: the epoch of the last swap that this very agent process made, 0 for none. `lease_fresh`: the Lease was
@@ -111,7 +111,7 @@ _LASTING = frozenset(
 """Steps that lead, or destroy, by what the Lease says."""
 
 
-def next_step(f: Facts) -> Step:
+def next_step(f: RoleFacts) -> Step:
     """The next step. Nothing that lasts is done by a Lease of which a peer knows a newer one: it may have been restored
     from an older copy, and this member been away meanwhile (L7)."""
     step = _by_the_lease(f)
@@ -127,12 +127,12 @@ def next_step(f: Facts) -> Step:
     return step
 
 
-def _may_lead(f: Facts) -> bool:
+def _may_lead(f: RoleFacts) -> bool:
     """Whether PostgreSQL runs as primary, or will when its start is over."""
     return f.server == "primary" or (f.server == "starting" and f.data == "primary")
 
 
-def _by_the_lease(f: Facts) -> Step:
+def _by_the_lease(f: RoleFacts) -> Step:
     """Chain of small checks; the first that applies decides."""
     lease = f.lease
     if lease is None:
@@ -152,13 +152,13 @@ def _by_the_lease(f: Facts) -> Step:
     return _as_member(f, lease)
 
 
-def _without_lease(f: Facts) -> Step:
+def _without_lease(f: RoleFacts) -> Step:
     if f.server == "primary":
         return Step("wait", "the Lease is gone; peers and the fence decide")
     return Step("wait", "no Lease is known yet")
 
 
-def _bootstrap(f: Facts, lease: LeaseState) -> Step:
+def _bootstrap(f: RoleFacts, lease: LeaseState) -> Step:
     if lease.bootstrap != f.instance:
         return Step("wait", f"{lease.bootstrap} initialises the cluster")
     if lease.filling is not None and (not lease.filling.done or f.filled_by != lease.filling.restore):
@@ -171,7 +171,7 @@ def _bootstrap(f: Facts, lease: LeaseState) -> Step:
     return Step("wait", "the volume holds a standby of a cluster that the Lease does not know")
 
 
-def _replaced(f: Facts, lease: LeaseState, filling: Filling) -> Step:
+def _replaced(f: RoleFacts, lease: LeaseState, filling: RestoreHold) -> Step:
     """A Restore replaces the data of all: nobody runs what was there, and one instance starts on what it brought."""
     if f.server != "stopped":
         return Step("halt", f"Restore {filling.restore} replaces the data")
@@ -190,7 +190,7 @@ def _replaced(f: Facts, lease: LeaseState, filling: Filling) -> Step:
     return Step("exchange", f"the data of Restore {filling.restore} counts from here on")
 
 
-def _of_before(f: Facts, lease: LeaseState) -> Step:
+def _of_before(f: RoleFacts, lease: LeaseState) -> Step:
     """Data of a system that a Restore in place did away with, on purpose: a copy of the present one replaces it."""
     if f.server != "stopped":
         return Step("depose", f"a Restore replaced database system {f.system_identifier}")
@@ -201,7 +201,7 @@ def _of_before(f: Facts, lease: LeaseState) -> Step:
     return Step("clone", f"a Restore replaced database system {f.system_identifier}")
 
 
-def _as_holder(f: Facts, lease: LeaseState) -> Step:
+def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
     # Not after "fenced": a demotion may have landed since the copy was written. Nor where a Restore left other data:
     # only the Lease says which of the two counts.
     own_copy = f.single and lease.mode == "alone" and not f.lease_fresh and f.fenced < lease.epoch and not f.beside
@@ -258,12 +258,12 @@ def _as_holder(f: Facts, lease: LeaseState) -> Step:
     return Step("wait", f"named as holder, but the volume's data is {f.data}: a person is needed")
 
 
-def _is_unfinished(f: Facts, lease: LeaseState) -> bool:
+def _is_unfinished(f: RoleFacts, lease: LeaseState) -> bool:
     """Whether a crash broke the claimed promotion off."""
     return lease.promoting is not None and f.timeline < lease.promoting.timeline
 
 
-def _goes_on(f: Facts, lease: LeaseState) -> bool:
+def _goes_on(f: RoleFacts, lease: LeaseState) -> bool:
     """Whether a primary that crashed may start without a swap, which the API server can't take now (S11). That keeps no
     two from writing: the door does, which opens only when k voters have flushed what was written since
     (`docs/decisions/crash-without-the-api-server.md`)."""
@@ -274,7 +274,7 @@ def _goes_on(f: Facts, lease: LeaseState) -> bool:
     return f.following >= lease.k if lease.mode == "quorum" else lease.mode == "alone" and f.single
 
 
-def _as_member(f: Facts, lease: LeaseState) -> Step:
+def _as_member(f: RoleFacts, lease: LeaseState) -> Step:
     holder = lease.holder
     assert holder is not None
     if _may_lead(f):
@@ -296,12 +296,12 @@ def _as_member(f: Facts, lease: LeaseState) -> Step:
     return Step("follow")
 
 
-def _can_spare(f: Facts, lease: LeaseState) -> bool:
+def _can_spare(f: RoleFacts, lease: LeaseState) -> bool:
     """Whether the voters other than this member are enough for the holder's commits."""
     return lease.mode != "quorum" or len(set(lease.voters) - {f.me, lease.holder}) >= lease.k
 
 
-def _in_replica_cluster(f: Facts, lease: LeaseState) -> Step:
+def _in_replica_cluster(f: RoleFacts, lease: LeaseState) -> Step:
     """Nobody is primary here, whatever the volume says: the Lease is the only way out of this mode."""
     if _may_lead(f):
         return Step("depose", "this is a replica cluster")
@@ -319,7 +319,7 @@ def _in_replica_cluster(f: Facts, lease: LeaseState) -> Step:
     return Step("follow-source" if f.me == lease.holder else "follow")
 
 
-def _first_copy(f: Facts, lease: LeaseState) -> Step:
+def _first_copy(f: RoleFacts, lease: LeaseState) -> Step:
     if lease.bootstrap != f.instance:
         return Step("wait", f"{lease.bootstrap} copies the source")
     if f.data in ("none", "broken"):

@@ -15,9 +15,9 @@ from datetime import datetime, timedelta
 from matriarch.decide import doomed
 from matriarch.decide.actions import Action, BeginSwitchover, DeletePod, RestartPostgres
 from matriarch.decide.election import DEFAULT_PRIORITY
-from matriarch.decide.facts import Facts, Instance
+from matriarch.decide.facts import ClusterSnapshot, Instance
 from matriarch.decide.switchover import best_target
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 
 STANDBY_NEEDS = frozenset(
     {
@@ -50,13 +50,13 @@ node is taken for gone for good, and the others do not wait for it."""
 LOCKED_OUT = "its ServiceAccount was deleted, and the API server refuses the token that it has"
 
 
-def _locked_out(facts: Facts, i: Instance) -> bool:
+def _locked_out(facts: ClusterSnapshot, i: Instance) -> bool:
     """Its agent can neither be elected nor write the Lease. One that leads alone needs neither, until the kubelet
     brings another token."""
     return i.pod is not None and i.pod.locked_out and facts.lease is not None and facts.lease.mode != "alone"
 
 
-def outdated(facts: Facts, i: Instance) -> bool:
+def outdated(facts: ClusterSnapshot, i: Instance) -> bool:
     """Its Pod is not the wanted one, or locked out, or on a volume that somebody wants gone."""
     if i.pod is None or i.pod.terminating:
         return False
@@ -66,7 +66,7 @@ def outdated(facts: Facts, i: Instance) -> bool:
     return i.pod.hash != i.wanted_hash or restart
 
 
-def broken(facts: Facts, now: datetime, *, waits: bool = False) -> Sequence[Action]:
+def broken(facts: ClusterSnapshot, now: datetime, *, waits: bool = False) -> Sequence[Action]:
     """Pods on volumes that became read-only, and outdated ones that serve nobody: replacing them takes nothing away and
     may be the cure.
 
@@ -128,7 +128,7 @@ def _unready_for(i: Instance, time: timedelta, now: datetime) -> bool:
 _COPYING = frozenset({"cloning", "rewinding", "initializing"})
 
 
-def step(facts: Facts, now: datetime) -> tuple[Sequence[Action], Verdict | None]:
+def step(facts: ClusterSnapshot, now: datetime) -> tuple[Sequence[Action], Verdict | None]:
     """The next instance, if it is anybody's turn, and how the rollout stands."""
     mine = [i for i in facts.instances if i.name in facts.wish.instances]
     due = [i for i in mine if outdated(facts, i) or (i.agent is not None and i.agent.pending)]
@@ -142,18 +142,18 @@ def step(facts: Facts, now: datetime) -> tuple[Sequence[Action], Verdict | None]
 
 
 def _next(
-    facts: Facts, mine: list[Instance], due: list[Instance], now: datetime
+    facts: ClusterSnapshot, mine: list[Instance], due: list[Instance], now: datetime
 ) -> tuple[Sequence[Action], Verdict | None]:
     if facts.tried_by and any(outdated(facts, i) for i in due):
         message = (
             f"{', '.join(i.name for i in due)} to be restarted; waiting until {facts.tried_by} has shown that Pods "
             "start with the new image."
         )
-        return (), Verdict(Standing.WORKING, "RollingUpdate", message)
+        return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
     waiting = _waits_for(facts, mine)
     if waiting is not None:
         names = ", ".join(i.name for i in due)
-        return (), Verdict(Standing.WORKING, "RollingUpdate", f"{names} to be restarted; {waiting}")
+        return (), Verdict(Readiness.WORKING, "RollingUpdate", f"{names} to be restarted; {waiting}")
     holder = next((i for i in mine if i.name == facts.holder), None)
     if len(mine) == 1 and holder is not None:
         return _alone(facts, holder)
@@ -161,7 +161,7 @@ def _next(
         message = (
             f"Restarting {holder.name} in place: lowered {', '.join(_lowered(holder))} must come from the primary."
         )
-        return [RestartPostgres(holder.name, in_place=True)], Verdict(Standing.WORKING, "RollingUpdate", message)
+        return [RestartPostgres(holder.name, in_place=True)], Verdict(Readiness.WORKING, "RollingUpdate", message)
     wanted = facts.wish.priorities
     replicas = sorted(
         (i for i in due if i.name != facts.holder), key=lambda i: (wanted.get(i.name, DEFAULT_PRIORITY), i.name)
@@ -175,15 +175,15 @@ def _next(
             message = f"{i.name} to be restarted; waiting until enough other replicas stream."
             if doomed.doomed(i):  # that may never be: the others go on
                 message += " Raise spec.instances until it has a new volume: a copy takes long."
-                copied = Verdict(Standing.WORKING, "RollingUpdate", message)
+                copied = Verdict(Readiness.WORKING, "RollingUpdate", message)
                 continue
             if _locked_out(facts, i):
                 message = (
                     f"The API server refuses {i.name}, for its ServiceAccount was deleted. Kubernetes gives it another "
                     "token within an hour; until then a lost primary may have no successor."
                 )
-            return (), Verdict(Standing.WORKING, "RollingUpdate", message)
-        note = Verdict(Standing.WORKING, "RollingUpdate", f"Restarting {i.name}.")
+            return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
+        note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {i.name}.")
         if outdated(facts, i) and i.pod is not None:
             why = LOCKED_OUT if _locked_out(facts, i) else "rolling update"
             return [DeletePod(i.name, i.pod.uid, why, replaced=True)], note
@@ -195,14 +195,14 @@ def _next(
             f"{', '.join(i.name for i in kept)} to be restarted; waiting until nobody needs what its volume alone has. "
             f"Where that is what a Restore in place replaced, say so by the annotation {doomed.FORGET_REPLACED}."
         )
-        return (), Verdict(Standing.WORKING, "RollingUpdate", message)
+        return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
     if holder is not None and {i.name for i in mine} <= {holder.name, *facts.wish.nonvoting}:
         return _alone(facts, holder)
     return _primary_last(facts, holder)
 
 
-def _alone(facts: Facts, i: Instance) -> tuple[Sequence[Action], Verdict]:
-    note = Verdict(Standing.WORKING, "RollingUpdate", f"Restarting {i.name}, the only instance that may lead.")
+def _alone(facts: ClusterSnapshot, i: Instance) -> tuple[Sequence[Action], Verdict]:
+    note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {i.name}, the only instance that may lead.")
     if outdated(facts, i) and i.pod is not None and not doomed.needed(facts, i):
         return [DeletePod(i.name, i.pod.uid, "update of the only instance", replaced=True)], note
     if i.agent is None or not i.agent.pending:
@@ -210,7 +210,7 @@ def _alone(facts: Facts, i: Instance) -> tuple[Sequence[Action], Verdict]:
     return [RestartPostgres(i.name, in_place=True)], note
 
 
-def _primary_last(facts: Facts, holder: Instance | None) -> tuple[Sequence[Action], Verdict | None]:
+def _primary_last(facts: ClusterSnapshot, holder: Instance | None) -> tuple[Sequence[Action], Verdict | None]:
     if holder is None:
         return (), None
     current = frozenset(
@@ -219,16 +219,16 @@ def _primary_last(facts: Facts, holder: Instance | None) -> tuple[Sequence[Actio
     target = best_target(facts, among=current & frozenset(facts.wish.instances))
     if target is None:
         message = f"{holder.name} to be restarted; waiting for a replica that can take over."
-        return (), Verdict(Standing.WORKING, "RollingUpdate", message)
+        return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
     if holder.pod is not None and _locked_out(facts, holder) and not doomed.doomed(holder):
         # It can't name an heir in the Lease, so another is elected.
-        note = Verdict(Standing.WORKING, "RollingUpdate", f"Restarting {holder.name}, for which another takes over.")
+        note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {holder.name}, for which another takes over.")
         return [DeletePod(holder.name, holder.pod.uid, LOCKED_OUT, replaced=True)], note
-    note = Verdict(Standing.WORKING, "RollingUpdate", f"Switching over from {holder.name} to {target}.")
+    note = Verdict(Readiness.WORKING, "RollingUpdate", f"Switching over from {holder.name} to {target}.")
     return [BeginSwitchover(holder.name, target, "rolling update")], note
 
 
-def _waits_for(facts: Facts, mine: list[Instance]) -> str | None:
+def _waits_for(facts: ClusterSnapshot, mine: list[Instance]) -> str | None:
     """Something is not as it should be: then taking away one more helps nobody.
 
     An instance that has no place to run does not hold up the others, nor does one that runs and gets no WAL, which may
@@ -256,7 +256,7 @@ def _only_starves(i: Instance) -> bool:
     return i.agent is not None and i.agent.starved_since is not None and i.agent.state == "running"
 
 
-def _spare(facts: Facts, i: Instance, now: datetime) -> bool:
+def _spare(facts: ClusterSnapshot, i: Instance, now: datetime) -> bool:
     """k others stream (one in mode async, which has no k), or it takes no part, or all others that ever could stream:
     then the pause is part of the bargain. It is none where writes wait for as long as a new copy takes, nor where the
     holder is locked out: without a Lease that it renews, k voters alone keep it from ending itself.

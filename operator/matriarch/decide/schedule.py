@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 
 from matriarch.decide.cron import CronFacts, plan_cron
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.verdict import Readiness, Verdict
 
 CLUSTER_WITHIN = timedelta(minutes=5)
 """Who applies all of a folder at once, as tools for Git do, may bring the schedule before its cluster."""
@@ -162,18 +162,18 @@ def _retention_after(facts: ScheduleFacts, runs: list[Run]) -> str | None:
 
 def _verdict(facts: ScheduleFacts, runs: list[Run], next_run: datetime | None) -> Verdict:
     if facts.refusal:
-        return Verdict(Standing.STALLED, "InvalidSchedule", facts.refusal)
+        return Verdict(Readiness.STALLED, "InvalidSchedule", facts.refusal)
     if facts.fires.next is None:
         return Verdict(
-            Standing.STALLED,
+            Readiness.STALLED,
             "NeverFires",
             "The cron line never fires: no date matches it. Correct spec.cron, for example to `0 2 * * *`.",
         )
     if facts.suspended:
-        return Verdict(Standing.READY, "Suspended", "Suspended: no backups are made until spec.suspend is false.")
+        return Verdict(Readiness.READY, "Suspended", "Suspended: no backups are made until spec.suspend is false.")
     if facts.missing is not None:
         return Verdict(
-            Standing.WORKING if facts.missing < CLUSTER_WITHIN else Standing.STALLED,
+            Readiness.WORKING if facts.missing < CLUSTER_WITHIN else Readiness.STALLED,
             "MissingCluster",
             f"There is no DatabaseCluster {facts.cluster} in this namespace, so no backups are made. Create it, "
             "correct spec.cluster, or delete the schedule.",
@@ -182,8 +182,8 @@ def _verdict(facts: ScheduleFacts, runs: list[Run], next_run: datetime | None) -
     finished = [run for run in runs if run.phase is not RunPhase.ACTIVE]
     if finished and finished[-1].phase is RunPhase.FAILED:
         return Verdict(
-            Standing.READY,
+            Readiness.READY,
             "LastBackupFailed",
             f"Backup {finished[-1].name} failed: {finished[-1].message or 'see its conditions'}; {when}.",
         )
-    return Verdict(Standing.READY, "Scheduled", f"{when[0].upper()}{when[1:]}.")
+    return Verdict(Readiness.READY, "Scheduled", f"{when[0].upper()}{when[1:]}.")

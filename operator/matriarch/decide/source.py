@@ -14,7 +14,7 @@ from matriarch.postgres.timeline import Switch, WalPosition, follows
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class SourceStatus:
     """The server's own word. `line` is the line of its timeline, empty on timeline 1."""
 
     system_identifier: str
@@ -23,7 +23,7 @@ class Source:
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class SourceDecision:
     kind: Literal["attach", "rewind", "wait"]
     why: str = ""
 
@@ -64,7 +64,7 @@ def _left_out(end: WalPosition) -> str:
     )
 
 
-def verdict(position: WalPosition, lease: LeaseState, source: Source, system_identifier: str) -> Verdict:
+def verdict(position: WalPosition, lease: LeaseState, source: SourceStatus, system_identifier: str) -> SourceDecision:
     """`position` is the end of the WAL here, `system_identifier` that of the data here.
 
     A primary sends its WAL here before its own voters have it, so after a failover of the source this copy may hold
@@ -72,17 +72,17 @@ def verdict(position: WalPosition, lease: LeaseState, source: Source, system_ide
     primary never goes by itself.
     """
     if source.system_identifier != system_identifier:
-        return Verdict(
+        return SourceDecision(
             "wait",
             f"the source is database system {source.system_identifier}, and this cluster is a copy of"
             f" {system_identifier}: correct replica.source, or make a new cluster for it",
         )
     if lost := unsaved(position, lease.site, source.timeline, source.line):
-        return Verdict("wait", lost)
+        return SourceDecision("wait", lost)
     if follows(position, source.timeline, source.line):
-        return Verdict("attach")
+        return SourceDecision("attach")
     if source.timeline < position.timeline:
-        return Verdict(
+        return SourceDecision(
             "wait",
             f"the source is on timeline {source.timeline} and this copy on {position.timeline} already: it is an older"
             " server, or not promoted yet",
@@ -93,5 +93,7 @@ def verdict(position: WalPosition, lease: LeaseState, source: Source, system_ide
         end = tokens.decode(demoted).position
         had = follows(end, lease.timeline, lease.lineage)
         if had and not follows(end, source.timeline, source.line):
-            return Verdict("wait", _left_out(end))
-    return Verdict("rewind", f"the source is on timeline {source.timeline}, which left the WAL here before its end")
+            return SourceDecision("wait", _left_out(end))
+    return SourceDecision(
+        "rewind", f"the source is on timeline {source.timeline}, which left the WAL here before its end"
+    )

@@ -19,7 +19,7 @@ from matriarch.postgres.preload import Door
 
 SECOND = 1_000_000_000
 
-AFTER_MOVE = 3 * ROUND
+CLOSE_AFTER_MOVE = 3 * ROUND
 
 AFTER_SILENCE = 60 * SECOND
 """How long kube-proxy's watch may be dead or resting after the API server was away: client-go finds a dead connection
@@ -27,7 +27,7 @@ after 45 s (30 s of silence, 15 s for a ping), and rests for up to 60 s between 
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Facts:
+class StandbyAccessFacts:
     """Boot-time instants in nanoseconds; 0: never."""
 
     now: int
@@ -41,7 +41,7 @@ class Facts:
     """When the API server last did not answer."""
 
 
-def door(f: Facts) -> Door:
+def door(f: StandbyAccessFacts) -> Door:
     """What becomes of clients that come now."""
     if f.now < f.clients_expected_until:
         return "waits"
@@ -49,6 +49,6 @@ def door(f: Facts) -> Door:
         return "refuses"
     led = max(f.led_here, f.clients_expected_until)  # who still waits when no switchover came is refused first
     unsure = f.api_away and f.api_away > led - AFTER_SILENCE
-    if led and f.now < led + (AFTER_SILENCE if unsure else AFTER_MOVE):
+    if led and f.now < led + (AFTER_SILENCE if unsure else CLOSE_AFTER_MOVE):
         return "refuses"
     return "open"

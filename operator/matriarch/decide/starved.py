@@ -17,7 +17,7 @@ RENEWED_WITHIN = 30 * SECOND
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class StallFacts:
     """One look of a standby. Instants are boot-time ns."""
 
     now: int
@@ -27,7 +27,7 @@ class Seen:
     has_readers: bool  # and readers to this instance
 
 
-def since(before: int, s: Seen) -> int:
+def since(before: int, s: StallFacts) -> int:
     """Since when this standby is left out, 0 where it is not. `before`: the same at the last look."""
     left_out = s.waits and s.holder_serves and not s.has_readers and s.now - s.renewed <= RENEWED_WITHIN
     return (before or s.now) if left_out else 0

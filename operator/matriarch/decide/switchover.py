@@ -13,8 +13,8 @@ from datetime import datetime, timedelta
 
 from matriarch.decide.actions import Action, Announce, BeginSwitchover
 from matriarch.decide.election import DEFAULT_PRIORITY, REPLAYED_ALIKE
-from matriarch.decide.facts import Facts, Memory, Switchover
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.facts import ClusterSnapshot, SavedState, Switchover
+from matriarch.decide.verdict import Readiness, Verdict
 
 GIVE_UP = timedelta(seconds=60)
 """A switchover takes under a second; the holder aborts by itself. This is for a holder that died over it."""
@@ -33,7 +33,7 @@ BY_SPEC = "spec.primary"
 """The cause of a switchover that the spec requested. It is stored in the status and compared: do not reword it."""
 
 
-def remember(facts: Facts, now: datetime) -> Memory:
+def remember(facts: ClusterSnapshot, now: datetime) -> SavedState:
     """The memory brought up to date with what is seen now."""
     memory = facts.memory
     lease = facts.lease
@@ -58,7 +58,7 @@ def remember(facts: Facts, now: datetime) -> Memory:
     return memory
 
 
-def _progress(facts: Facts, running: Switchover, now: datetime) -> Switchover:
+def _progress(facts: ClusterSnapshot, running: Switchover, now: datetime) -> Switchover:
     heir = facts.get(running.to)
     waits = heir is not None and heir.agent is not None and bool(heir.agent.outdated)  # it held the Lease all along
     if facts.holder == running.to and facts.returned is None and not waits:
@@ -76,7 +76,7 @@ def _progress(facts: Facts, running: Switchover, now: datetime) -> Switchover:
     return running
 
 
-def news(before: Memory, after: Memory) -> list[Action]:
+def news(before: SavedState, after: SavedState) -> list[Action]:
     """Events about what changed since the last look."""
     found: list[Action] = []
     if after.failed_over != before.failed_over:
@@ -88,18 +88,18 @@ def news(before: Memory, after: Memory) -> list[Action]:
     return found
 
 
-def begun(memory: Memory, action: BeginSwitchover, now: datetime) -> Memory:
+def begun(memory: SavedState, action: BeginSwitchover, now: datetime) -> SavedState:
     """Written down as running; `execute` corrects it when the holder refuses."""
     return replace(memory, switchover=Switchover(action.to, "running", now, action.why))
 
 
-def too_soon(memory: Memory, now: datetime) -> bool:
+def too_soon(memory: SavedState, now: datetime) -> bool:
     """The last attempt failed a moment ago."""
     last = memory.switchover
     return last is not None and last.state == "aborted" and now - (last.finished or last.started) < PAUSE
 
 
-def paused(memory: Memory, note: Verdict, now: datetime) -> Verdict:
+def paused(memory: SavedState, note: Verdict, now: datetime) -> Verdict:
     """`note`, and why nothing is done about it now."""
     last = memory.switchover
     if last is None or not too_soon(memory, now):
@@ -108,7 +108,7 @@ def paused(memory: Memory, note: Verdict, now: datetime) -> Verdict:
     return Verdict(note.standing, note.reason, f"{note.message} {failed}")
 
 
-def best_target(facts: Facts, *, among: frozenset[str]) -> str | None:
+def best_target(facts: ClusterSnapshot, *, among: frozenset[str]) -> str | None:
     """The streaming voter that is wanted most: one that has nearly replayed what it holds, then priority, then least
     lag, then lowest number. Where all replay late it is the holder that refuses, and says so."""
     holder = facts.get(facts.holder) if facts.holder else None
@@ -125,7 +125,9 @@ def best_target(facts: Facts, *, among: frozenset[str]) -> str | None:
     )
 
 
-def asked_for(facts: Facts, memory: Memory, now: datetime) -> tuple[list[Action], Memory, Verdict | None]:
+def asked_for(
+    facts: ClusterSnapshot, memory: SavedState, now: datetime
+) -> tuple[list[Action], SavedState, Verdict | None]:
     """What the user asked for: the annotation first, then spec.primary."""
     if facts.wish.request is not None and facts.wish.request != memory.request_handled:
         return _by_annotation(facts, memory, facts.wish.request, now)
@@ -134,8 +136,8 @@ def asked_for(facts: Facts, memory: Memory, now: datetime) -> tuple[list[Action]
         return [], memory, None
     problem = _obstacle(facts, wanted)
     if problem is not None:
-        return [], memory, Verdict(Standing.WORKING, "SwitchoverPending", f"spec.primary is {wanted}: {problem}")
-    note = Verdict(Standing.WORKING, "SwitchingOver", f"Switching over to {wanted}, which spec.primary names.")
+        return [], memory, Verdict(Readiness.WORKING, "SwitchoverPending", f"spec.primary is {wanted}: {problem}")
+    note = Verdict(Readiness.WORKING, "SwitchingOver", f"Switching over to {wanted}, which spec.primary names.")
     if too_soon(memory, now):
         return [], memory, paused(memory, note, now)
     assert facts.holder is not None
@@ -144,8 +146,8 @@ def asked_for(facts: Facts, memory: Memory, now: datetime) -> tuple[list[Action]
 
 
 def _by_annotation(
-    facts: Facts, memory: Memory, request: str, now: datetime
-) -> tuple[list[Action], Memory, Verdict | None]:
+    facts: ClusterSnapshot, memory: SavedState, request: str, now: datetime
+) -> tuple[list[Action], SavedState, Verdict | None]:
     target = request.partition("@")[0].strip()
     memory = replace(memory, request_handled=request)
     if target == facts.holder:
@@ -158,11 +160,11 @@ def _by_annotation(
         return list(event), replace(memory, switchover=refused), None
     assert facts.holder is not None
     action = BeginSwitchover(facts.holder, target, "annotation")
-    note = Verdict(Standing.WORKING, "SwitchingOver", f"Switching over to {target}, as the annotation asks.")
+    note = Verdict(Readiness.WORKING, "SwitchingOver", f"Switching over to {target}, as the annotation asks.")
     return [action], begun(memory, action, now), note
 
 
-def _obstacle(facts: Facts, target: str) -> str | None:
+def _obstacle(facts: ClusterSnapshot, target: str) -> str | None:
     """Why `target` cannot take over now, as half a sentence that says what to do."""
     if target not in facts.wish.instances:
         return f"{target} is not one of {', '.join(facts.wish.instances)}; name one of them."

@@ -10,8 +10,8 @@ from dataclasses import replace
 
 from matriarch.decide.actions import Action, CreateClaim, CreatePod, DeletePod, Plan
 from matriarch.decide.certificates import CertificatePlan
-from matriarch.decide.facts import Facts, Ref
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.facts import ClusterSnapshot, Ref
+from matriarch.decide.verdict import Readiness, Verdict
 
 WAITING = frozenset(
     {
@@ -28,18 +28,18 @@ WAITING = frozenset(
 """Reasons that may be there for what is missing. Others are more urgent, and get the sentence added."""
 
 
-def runs(facts: Facts) -> bool:
+def runs(facts: ClusterSnapshot) -> bool:
     """This very resource had a primary, or has Pods. Data that a former one left does not make it run."""
     return bool(facts.memory.system_identifier) or any(i.pod is not None for i in facts.instances)
 
 
-def refused(facts: Facts) -> Plan:
+def refused(facts: ClusterSnapshot) -> Plan:
     """Nothing is made. The memory stays as it is, or a former resource's data would look like a cluster that runs."""
-    verdict = Verdict(Standing.STALLED, "NameTaken", _sentence(facts, "nothing is made"))
+    verdict = Verdict(Readiness.STALLED, "NameTaken", _sentence(facts, "nothing is made"))
     return Plan((), verdict, facts.memory, facts.wish.health_interval)
 
 
-def without(facts: Facts) -> Facts:
+def without(facts: ClusterSnapshot) -> ClusterSnapshot:
     """The facts of a cluster that runs, without the wish for what is taken.
 
     A Lease that says nothing of us where ours was is a damaged one: without it nobody can be elected.
@@ -58,7 +58,7 @@ def without(facts: Facts) -> Facts:
     )
 
 
-def spared(plan: Plan, facts: Facts) -> Plan:
+def spared(plan: Plan, facts: ClusterSnapshot) -> Plan:
     """The plan without what cannot be, and with a word about it."""
     if not facts.taken:
         return plan
@@ -75,8 +75,8 @@ def spared(plan: Plan, facts: Facts) -> Plan:
 
     actions = tuple(a for a in plan.actions if possible(a))
     said, verdict = _sentence(facts, "the cluster goes on without"), plan.verdict
-    if verdict.standing is Standing.READY or verdict.reason in WAITING:
-        verdict = Verdict(Standing.STALLED, "NameTaken", said)
+    if verdict.standing is Readiness.READY or verdict.reason in WAITING:
+        verdict = Verdict(Readiness.STALLED, "NameTaken", said)
     else:
         verdict = replace(verdict, message=f"{verdict.message} {said}")
     return replace(
@@ -84,7 +84,7 @@ def spared(plan: Plan, facts: Facts) -> Plan:
     )
 
 
-def _sentence(facts: Facts, outcome: str) -> str:
+def _sentence(facts: ClusterSnapshot, outcome: str) -> str:
     """Which objects, why that matters, and what to do."""
     cluster, taken = facts.wish.cluster, [f"{kind} {name}" for kind, name in facts.taken]
     several = len(taken) > 1
@@ -98,7 +98,7 @@ def _sentence(facts: Facts, outcome: str) -> str:
     return f"{listed} {whose} to cluster {cluster}, so {outcome}: {', or '.join(ways)}."
 
 
-def _may_be_handed_over(ref: Ref, facts: Facts) -> bool:
+def _may_be_handed_over(ref: Ref, facts: ClusterSnapshot) -> bool:
     """A Secret whose content is kept; a volume that was brought back to a cluster that had one."""
     if ref.kind == "Secret":
         return not ref.name.endswith("-tls")

@@ -21,7 +21,7 @@ SILENCE = 15 * SECOND
 
 
 @dataclass(frozen=True, slots=True)
-class Other:
+class OtherInstance:
     """Another instance that answers. `position`: where its WAL ends, None while its PostgreSQL does not run."""
 
     member: Member
@@ -32,7 +32,7 @@ class Other:
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class TakeoverFacts:
     """`epoch` is the request's. `silent`: for how many ns there was no sign of the holder here. `unable`: why this
     instance could not lead; empty when it can."""
 
@@ -41,12 +41,12 @@ class Facts:
     lease: LeaseState
     position: WalPosition
     silent: int
-    others: Sequence[Other] = ()
+    others: Sequence[OtherInstance] = ()
     unable: str = ""
     outdated: bool = False  # this is the holder, whose volume was put back
 
 
-def refusal(f: Facts) -> str:
+def refusal(f: TakeoverFacts) -> str:
     """Why `f.me` must not take over now; empty when it may."""
     lease = f.lease
     if lease.epoch != f.epoch:
@@ -60,7 +60,7 @@ def refusal(f: Facts) -> str:
     return ("" if lease.holder == f.me else _alive(f, lease.holder)) or _better(f)
 
 
-def _alive(f: Facts, holder: Member) -> str:
+def _alive(f: TakeoverFacts, holder: Member) -> str:
     """A sign of the holder, by whomever."""
     if any(o.member == holder and not o.outdated for o in f.others):
         return f"{holder.instance} answers, with its data: see to it, or delete its volume if that is beyond repair"
@@ -74,7 +74,7 @@ def _alive(f: Facts, holder: Member) -> str:
     return ""
 
 
-def _better(f: Facts) -> str:
+def _better(f: TakeoverFacts) -> str:
     """Another that would lose less."""
     for o in f.others:
         if o.holds_data and o.position is None:

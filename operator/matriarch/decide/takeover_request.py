@@ -9,7 +9,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from matriarch.decide.actions import Action, Announce, TakeOver
-from matriarch.decide.facts import Facts, Memory, Switchover
+from matriarch.decide.facts import ClusterSnapshot, SavedState, Switchover
 from matriarch.decide.member import Member
 
 WHY = "forced takeover"
@@ -22,7 +22,7 @@ def parse(request: str) -> tuple[str, int]:
     return instance.strip(), int(epoch) if epoch.strip().isdecimal() else 0
 
 
-def asked_for(facts: Facts, memory: Memory, now: datetime) -> tuple[list[Action], Memory]:
+def asked_for(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> tuple[list[Action], SavedState]:
     """What the annotation asks for. Looked at once: one that was refused does not act on a later day."""
     request = facts.wish.takeover
     if request == memory.takeover_handled or facts.lease is None:
@@ -41,7 +41,7 @@ def asked_for(facts: Facts, memory: Memory, now: datetime) -> tuple[list[Action]
     return [TakeOver(to, epoch)], replace(memory, switchover=Switchover(to, "running", now, WHY))
 
 
-def _leads(facts: Facts, to: str) -> bool:
+def _leads(facts: ClusterSnapshot, to: str) -> bool:
     """Whether the Lease names this very volume, as it was: another one of the same instance may take its place."""
     found = facts.get(to)
     assert facts.lease is not None
@@ -50,7 +50,7 @@ def _leads(facts: Facts, to: str) -> bool:
     return facts.lease.holder == Member(to, found.agent.incarnation)
 
 
-def _obstacle(facts: Facts, to: str, epoch: int) -> str:
+def _obstacle(facts: ClusterSnapshot, to: str, epoch: int) -> str:
     """What is plain from here; the instance itself looks closer."""
     assert facts.lease is not None
     if not epoch:

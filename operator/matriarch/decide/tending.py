@@ -36,7 +36,7 @@ class LastRun:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TendingFacts:
+class MaintenanceFacts:
     """One store of one cluster."""
 
     now: datetime
@@ -50,7 +50,7 @@ class TendingFacts:
     last: LastRun | None = None
 
 
-def due(facts: TendingFacts) -> bool:
+def due(facts: MaintenanceFacts) -> bool:
     """Whether a Job is to be made now."""
     last = facts.last
     if last is None:

@@ -42,28 +42,28 @@ from matriarch.decide.actions import (
 )
 from matriarch.decide.assessment import STARTING_FOR, assess, describe
 from matriarch.decide.disruption import one_disruption
-from matriarch.decide.facts import Facts, Instance, Memory, Wish
+from matriarch.decide.facts import ClusterSnapshot, DesiredCluster, Instance, SavedState
 from matriarch.decide.lease import LeaseState
-from matriarch.decide.lost import Mended, is_behind, mend
-from matriarch.decide.verdict import Standing, Verdict
+from matriarch.decide.lost import RecoveredLease, is_behind, mend
+from matriarch.decide.verdict import Readiness, Verdict
 
 SOON = 1.0  # seconds until the next look while something is under way that no event will tell
 
 
-def decide(facts: Facts, now: datetime) -> Plan:
+def decide(facts: ClusterSnapshot, now: datetime) -> Plan:
     """The next steps. Carrying out any prefix of them and deciding again leads to the same end."""
     plan, verdict = _beside_others(facts, now), None
     if facts.rejected:
         wrong = "; ".join(facts.rejected)
         wrong += "" if wrong.endswith((".", "?")) else "."
         said = f"{wrong} Until that is corrected, the cluster is kept by the spec of before."
-        verdict = Verdict(Standing.STALLED, "InvalidSpec", said)
-        if plan.verdict.standing is not Standing.READY and plan.verdict.reason not in taken.WAITING:  # more urgent
+        verdict = Verdict(Readiness.STALLED, "InvalidSpec", said)
+        if plan.verdict.standing is not Readiness.READY and plan.verdict.reason not in taken.WAITING:  # more urgent
             verdict = replace(plan.verdict, message=f"{plan.verdict.message} spec: {said}")
     return plan if verdict is None else replace(plan, verdict=verdict)
 
 
-def _beside_others(facts: Facts, now: datetime) -> Plan:
+def _beside_others(facts: ClusterSnapshot, now: datetime) -> Plan:
     """Objects that belong to somebody else are left alone, although their names are wanted."""
     if not facts.taken:
         return _decide(facts, now)
@@ -73,7 +73,7 @@ def _beside_others(facts: Facts, now: datetime) -> Plan:
     return taken.spared(_decide(facts, now), facts)
 
 
-def _decide(facts: Facts, now: datetime) -> Plan:
+def _decide(facts: ClusterSnapshot, now: datetime) -> Plan:
     """What a deletion means is noted first, also where all else stands still: that may be why somebody deletes."""
     plan = _steps(facts, now)
     if facts.policy_noted or facts.lease is None or facts.erasing:
@@ -81,7 +81,7 @@ def _decide(facts: Facts, now: datetime) -> Plan:
     return replace(plan, actions=(NotePolicy(), *plan.actions))
 
 
-def _steps(facts: Facts, now: datetime) -> Plan:
+def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
     if facts.lease_problem or _lease_is_missing(facts) or is_behind(facts.lease, facts.instances):
         return _without_lease(facts, now)
     memory = switchover.remember(facts, now)
@@ -111,20 +111,20 @@ def _steps(facts: Facts, now: datetime) -> Plan:
     actions += disruption
     verdict = upgrade.told(facts, replica_cluster.assess(facts) or assess(facts, memory, note, now))
     memory = upgrade.remember(facts, memory, verdict)
-    if verdict.standing is Standing.READY and not actions:
+    if verdict.standing is Readiness.READY and not actions:
         return Plan((), verdict, memory, facts.wish.health_interval)
-    again = SOON if verdict.standing is Standing.WORKING else SOON * 2
+    again = SOON if verdict.standing is Readiness.WORKING else SOON * 2
     return Plan(tuple(actions), verdict, memory, again if actions else _later(facts, memory, now, again))
 
 
-def _later(facts: Facts, memory: Memory, now: datetime, soonest: float) -> float:
+def _later(facts: ClusterSnapshot, memory: SavedState, now: datetime, soonest: float) -> float:
     """Seconds until the next look where nothing is to be done: a sixtieth of the time that it lasts already, for a node
     may be away for days, and each look is at everything. What happens to a Pod is told at once."""
     lasts = (now - memory.not_ready_since).total_seconds() if memory.not_ready_since is not None else 0.0
     return max(soonest, min(lasts / 60, facts.wish.health_interval))
 
 
-def _held(facts: Facts, memory: Memory, actions: list[Action]) -> Plan:
+def _held(facts: ClusterSnapshot, memory: SavedState, actions: list[Action]) -> Plan:
     """Only the volume that the Restore fills is made, and nothing is started on it."""
     first = facts.lease.bootstrap if facts.lease is not None else bootstrap(facts.wish)
     found = facts.get(first)
@@ -136,14 +136,14 @@ def _held(facts: Facts, memory: Memory, actions: list[Action]) -> Plan:
             f"{facts.restore_problem} So no instance of this cluster is started, and none ever had data: delete this "
             "resource and that Restore, the volume goes with them, and make a new Restore."
         )
-        verdict = Verdict(Standing.STALLED, "RestoreFailed", message)
+        verdict = Verdict(Readiness.STALLED, "RestoreFailed", message)
     else:
         message = f"Restore {name} brings the data to the volume of {first}; instances start when it is there."
-        verdict = Verdict(Standing.WORKING, "Restoring", message)
+        verdict = Verdict(Readiness.WORKING, "Restoring", message)
     return Plan(tuple(actions), verdict, memory, SOON if actions else facts.wish.health_interval)
 
 
-def _suspended(facts: Facts, memory: Memory, news: Iterable[Action]) -> Plan:
+def _suspended(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]) -> Plan:
     """Every Pod goes, the primary's first: its voters keep the fence away while it stops in order."""
     if (last := doomed.verdict(facts)) is not None:  # the Restore says that they do not stop, and nothing is lost
         return Plan(tuple(news), last, memory, SOON * 2)
@@ -156,10 +156,10 @@ def _suspended(facts: Facts, memory: Memory, news: Iterable[Action]) -> Plan:
         if i.pod is not None and not i.pod.terminating
     ]
     message = f"Restore {name} prepares the data that is to replace this cluster's; no instance runs meanwhile."
-    return Plan(tuple(actions), Verdict(Standing.WORKING, "Restoring", message), memory, SOON)
+    return Plan(tuple(actions), Verdict(Readiness.WORKING, "Restoring", message), memory, SOON)
 
 
-def _restored(facts: Facts, lease: LeaseState, memory: Memory, actions: list[Action]) -> Plan:
+def _restored(facts: ClusterSnapshot, lease: LeaseState, memory: SavedState, actions: list[Action]) -> Plan:
     """What a Restore brought counts, and its instance has not said yet that it runs on it. Nobody else leads."""
     first = facts.get(lease.bootstrap)
     if first is None or first.claim is None or first.claim.terminating:
@@ -168,45 +168,45 @@ def _restored(facts: Facts, lease: LeaseState, memory: Memory, actions: list[Act
             "on it. The other volumes have the data of before: make a new Restore in place, with "
             "inPlace.skipSafetyBackup."
         )
-        verdict = Verdict(Standing.STALLED, "RestoredDataMissing", message)
+        verdict = Verdict(Readiness.STALLED, "RestoredDataMissing", message)
         return Plan(tuple(actions), verdict, memory, facts.wish.health_interval)
     actions += _volumes_and_pods(facts)
     message = f"{first.name} starts on the data that a Restore brought: {describe(first)}. The others follow it then."
-    return Plan(tuple(actions), Verdict(Standing.WORKING, "StartingRestored", message), memory, SOON)
+    return Plan(tuple(actions), Verdict(Readiness.WORKING, "StartingRestored", message), memory, SOON)
 
 
-def _given_up(facts: Facts, memory: Memory, news: Iterable[Action]) -> Plan:
+def _given_up(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]) -> Plan:
     """The hold is taken back."""
     assert facts.lease is not None
     assert facts.lease.filling is not None
     message = f"{facts.restore_problem} Nothing was replaced: {facts.wish.cluster} goes on with the data that it had."
     actions = (*news, Resume(facts.lease.filling.restore), Announce("RestoreGivenUp", message, warning=True))
-    return Plan(actions, Verdict(Standing.WORKING, "RestoreGivenUp", message), memory, SOON)
+    return Plan(actions, Verdict(Readiness.WORKING, "RestoreGivenUp", message), memory, SOON)
 
 
-def _blocked(facts: Facts) -> Verdict | None:
+def _blocked(facts: ClusterSnapshot) -> Verdict | None:
     """Reasons to change nothing at all."""
     if facts.refusals:
-        return Verdict(Standing.STALLED, "InvalidSpec", "; ".join(facts.refusals))
+        return Verdict(Readiness.STALLED, "InvalidSpec", "; ".join(facts.refusals))
     if facts.follows and not facts.wish.source:
         return Verdict(
-            Standing.STALLED,
+            Readiness.STALLED,
             "InvalidSpec",
             "This is a replica cluster, and spec.replica is gone: put it back. To end following, set replica.enabled:"
             " false with a promotionToken.",
         )
     if facts.certificates.broken:
-        return Verdict(Standing.STALLED, "CertificatesUnreadable", f"{facts.certificates.broken}: restore it")
+        return Verdict(Readiness.STALLED, "CertificatesUnreadable", f"{facts.certificates.broken}: restore it")
     return _data_gone(facts) if not facts.erasing else None
 
 
-def _lease_is_missing(facts: Facts) -> bool:
+def _lease_is_missing(facts: ClusterSnapshot) -> bool:
     """There is none, and something shows that data existed: then nothing is initialised."""
     shown = any(i.claim is not None for i in facts.instances) or bool(facts.memory.system_identifier)
     return facts.lease is None and not facts.lease_problem and shown
 
 
-def _without_lease(facts: Facts, now: datetime) -> Plan:
+def _without_lease(facts: ClusterSnapshot, now: datetime) -> Plan:
     """Written again from the members' copies where that is certain. Until then all that helps is that they run."""
     cluster = facts.wish.cluster
     if facts.lease_problem:
@@ -216,30 +216,30 @@ def _without_lease(facts: Facts, now: datetime) -> Plan:
     else:
         reason, what = "LeaseRolledBack", f"The Lease {cluster} was restored from an older copy"
     found = mend(facts.lease, facts.instances)
-    if isinstance(found, Mended):
+    if isinstance(found, RecoveredLease):
         message = f"{what}; it is written again as {found.source} knows it."
         actions = (RestoreLease(found.state), Announce(reason, message, warning=True))
-        return Plan(actions, Verdict(Standing.WORKING, reason, message), facts.memory, SOON)
+        return Plan(actions, Verdict(Readiness.WORKING, reason, message), facts.memory, SOON)
     claims = [i for i in facts.instances if i.claim is not None]
     if not claims:
         message = (
             f"{what}, and there are no volumes, but the status knows database {facts.memory.system_identifier}, so "
             "nothing is initialised. Restore a backup into a new cluster, or delete this resource to begin anew."
         )
-        return Plan((), Verdict(Standing.STALLED, reason, message), facts.memory, facts.wish.health_interval)
+        return Plan((), Verdict(Readiness.STALLED, reason, message), facts.memory, facts.wish.health_interval)
     message = (
         f"{what}, so nobody can be elected and nothing is initialised. It is not written again: {found.why}. "
         "Bring back what is missing, restore the Lease from a newer backup of etcd, or delete the volumes (and the "
         "resource) to begin with an empty database."
     )
     since = now - facts.memory.not_ready_since if facts.memory.not_ready_since is not None else timedelta(0)
-    standing = Standing.STALLED if since >= STARTING_FOR else Standing.WORKING
+    standing = Readiness.STALLED if since >= STARTING_FOR else Readiness.WORKING
     pods = [CreatePod(i.name) for i in claims if i.pod is None and i.claim is not None and not i.claim.terminating]
     told = () if facts.refusals or facts.certificates.broken else (*_children(facts), *pods)
     return Plan(tuple(told), Verdict(standing, reason, message), facts.memory, SOON)
 
 
-def _data_gone(facts: Facts) -> Verdict | None:
+def _data_gone(facts: ClusterSnapshot) -> Verdict | None:
     """The Lease names members, and not one of their volumes is left: empty ones would only wait for ever."""
     lease = facts.lease
     if lease is None or lease.epoch == 0 or lease.holder is None or facts.follows:
@@ -249,7 +249,7 @@ def _data_gone(facts: Facts) -> Verdict | None:
     if any(i.claim is not None for i in facts.instances if i.name in named or lease.mode == "alone"):
         return None
     return Verdict(
-        Standing.STALLED,
+        Readiness.STALLED,
         "DataMissing",
         f"The Lease {facts.wish.cluster} says that {', '.join(named)} hold database {lease.system_identifier}, "
         "but none of their volumes exists. Bring a volume back, or restore a backup into a new cluster; "
@@ -257,28 +257,28 @@ def _data_gone(facts: Facts) -> Verdict | None:
     )
 
 
-def _after_erasure(facts: Facts, memory: Memory) -> Plan:
+def _after_erasure(facts: ClusterSnapshot, memory: SavedState) -> Plan:
     """The resource came back while its data was being deleted on request."""
     claims = [i.claim for i in facts.instances if i.claim is not None]
     memory = replace(memory, system_identifier="", holder=None)
     if any(not c.terminating for c in claims):
-        verdict = Verdict(Standing.WORKING, "Adopting", "Taking over the volumes that are still there.")
+        verdict = Verdict(Readiness.WORKING, "Adopting", "Taking over the volumes that are still there.")
         return Plan((ForgetErasure(),), verdict, memory, SOON)
     if claims:
-        verdict = Verdict(Standing.WORKING, "Erasing", "Waiting until the former volumes are deleted.")
+        verdict = Verdict(Readiness.WORKING, "Erasing", "Waiting until the former volumes are deleted.")
         return Plan((), verdict, memory, SOON)
-    verdict = Verdict(Standing.WORKING, "Creating", "The former data is deleted; a new cluster begins.")
+    verdict = Verdict(Readiness.WORKING, "Creating", "The former data is deleted; a new cluster begins.")
     return Plan((FinishErasure(),), verdict, memory, 0.1)
 
 
-def bootstrap(wish: Wish) -> str:
+def bootstrap(wish: DesiredCluster) -> str:
     """Who may run initdb: the wanted primary, if it is one of the instances."""
     if wish.primary is not None and wish.primary in wish.instances:
         return wish.primary
     return next((i for i in wish.instances if i not in wish.nonvoting), wish.instances[0])
 
 
-def _children(facts: Facts) -> list[Action]:
+def _children(facts: ClusterSnapshot) -> list[Action]:
     plan = facts.certificates
     actions: list[Action] = [Label(ref) for ref in facts.unlabelled]
     if plan.authority or plan.issue or plan.refresh:
@@ -301,7 +301,7 @@ def _children(facts: Facts) -> list[Action]:
     return actions
 
 
-def _must_run(facts: Facts, instance: Instance) -> bool:
+def _must_run(facts: ClusterSnapshot, instance: Instance) -> bool:
     """Wanted, or still needed: what leaves must be up to hand over what it holds, to follow while it is kept, and to
     say whether it keeps data that a Restore in place replaced."""
     if instance.name in facts.wish.instances:
@@ -311,7 +311,7 @@ def _must_run(facts: Facts, instance: Instance) -> bool:
     return facts.lease.names_instance(instance.name) or facts.short_of_copies or bool(facts.lease.replaced)
 
 
-def _volumes_and_pods(facts: Facts) -> list[Action]:
+def _volumes_and_pods(facts: ClusterSnapshot) -> list[Action]:
     claims: list[Action] = []
     pods: list[Action] = []
     larger: list[Action] = []  # last: a class that does not let volumes grow must not hold up the rest
@@ -337,7 +337,7 @@ def _volumes_and_pods(facts: Facts) -> list[Action]:
     return [*claims, *pods, *larger]
 
 
-def _leaving(facts: Facts) -> list[Action]:
+def _leaving(facts: ClusterSnapshot) -> list[Action]:
     """Scale down: mark, wait for the holder to let go, then the Pod, then the volume."""
     lease = facts.lease
     if lease is None or doomed.verdict(facts) is not None:

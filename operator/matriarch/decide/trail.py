@@ -31,7 +31,7 @@ def carries(timeline: int, end: int, newest: int, line: Iterable[Switch]) -> boo
 
 
 @dataclass(frozen=True, slots=True)
-class Rest:
+class FollowerProgress:
     """`streams`: the source sends by itself. `ended`: seconds since the store said that it has no more, after all that
     it had was replayed; None while it gives. `failing`: since it can't be read. `asked`: since the promotion was asked
     for. `refusal`: what keeps it from being read until a person corrects it. `left`: its line left the WAL here before
@@ -45,7 +45,7 @@ class Rest:
     left: bool = False
 
 
-def rest(f: Rest) -> str:
+def rest(f: FollowerProgress) -> str:
     """Why a forced promotion waits for the archive; empty when it need not."""
     if f.streams or (f.ended is not None and f.ended < f.asked):
         return ""

@@ -106,12 +106,12 @@ EVENTS: Mapping[str, Event] = {
 }
 
 
-class Illegal(ValueError):  # noqa: N818 - reads as the finding it is
+class IllegalTransition(ValueError):  # noqa: N818 - reads as the finding it is
     """No rule allows this transition."""
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class LeaseSnapshot:
     """What the protocol's rules look at in a Lease. Members by their text form; empty: nobody."""
 
     epoch: int
@@ -127,7 +127,7 @@ class Seen:
     forced: int = 0  # the epoch of the newest takeover, where that was forced
 
     @classmethod
-    def of(cls, state: LeaseState) -> Seen:
+    def of(cls, state: LeaseState) -> LeaseSnapshot:
         return cls(
             state.epoch,
             str(state.holder or ""),
@@ -143,118 +143,118 @@ class Seen:
         )
 
 
-def lease_event(before: Seen, after: Seen) -> str:
+def lease_event(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
     """Which transition leads from one state of the Lease to the next.
 
     Raises:
         Illegal: none does.
     """
     if after.epoch < before.epoch:
-        raise Illegal(f"epoch {before.epoch} goes back to {after.epoch} (I1)")
+        raise IllegalTransition(f"epoch {before.epoch} goes back to {after.epoch} (I1)")
     if after.claimed < before.claimed:
-        raise Illegal(f"the claimed timeline goes back from {before.claimed} to {after.claimed} (I6)")
+        raise IllegalTransition(f"the claimed timeline goes back from {before.claimed} to {after.claimed} (I6)")
     if after.mode == "quorum" and not 1 <= after.k <= len(after.voters):
-        raise Illegal(f"k {after.k} of {len(after.voters)} voters")
+        raise IllegalTransition(f"k {after.k} of {len(after.voters)} voters")
     if after.mode == "alone" and (after.voters or after.k):
-        raise Illegal("alone has no voters")
+        raise IllegalTransition("alone has no voters")
     if after.mode == "async" and (not after.voters or after.k):
-        raise Illegal("async has candidates, and waits for none")
+        raise IllegalTransition("async has candidates, and waits for none")
     if after.holder and after.holder in after.voters:
-        raise Illegal(f"{after.holder} is holder and voter")
+        raise IllegalTransition(f"{after.holder} is holder and voter")
     if "follow" in (before.mode, after.mode):
         return _of_replica_cluster(before, after)
     if after.epoch > before.epoch:
         return _of_new_epoch(before, after)
     if before.epoch and after.system != before.system:
-        raise Illegal(f"the system changes from {before.system} to {after.system} within an epoch")
+        raise IllegalTransition(f"the system changes from {before.system} to {after.system} within an epoch")
     return _of_same_epoch(before, after)
 
 
-def _of_replica_cluster(before: Seen, after: Seen) -> str:
+def _of_replica_cluster(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
     """Into mode `follow`, within it and out of it."""
     if after.mode == "follow" and (after.voters or after.k or after.heir):
-        raise Illegal("a replica cluster has neither voters nor an heir")
+        raise IllegalTransition("a replica cluster has neither voters nor an heir")
     if before.epoch == 0:
         if before.mode == after.mode and after.epoch in (0, 1):
             return "bootstrap" if after.epoch else "other"
-        raise Illegal(f"epoch 0 of a replica cluster is followed by {after.epoch}, mode {after.mode}")
+        raise IllegalTransition(f"epoch 0 of a replica cluster is followed by {after.epoch}, mode {after.mode}")
     timelines = (before.claimed, before.lineage)
     if after.epoch == before.epoch:
         if after.holder != before.holder:
-            raise Illegal(f"epoch {after.epoch} has two holders, {before.holder} and {after.holder} (I1)")
+            raise IllegalTransition(f"epoch {after.epoch} has two holders, {before.holder} and {after.holder} (I1)")
         if after.mode != before.mode:
-            raise Illegal("a cluster is promoted or demoted within an epoch")
+            raise IllegalTransition("a cluster is promoted or demoted within an epoch")
         return "other" if timelines == (after.claimed, after.lineage) else "line"
     if before.mode == after.mode:
         if timelines != (after.claimed, after.lineage):
-            raise Illegal("another designated primary changes the timelines")
+            raise IllegalTransition("another designated primary changes the timelines")
         return "designate"
     if after.holder != before.holder:
-        raise Illegal("the promotion or demotion of a cluster changes its holder")
+        raise IllegalTransition("the promotion or demotion of a cluster changes its holder")
     if after.mode == "follow":
         if timelines != (after.claimed, after.lineage):
-            raise Illegal("a demotion changes the timelines")
+            raise IllegalTransition("a demotion changes the timelines")
         return "site-demote"
     if after.mode != "alone" or after.claimed == before.claimed:
-        raise Illegal("a replica cluster is promoted alone, and claims a timeline (I6)")
+        raise IllegalTransition("a replica cluster is promoted alone, and claims a timeline (I6)")
     return "site-promote"
 
 
-def _of_new_epoch(before: Seen, after: Seen) -> str:
+def _of_new_epoch(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
     if before.epoch == 0:
         if after.epoch == 1 and after.mode == "alone":
             return "bootstrap"
-        raise Illegal(f"epoch 0 is followed by {after.epoch}, mode {after.mode}")
+        raise IllegalTransition(f"epoch 0 is followed by {after.epoch}, mode {after.mode}")
     if after.heir:
-        raise Illegal("a new epoch has an heir")
+        raise IllegalTransition("a new epoch has an heir")
     if before.system and after.system != before.system:
         if after.mode == "alone":
             return "replace"
-        raise Illegal(f"system {after.system} takes the place of {before.system} in mode {after.mode}")
+        raise IllegalTransition(f"system {after.system} takes the place of {before.system} in mode {after.mode}")
     same_voters = (before.mode, before.voters, before.k) == (after.mode, after.voters, after.k)
     if after.holder == before.holder and after.forced != after.epoch:
         if same_voters and (before.claimed, before.lineage) == (after.claimed, after.lineage):
             return "reclaim"
-        raise Illegal("a reclaim changes the voters or the timelines (L1)")
+        raise IllegalTransition("a reclaim changes the voters or the timelines (L1)")
     if after.claimed == before.claimed:
-        raise Illegal("a new holder claimed no timeline (I6)")
+        raise IllegalTransition("a new holder claimed no timeline (I6)")
     if after.forced == after.epoch:
         if after.mode == "alone":
             return "force"
-        raise Illegal(f"{after.holder} took over by force in mode {after.mode}")
+        raise IllegalTransition(f"{after.holder} took over by force in mode {after.mode}")
     inherits = after.holder == before.heir
     if not inherits and (before.mode == "alone" or after.holder not in before.voters):
-        raise Illegal(f"{after.holder} was no voter of epoch {before.epoch}")
+        raise IllegalTransition(f"{after.holder} was no voter of epoch {before.epoch}")
     successors = tuple(sorted({*before.voters, before.holder} - {after.holder})) if before.mode != "alone" else ()
     if (after.mode, after.voters, after.k) == (before.mode, successors, before.k):
         return "inherit" if inherits else "take-async" if before.mode == "async" else "take"
     if after.mode == "alone" and before.mode == "quorum" and not inherits:
         return "take-alone"
-    raise Illegal("the new voters are not (S + old holder) - winner with the same k (S2)")
+    raise IllegalTransition("the new voters are not (S + old holder) - winner with the same k (S2)")
 
 
-def _of_same_epoch(before: Seen, after: Seen) -> str:
+def _of_same_epoch(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
     if after.holder != before.holder:
-        raise Illegal(f"epoch {after.epoch} has two holders, {before.holder} and {after.holder} (I1)")
+        raise IllegalTransition(f"epoch {after.epoch} has two holders, {before.holder} and {after.holder} (I1)")
     rule = (after.mode, after.voters, after.k)
     if rule != (before.mode, before.voters, before.k):
         if (after.claimed, after.lineage) != (before.claimed, before.lineage) or after.heir:
-            raise Illegal("a change of the voters changes something else")
+            raise IllegalTransition("a change of the voters changes something else")
         return _row(before, after)
     if after.claimed != before.claimed:
         return "claim"
     if after.lineage != before.lineage:
         if after.lineage and max(after.lineage) > after.claimed:
-            raise Illegal("a timeline is real that nobody claimed (I6)")
+            raise IllegalTransition("a timeline is real that nobody claimed (I6)")
         return "history"
     if after.heir != before.heir:
         if after.heir and after.mode != "alone" and after.heir not in after.voters:
-            raise Illegal(f"{after.heir} is heir and no voter")
+            raise IllegalTransition(f"{after.heir} is heir and no voter")
         return "heir"
     return "other"
 
 
-def _row(before: Seen, after: Seen) -> str:
+def _row(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
     """The row of the table of voter changes."""
     if before.mode != after.mode:
         return f"to-{after.mode}"
@@ -263,14 +263,14 @@ def _row(before: Seen, after: Seen) -> str:
         return "raise-k" if after.k > before.k else "lower-k"
     if before.k == after.k and len(old ^ new) == 1:
         return "add" if new > old else "remove"
-    raise Illegal("more than one change of the voters at once (I8)")
+    raise IllegalTransition("more than one change of the voters at once (I8)")
 
 
 # --- the line in the log -------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class LoggedTransition:
     """One transition as a member logs it. `version`: the Lease's resourceVersion, 0 while none was read.
 
     By two counts a reader knows that lines are missing: `revision` is that of the Lease, `count` is 1 for the first
@@ -298,25 +298,25 @@ class Line:
     forced: int = 0
 
     @property
-    def lease(self) -> Seen:
-        return Seen(**{f.name: getattr(self, f.name) for f in fields(Seen)})
+    def lease(self) -> LeaseSnapshot:
+        return LeaseSnapshot(**{f.name: getattr(self, f.name) for f in fields(LeaseSnapshot)})
 
 
 _NAMES = {"before": "from", "after": "to"}
-_KEYS = tuple(_NAMES.get(f.name, f.name) for f in fields(Line))
+_KEYS = tuple(_NAMES.get(f.name, f.name) for f in fields(LoggedTransition))
 
 
-def render(line: Line) -> str:
+def render(line: LoggedTransition) -> str:
     """`member=a-1 from=standby event=promise to=standby epoch=3 …`: every key once, in this order; `-` is empty."""
     words = []
-    for key, field in zip(_KEYS, fields(Line), strict=True):
+    for key, field in zip(_KEYS, fields(LoggedTransition), strict=True):
         value = getattr(line, field.name)
         text = ",".join(map(str, value)) if isinstance(value, tuple) else str(value)
         words.append(f"{key}={text or '-'}")
     return " ".join(words)
 
 
-def parse(text: str) -> Line:
+def parse(text: str) -> LoggedTransition:
     """The reverse of `render`. Raises ValueError for anything else."""
     values = {}
     words = text.split()
@@ -331,7 +331,7 @@ def parse(text: str) -> Line:
     def several(key: str) -> tuple[str, ...]:
         return tuple(filter(None, values[key].split(",")))
 
-    return Line(
+    return LoggedTransition(
         member=values["member"],
         before=values["from"],
         event=values["event"],

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 
-class Standing(StrEnum):
+class Readiness(StrEnum):
     """What a person or a tool that waits should do: nothing, wait, or step in."""
 
     READY = "Ready"
@@ -25,6 +25,6 @@ class Standing(StrEnum):
 class Verdict:
     """A standing with its reason (CamelCase) and one sentence that says what, why and what to do."""
 
-    standing: Standing
+    standing: Readiness
     reason: str
     message: str

@@ -35,7 +35,7 @@ class Stream:
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
+class DesiredQuorum:
     """What the spec asks for; `number` 0 stands for a single instance."""
 
     instances: tuple[str, ...]
@@ -46,7 +46,7 @@ class Wish:
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class VoterChange:
     """What the Lease shall say next, and which row of the table brings it there."""
 
     kind: Literal["to-quorum", "add", "remove", "raise-k", "lower-k", "to-alone", "to-async", "candidates"]
@@ -72,7 +72,9 @@ STEPS: dict[str, tuple[Step, ...]] = {
 meanwhile is said by `guard.py`."""
 
 
-def next_change(lease: LeaseState, wish: Wish, streams: Sequence[Stream], away: dict[Member, int]) -> Change | None:
+def next_change(
+    lease: LeaseState, wish: DesiredQuorum, streams: Sequence[Stream], away: dict[Member, int]
+) -> VoterChange | None:
     """The next change, or None. `away`: for how many ns each voter has not streamed (0 or absent: it streams)."""
     wanted = set(wish.instances) - set(lease.leaving) - set(wish.nonvoting)
     ready = sorted(
@@ -85,49 +87,49 @@ def next_change(lease: LeaseState, wish: Wish, streams: Sequence[Stream], away: 
     if wish.asynchronous and lease.mode != "async":
         # From quorum also with nobody there: then it is what lets writes go on.
         candidates = tuple(ready) or lease.voters
-        return Change("to-async", "async", candidates, 0, "sync.mode is async") if candidates else None
+        return VoterChange("to-async", "async", candidates, 0, "sync.mode is async") if candidates else None
     if lease.mode != "quorum" and not wish.asynchronous and (k := _within_reach(wish, len(ready))):
-        return Change("to-quorum", "quorum", tuple(ready), k, "enough standbys stream")
+        return VoterChange("to-quorum", "quorum", tuple(ready), k, "enough standbys stream")
     if lease.mode == "async":
         return _next_of_async(lease, wish, wanted, streams, away)
     if lease.mode == "alone":
         return None
     if wish.number == 0:
-        return Change("to-alone", "alone", (), 0, "one instance is wanted")
+        return VoterChange("to-alone", "alone", (), 0, "one instance is wanted")
     if lease.k > wish.number:
-        return Change("lower-k", "quorum", lease.voters, wish.number, f"number is {wish.number}")
+        return VoterChange("lower-k", "quorum", lease.voters, wish.number, f"number is {wish.number}")
     for gone, why in _removable(lease, wanted, streaming, away):
         rest = tuple(v for v in lease.voters if v != gone)
         if sum(v in streaming for v in rest) >= lease.k:
-            return Change("remove", "quorum", rest, lease.k, why)
+            return VoterChange("remove", "quorum", rest, lease.k, why)
     if fresh := [m for m in ready if m not in lease.voters]:
         voters = tuple(sorted((*lease.voters, fresh[0])))
-        return Change("add", "quorum", voters, lease.k, f"{fresh[0].instance} streams")
+        return VoterChange("add", "quorum", voters, lease.k, f"{fresh[0].instance} streams")
     if lease.k < (k := _within_reach(wish, sum(v in streaming for v in lease.voters))):
-        return Change("raise-k", "quorum", lease.voters, k, f"number is {wish.number}")
+        return VoterChange("raise-k", "quorum", lease.voters, k, f"number is {wish.number}")
     left = sum(away.get(v, 0) < DEGRADE_AFTER for v in lease.voters)
     if wish.required or left >= lease.k:
         return None
     if not left:
-        return Change("to-alone", "alone", (), 0, "no voter answers, and durability is preferred")
+        return VoterChange("to-alone", "alone", (), 0, "no voter answers, and durability is preferred")
     if left == sum(v in streaming for v in lease.voters):  # else one may come yet
-        return Change("lower-k", "quorum", lease.voters, left, f"{left} answer, and durability is preferred")
+        return VoterChange("lower-k", "quorum", lease.voters, left, f"{left} answer, and durability is preferred")
     return None
 
 
-def _within_reach(wish: Wish, there: int) -> int:
+def _within_reach(wish: DesiredQuorum, there: int) -> int:
     """The k for so many that stream; 0 while they are too few."""
     return min(wish.number, there) if there >= wish.number or not wish.required else 0
 
 
 def _next_of_async(
-    lease: LeaseState, wish: Wish, wanted: set[str], streams: Sequence[Stream], away: dict[Member, int]
-) -> Change | None:
+    lease: LeaseState, wish: DesiredQuorum, wanted: set[str], streams: Sequence[Stream], away: dict[Member, int]
+) -> VoterChange | None:
     """Candidates come and go. The last one stays listed while it is away: it is elected only if it lacks little. One
     that leaves stays while no other streams."""
     assert lease.holder is not None
     if wish.number == 0 and not wish.asynchronous:
-        return Change("to-alone", "alone", (), 0, "one instance is wanted")
+        return VoterChange("to-alone", "alone", (), 0, "one instance is wanted")
     near = {s.member for s in streams if s.streaming and s.lag_bytes <= MOST_BEHIND}
     # Half of it, lest one at the edge come and go all the time.
     caught_up = (s.member for s in streams if s.streaming and s.lag_bytes <= MOST_BEHIND // 2)
@@ -141,13 +143,13 @@ def _next_of_async(
         others = {v for v in lease.voters if v != removable[0]}
         removable = removable if any(s.streaming and s.member in others for s in streams) else None
     if removable is not None and (rest := tuple(v for v in lease.voters if v != removable[0])):
-        return Change("candidates", "async", rest, 0, removable[1])
+        return VoterChange("candidates", "async", rest, 0, removable[1])
     if fresh:
-        return Change(
+        return VoterChange(
             "candidates", "async", tuple(sorted((*lease.voters, fresh[0]))), 0, f"{fresh[0].instance} streams"
         )
     if removable is not None and removable[0].instance not in wanted:
-        return Change("to-alone", "alone", (), 0, removable[1])
+        return VoterChange("to-alone", "alone", (), 0, removable[1])
     return None
 
 
@@ -167,7 +169,7 @@ def _removable(
             yield v, f"{v.instance} has not streamed for {REMOVE_AFTER // 1_000_000_000} s"
 
 
-def standby_names(lease: LeaseState, wish: Wish) -> str:
+def standby_names(lease: LeaseState, wish: DesiredQuorum) -> str:
     """`synchronous_standby_names` of the holder for what the Lease says.
 
     Never empty where `required` was asked for and clients have not been let in yet, nor in mode quorum (I5). It is

@@ -100,7 +100,7 @@ class Step(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Turn:
+class ExpiryAction:
     """What to do now; `gone` with DELETE, and the rest of `plan` is looked at again in the next run."""
 
     step: Step
@@ -147,18 +147,18 @@ def _needed(archive: Archive) -> tuple[int, str]:
     return first.start // SEGMENT_SIZE * SEGMENT_SIZE, f"backup {first.id}"
 
 
-def next_step(plan: WalPlan, mark: Mark | None, archive: Archive) -> Turn:
+def next_step(plan: WalPlan, mark: Mark | None, archive: Archive) -> ExpiryAction:
     """The one step that this run takes. A doubt takes the mark back, so that the wait begins anew."""
     if plan.frozen is not None or not plan.gone:
-        return Turn(Step.NOTHING if mark is None else Step.UNMARK)
+        return ExpiryAction(Step.NOTHING if mark is None else Step.UNMARK)
     if mark is None or mark.made - archive.now > AHEAD:
-        return Turn(Step.MARK, until=archive.now + WAIT)
+        return ExpiryAction(Step.MARK, until=archive.now + WAIT)
     marked = _up_to(plan, mark.before, archive)
     if not marked:
-        return Turn(Step.MARK, until=archive.now + WAIT)
+        return ExpiryAction(Step.MARK, until=archive.now + WAIT)
     if archive.now - mark.made < WAIT:
-        return Turn(Step.WAIT, until=mark.made + WAIT)
-    return Turn(Step.DELETE, marked)
+        return ExpiryAction(Step.WAIT, until=mark.made + WAIT)
+    return ExpiryAction(Step.DELETE, marked)
 
 
 def _up_to(plan: WalPlan, before: int, archive: Archive) -> tuple[str, ...]:

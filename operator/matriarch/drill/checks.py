@@ -14,10 +14,10 @@ from matriarch.backup import amcheck as pg_amcheck
 from matriarch.backup.drillspec import Amcheck, DrillQuery
 from matriarch.backup.fingerprint import find_tables, quote
 from matriarch.backup.reasons import Reason
-from matriarch.backup.said import said
+from matriarch.backup.said import safe_error_text
 from matriarch.backup.server import Session
-from matriarch.backup.stop import Stop
-from matriarch.drill.server import Throwaway
+from matriarch.backup.stop import StopFlag
+from matriarch.drill.server import TemporaryServer
 from matriarch.errors import Corrupt, Refused
 
 OURS = "matriarch"  # schema of records that restores leave in the database postgres
@@ -27,12 +27,12 @@ _LET_GO = 10.0  # seconds beyond a query's own limit
 
 
 @dataclass(frozen=True, slots=True)
-class Holds:
+class ContentSummary:
     databases: int
     tables: int
 
 
-async def holds(place: Throwaway) -> Holds:
+async def holds(place: TemporaryServer) -> ContentSummary:
     """Count the user's tables. Raises Corrupt (EmptyBackup) when there is none: an empty server answers every question
     about its files."""
     session = await place.server.connect("postgres", name="matriarch drill")
@@ -59,16 +59,16 @@ async def holds(place: Throwaway) -> Holds:
             "before. Look at the cluster, and at the backups before this one.",
             reason=Reason.EMPTY_BACKUP,
         )
-    return Holds(len(names), tables)
+    return ContentSummary(len(names), tables)
 
 
-async def amcheck(place: Throwaway, how: Amcheck, stop: Stop) -> None:
+async def amcheck(place: TemporaryServer, how: Amcheck, stop: StopFlag) -> None:
     """Every table and B-tree index of every database. Raises Corrupt (VerificationFailed)."""
     options = ["--all", "--install-missing=pg_catalog", *(["--heapallindexed"] if how == "heapallindexed" else [])]
     await pg_amcheck.amcheck(options, place.server.environment(name="matriarch drill"), "what was restored", stop)
 
 
-async def ask(place: Throwaway, queries: Sequence[DrillQuery]) -> None:
+async def ask(place: TemporaryServer, queries: Sequence[DrillQuery]) -> None:
     """The user's questions, each in a read-only transaction of a role that may read everything and do nothing else.
 
     Raises Refused (QueryFailed) that names the query.
@@ -91,7 +91,7 @@ async def ask(place: Throwaway, queries: Sequence[DrillQuery]) -> None:
         await _one(place, role, query)
 
 
-async def _one(place: Throwaway, role: str, query: DrillQuery) -> None:
+async def _one(place: TemporaryServer, role: str, query: DrillQuery) -> None:
     limit = str(round(query.timeout * 1000))
     given = {"default_transaction_read_only": "on", "statement_timeout": limit, "application_name": "matriarch drill"}
     session: Session | None = None
@@ -112,7 +112,7 @@ async def _one(place: Throwaway, role: str, query: DrillQuery) -> None:
     except TimeoutError:
         raise _failed(query, f"it did not end within {query.timeout:g} s") from None
     except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
-        raise _failed(query, said(error)) from error
+        raise _failed(query, safe_error_text(error)) from error
     finally:
         if session is not None:
             with contextlib.suppress(Exception):

@@ -23,14 +23,14 @@ from matriarch.backup import names, opening, restore
 from matriarch.backup.drillspec import DrillResult, DrillTask
 from matriarch.backup.jobspec import JobSpec, RestoreTask
 from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.names import timestamp
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop, in_thread
+from matriarch.backup.stop import StopFlag, in_thread
 from matriarch.backup.store import Store
 from matriarch.drill import checks, physical
-from matriarch.drill.server import Throwaway
+from matriarch.drill.server import TemporaryServer
 from matriarch.errors import Corrupt, MatriarchError, Refused
 from matriarch.postgres.lsn import format_lsn
 from matriarch.postgres.preload import AT_START
@@ -41,7 +41,7 @@ _SWEEPS = 20
 
 
 @dataclass(slots=True)
-class Clock(Tracker):
+class Clock(ProgressTracker):
     """Also counts the seconds of each step."""
 
     spent: dict[str, float] = field(default_factory=dict)
@@ -49,7 +49,7 @@ class Clock(Tracker):
 
     def step(self, name: str, *, bytes_total: int | None = None, tables_total: int | None = None) -> None:
         self.settle()
-        Tracker.step(self, name, bytes_total=bytes_total, tables_total=tables_total)
+        ProgressTracker.step(self, name, bytes_total=bytes_total, tables_total=tables_total)
 
     def settle(self) -> None:
         """Book the time so far on the step that is at work."""
@@ -66,7 +66,7 @@ class Clock(Tracker):
 
 
 async def drill(
-    spec: JobSpec, task: DrillTask, store: Store, keys: tuple[Kek, ...], clock: Clock, stop: Stop
+    spec: JobSpec, task: DrillTask, store: Store, keys: tuple[Kek, ...], clock: Clock, stop: StopFlag
 ) -> DrillResult:
     """Raises MatriarchError with what is wrong with the backup, or with the drill. Leaves nothing, however it ends."""
     place = _make_place(task)  # no thread: whoever is told to stop meanwhile would leave its folders
@@ -89,14 +89,14 @@ async def drill(
         await in_thread(lambda: _throw_away(place))  # also for who is told to stop in this very moment
 
 
-def _make_place(task: DrillTask) -> Throwaway:
+def _make_place(task: DrillTask) -> TemporaryServer:
     folder = Path(task.folder)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     # The sockets elsewhere: their paths must be short.
-    return Throwaway(Path(tempfile.mkdtemp(prefix="drill-", dir=folder)), Path(tempfile.mkdtemp(prefix="drill-")))
+    return TemporaryServer(Path(tempfile.mkdtemp(prefix="drill-", dir=folder)), Path(tempfile.mkdtemp(prefix="drill-")))
 
 
-def _throw_away(place: Throwaway) -> None:
+def _throw_away(place: TemporaryServer) -> None:
     place.stop()
     for path in (place.folder, place.sockets):
         for _ in range(_SWEEPS):  # a file that was being fetched may still arrive
@@ -107,7 +107,13 @@ def _throw_away(place: Throwaway) -> None:
 
 
 async def _drill(
-    place: Throwaway, spec: JobSpec, task: DrillTask, store: Store, keys: tuple[Kek, ...], clock: Clock, stop: Stop
+    place: TemporaryServer,
+    spec: JobSpec,
+    task: DrillTask,
+    store: Store,
+    keys: tuple[Kek, ...],
+    clock: Clock,
+    stop: StopFlag,
 ) -> DrillResult:
     began = datetime.now(UTC)
     clock.step("Checking")
@@ -155,7 +161,7 @@ async def _drill(
     )
 
 
-def _check_manifest(opened: Opened, task: DrillTask) -> None:
+def _check_manifest(opened: OpenedManifest, task: DrillTask) -> None:
     if task.manifest_sha256 is not None and opened.manifest.sha256 != task.manifest_sha256:
         raise Corrupt(
             f"The manifest of {opened.body.name} is not the one that was written when the backup was made; the store "
@@ -175,15 +181,15 @@ def _check_manifest(opened: Opened, task: DrillTask) -> None:
 
 
 async def _load(
-    place: Throwaway,
+    place: TemporaryServer,
     spec: JobSpec,
     task: DrillTask,
     store: Store,
-    opened: Opened,
+    opened: OpenedManifest,
     keys: tuple[Kek, ...],
     clock: Clock,
-    stop: Stop,
-) -> checks.Holds:
+    stop: StopFlag,
+) -> checks.ContentSummary:
     """By the restore's own code, which compares every count and hash with the manifest."""
     clock.step("Loading")
     await place.create()
@@ -198,8 +204,8 @@ async def _load(
         amcheck=False,  # of all databases, later
     )
     done = await restore.restore(
-        restore.Request(store=store, servers=[place.server], keys=keys, task=wanted, tracker=clock, stop=stop)
+        restore.RestoreRequest(store=store, servers=[place.server], keys=keys, task=wanted, tracker=clock, stop=stop)
     )
     clock.step("Comparing")
     await checks.holds(place)
-    return checks.Holds(len(done.databases), done.tables)
+    return checks.ContentSummary(len(done.databases), done.tables)

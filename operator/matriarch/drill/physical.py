@@ -18,23 +18,23 @@ import asyncpg
 
 from matriarch.archive.config import ArchiveConfig
 from matriarch.archive.door import serve
-from matriarch.archive.fetching import Fetched, Fetcher
+from matriarch.archive.fetching import Fetcher, FetchResult
 from matriarch.archive.main import make_vault
 from matriarch.archive.restorable import base_of, read_archive
-from matriarch.archive.walfolder import WalFolder
+from matriarch.archive.walfolder import WalDirectory
 from matriarch.backup.drillspec import DrillTask
 from matriarch.backup.jobspec import JobSpec
 from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.physical import recovery, restore
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.said import said
-from matriarch.backup.stop import Stop, in_thread
+from matriarch.backup.said import safe_error_text as said
+from matriarch.backup.stop import StopFlag, in_thread
 from matriarch.backup.store import Store
 from matriarch.decide.pitr import LATEST, Route, route
 from matriarch.decide.verdict import Verdict
-from matriarch.drill.server import Throwaway
+from matriarch.drill.server import TemporaryServer
 from matriarch.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
 
@@ -54,7 +54,12 @@ class Replayed:
 
 
 def find_route(
-    store: Store, opened: Opened, keys: tuple[Kek, ...], task: DrillTask, stop: Stop, every: float = _GAP_EVERY
+    store: Store,
+    opened: OpenedManifest,
+    keys: tuple[Kek, ...],
+    task: DrillTask,
+    stop: StopFlag,
+    every: float = _GAP_EVERY,
 ) -> Route:
     """To the archive's end. Raises Refused (WalMissing) for a hole that stays, and for an end before what the cluster
     says to have stored; nothing was restored yet."""
@@ -81,20 +86,20 @@ def _too_short(found: Route, archived_to: str | None) -> str | None:
 
 
 async def lay_down(
-    place: Throwaway,
+    place: TemporaryServer,
     spec: JobSpec,
     task: DrillTask,
     store: Store,
-    opened: Opened,
+    opened: OpenedManifest,
     keys: tuple[Kek, ...],
-    tracker: Tracker,
-    stop: Stop,
+    tracker: ProgressTracker,
+    stop: StopFlag,
 ) -> Route | None:
     """The files, and the settings of the recovery. None: without the archive. Raises MatriarchError."""
     way = None
     if task.archive:
         way = await in_thread(lambda: find_route(store, opened, keys, task, stop))
-    request = restore.Request(
+    request = restore.PhysicalRestoreRequest(
         store=store,
         keys=keys,
         backup=opened.body.name,
@@ -112,14 +117,16 @@ async def lay_down(
     return way
 
 
-def _socket(place: Throwaway) -> Path:
+def _socket(place: TemporaryServer) -> Path:
     return place.sockets / "wal"
 
 
-async def replay(place: Throwaway, spec: JobSpec, way: Route | None, keys: tuple[Kek, ...], stop: Stop) -> Replayed:
+async def replay(
+    place: TemporaryServer, spec: JobSpec, way: Route | None, keys: tuple[Kek, ...], stop: StopFlag
+) -> Replayed:
     """Start it, with the archive beside it. Raises Corrupt (RestoreFailed, ObjectCorrupt),
     and Unavailable when the store was away for long."""
-    said: list[Fetched] = []
+    said: list[FetchResult] = []
     server: asyncio.Server | None = None
     if way is not None:
         place.sockets.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -139,7 +146,7 @@ async def replay(place: Throwaway, spec: JobSpec, way: Route | None, keys: tuple
     return found
 
 
-async def _started(start: Callable[[], Awaitable[None]], said: list[Fetched]) -> None:
+async def _started(start: Callable[[], Awaitable[None]], said: list[FetchResult]) -> None:
     try:
         await start()
     except Corrupt as error:
@@ -152,7 +159,9 @@ async def _started(start: Callable[[], Awaitable[None]], said: list[Fetched]) ->
         raise Corrupt(message, reason=Reason.OBJECT_CORRUPT) from error
 
 
-def _fetcher(place: Throwaway, spec: JobSpec, keys: tuple[Kek, ...], stop: Stop, said: list[Fetched]) -> Fetcher:
+def _fetcher(
+    place: TemporaryServer, spec: JobSpec, keys: tuple[Kek, ...], stop: StopFlag, said: list[FetchResult]
+) -> Fetcher:
     config = ArchiveConfig(
         cluster=spec.cluster,  # nothing is stored
         store=spec.required_store,
@@ -163,7 +172,7 @@ def _fetcher(place: Throwaway, spec: JobSpec, keys: tuple[Kek, ...], stop: Stop,
         mode="fetch",
         max_rate=spec.max_rate,
     )
-    folder = WalFolder(place.data)
+    folder = WalDirectory(place.data)
     listening = _Listening(
         lambda: make_vault(config, folder.own_system(), stop, keys),
         folder.own_system,
@@ -177,16 +186,16 @@ def _fetcher(place: Throwaway, spec: JobSpec, keys: tuple[Kek, ...], stop: Stop,
 class _Listening(Fetcher):
     """Keeps why a file could not be given."""
 
-    said: list[Fetched]
+    said: list[FetchResult]
 
-    async def fetch(self, text: str) -> Fetched:
+    async def fetch(self, text: str) -> FetchResult:
         found = await super().fetch(text)
         if found.word == "no":
             self.said.append(replace(found, text=f"{text}: {found.text.rstrip('.')}"))
         return found
 
 
-async def _look(place: Throwaway) -> Replayed:
+async def _look(place: TemporaryServer) -> Replayed:
     """What recovery left: it keeps its last values as long as the server runs."""
     session = await place.server.connect("postgres", name="matriarch drill")
     try:

@@ -30,7 +30,7 @@ _LOG_END = 20_000  # bytes of the log that are looked at
 
 
 @dataclass(slots=True)
-class Throwaway:
+class TemporaryServer:
     """`folder` holds all of it: data, log, settings. `sockets` is short: a socket's path has at most 107 bytes."""
 
     folder: Path

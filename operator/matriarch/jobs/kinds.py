@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from matriarch.backup.drillspec import DrillTask
-from matriarch.backup.jobspec import BackupTask, RecoverTask, RestoreTask, Task, TendTask, VerifyTask
+from matriarch.backup.jobspec import BackupTask, MaintenanceTask, RecoverTask, RestoreTask, Task, VerifyTask
 from matriarch.backup.storespec import Retention
 
 
@@ -110,7 +110,7 @@ KINDS = (
     ),
     JobKind(
         task="tend",
-        payload=TendTask,
+        payload=MaintenanceTask,
         handler="matriarch.archive.maintenance:run_maintenance",
         entry_point="matriarch.archive.tend",
         label="tend",

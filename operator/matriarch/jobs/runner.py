@@ -25,10 +25,10 @@ from matriarch.backup.jobspec import JobSpec
 from matriarch.backup.keys import Kek
 from matriarch.backup.names import timestamp
 from matriarch.backup.ownership import only_cluster
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.said import said
-from matriarch.backup.stop import Stop
+from matriarch.backup.said import safe_error_text
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store, open_store
 from matriarch.backup.throttle import Throttle
 from matriarch.errors import Corrupt, MatriarchError, Refused
@@ -46,8 +46,8 @@ class Job:
 
     spec: JobSpec
     folder: str = jobspec.KEY_FOLDER
-    tracker: Tracker = field(default_factory=Tracker)
-    stop: Stop = field(default_factory=Stop)
+    tracker: ProgressTracker = field(default_factory=ProgressTracker)
+    stop: StopFlag = field(default_factory=StopFlag)
     keys: tuple[Kek, ...] = field(default=(), init=False, repr=False)
     """Read from `folder` before the handler is called."""
 
@@ -84,7 +84,7 @@ class Job:
             return failure(spec, error)
         except Exception as error:
             log.exception("unexpected")
-            message = f"{type(error).__name__}: {said(error)}"
+            message = f"{type(error).__name__}: {safe_error_text(error)}"
             return Result(ok=False, task=spec.task, reason=Reason.INTERNAL, message=message, retryable=True)
         finally:
             reporter.cancel()

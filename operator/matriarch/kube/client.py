@@ -18,7 +18,7 @@ import aiohttp
 
 from matriarch.errors import Unavailable
 from matriarch.kube.config import Connection, connection
-from matriarch.kube.errors import ApiError, Gone, NotFound, WebhookAway, from_answer
+from matriarch.kube.errors import ApiError, Gone, NotFound, WebhookUnavailable, from_answer
 from matriarch.kube.kinds import Kind, kind_named
 from matriarch.kube.watch import selectors, watch_objects
 
@@ -195,7 +195,7 @@ class Kube:
         never = {**obj["metadata"], "resourceVersion": "1"}  # no object has it, and one that is made gets its own
         try:
             return await self.apply({**obj, "metadata": never}, manager=manager)
-        except WebhookAway:  # once more would take as long again
+        except WebhookUnavailable:  # once more would take as long again
             raise
         except ApiError:
             if await self.get(obj["kind"], obj["metadata"].get("namespace"), obj["metadata"]["name"]) is not None:

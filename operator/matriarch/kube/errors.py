@@ -27,7 +27,7 @@ __all__ = [
     "Initializing",
     "Invalid",
     "NotFound",
-    "WebhookAway",
+    "WebhookUnavailable",
     "from_answer",
 ]
 
@@ -71,7 +71,7 @@ class Initializing(Unavailable):
     """For up to half a minute after its start, or after a definition came or changed, the server selects nothing."""
 
 
-class WebhookAway(ApiError, Unavailable):  # noqa: N818
+class WebhookUnavailable(ApiError, Unavailable):  # noqa: N818
     """An admission webhook that has to be asked does not answer, perhaps only for this kind of object."""
 
 
@@ -108,7 +108,7 @@ def from_answer(status: int, body: bytes | dict[str, Any], *, doing: str) -> Api
         text += "; apply the definitions of this version: kubectl apply --server-side -f crds/"
         return Invalid(text, status=status, reason=reason, said=message)
     if status == 500 and "failed calling webhook" in message:
-        return WebhookAway(text, status=status, reason=reason, said=message)
+        return WebhookUnavailable(text, status=status, reason=reason, said=message)
     if status == 429 and "(re)initializing" in message:
         return Initializing(text)
     if status == 429 or status >= 500:

@@ -18,12 +18,12 @@ from pathlib import Path
 
 from matriarch.archive.config import ENVIRONMENT, ArchiveConfig
 from matriarch.archive.vault import system_of
-from matriarch.backup.jobspec import Moment
+from matriarch.backup.jobspec import RecoveryTarget
 from matriarch.backup.keys import Kek
 from matriarch.backup.ownership import OWNER
 from matriarch.backup.physical import restore as filling
-from matriarch.backup.progress import Tracker
-from matriarch.backup.stop import Stop
+from matriarch.backup.progress import ProgressTracker
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import open_store
 from matriarch.decide.pitr import LATEST
 from matriarch.errors import MatriarchError, Refused
@@ -32,7 +32,7 @@ from matriarch.recovery.way import find_way
 _EVERY = 1.0  # seconds
 
 
-def copy(config: ArchiveConfig, system: str, directory: Path, tracker: Tracker, stop: Stop) -> str:
+def copy(config: ArchiveConfig, system: str, directory: Path, tracker: ProgressTracker, stop: StopFlag) -> str:
     """The name of the backup that was laid down. Raises MatriarchError with the directory as empty as it was."""
     store = open_store(config.store, stop)
     keys = tuple(Kek.read(Path(config.key_folder) / name) for name in config.keys)
@@ -45,9 +45,9 @@ def copy(config: ArchiveConfig, system: str, directory: Path, tracker: Tracker, 
             f"{store.address} is of database system {found}, and this cluster is a copy of {system}: correct"
             " replica.source.archive"
         )
-    way = find_way(store, "latest", keys, Moment(kind="latest"), allow_unencrypted=not keys, pause=stop.sleep)
+    way = find_way(store, "latest", keys, RecoveryTarget(kind="latest"), allow_unencrypted=not keys, pause=stop.sleep)
     filling.restore(
-        filling.Request(
+        filling.PhysicalRestoreRequest(
             store=store,
             keys=keys,
             backup=way.opened.body.file,
@@ -61,7 +61,7 @@ def copy(config: ArchiveConfig, system: str, directory: Path, tracker: Tracker, 
     return way.opened.body.name
 
 
-def _watch(parent: int, tracker: Tracker) -> None:
+def _watch(parent: int, tracker: ProgressTracker) -> None:
     while True:
         time.sleep(_EVERY)
         if os.getppid() != parent:
@@ -72,11 +72,11 @@ def _watch(parent: int, tracker: Tracker) -> None:
 
 def main() -> None:
     logging.basicConfig(level="INFO", format="%(message)s", stream=sys.stderr)
-    tracker = Tracker()
+    tracker = ProgressTracker()
     threading.Thread(target=_watch, args=(os.getppid(), tracker), daemon=True).start()
     try:
         config = ArchiveConfig.from_json(os.environ[ENVIRONMENT])
-        name = copy(config, sys.argv[1], Path.cwd(), tracker, Stop())
+        name = copy(config, sys.argv[1], Path.cwd(), tracker, StopFlag())
     except MatriarchError as error:
         print(f"error: {error}", file=sys.stderr, flush=True)
         sys.exit(1)

@@ -11,13 +11,13 @@ from matriarch.backup.jobspec import RecoverTask, VerifyTask
 from matriarch.backup.reasons import Reason
 from matriarch.jobs.runner import Job
 from matriarch.postgres.lsn import format_lsn
-from matriarch.recovery.volume import Request, answered, recover
+from matriarch.recovery.volume import RecoveryRequest, answered, recover
 from matriarch.recovery.way import await_archived, find_way
 
 
 async def run_recovery(job: Job, task: RecoverTask) -> Result:
     """Restore the backup onto an instance's volume and replay WAL up to the recovery target."""
-    request = Request(
+    request = RecoveryRequest(
         spec=job.spec,
         task=task,
         store=job.store,

@@ -27,12 +27,12 @@ from pathlib import Path
 import asyncpg
 
 from matriarch.archive.config import ENVIRONMENT, ArchiveConfig
-from matriarch.archive.report import Reason as Archiving
+from matriarch.archive.report import ArchiveReason
 from matriarch.backup import subscriptions
 from matriarch.backup.children import find_tool
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.said import said
+from matriarch.backup.said import safe_error_text as said
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.postgres.lsn import segment_start
 from matriarch.postgres.restored import ORIGINS, unlogged_in_the_way
@@ -51,7 +51,7 @@ _WITHIN_BACKUP = "requested recovery stop point is before consistent recovery po
 _LAST = re.compile(r"last completed transaction was at log time (\S+ \S+)")
 _NOT_GIVEN = re.compile(r"^matriarch-wal: (.+) \((\w+)\)$", re.MULTILINE)
 _UNREADABLE = (Reason.KEY_MISSING, Reason.WRONG_KEY, Reason.UNENCRYPTED, Reason.VERSION_UNSUPPORTED)
-_DAMAGED = (Reason.OBJECT_CORRUPT, Reason.MANIFEST_CORRUPT, Archiving.BAD_SEGMENT)
+_DAMAGED = (Reason.OBJECT_CORRUPT, Reason.MANIFEST_CORRUPT, ArchiveReason.BAD_SEGMENT)
 _REPLAYS = re.compile(rb"recovering ([0-9A-F]{24})")
 
 
@@ -106,7 +106,7 @@ async def serving_wal(config: ArchiveConfig) -> AsyncIterator[None]:
 
 
 async def replay(
-    pgdata: Path, run: Path, floors: Mapping[str, int], begin: int, tracker: Tracker, *, own: bool = False
+    pgdata: Path, run: Path, floors: Mapping[str, int], begin: int, tracker: ProgressTracker, *, own: bool = False
 ) -> Replayed:
     """Everything from start to stop. `run`: an empty folder for the socket; `begin`: LSN where the WAL begins; `own`:
     as subscriptions.disable takes it.
@@ -123,7 +123,7 @@ async def replay(
 
 
 async def _replay(
-    pgdata: Path, run: Path, floors: Mapping[str, int], begin: int, tracker: Tracker, own: bool
+    pgdata: Path, run: Path, floors: Mapping[str, int], begin: int, tracker: ProgressTracker, own: bool
 ) -> Replayed:
     (run / "pg_hba.conf").write_text("local all all trust\n")  # the folder is this process's alone
     (run / "pg_ident.conf").write_text("")

@@ -27,15 +27,15 @@ from pathlib import Path
 from matriarch.archive.config import ArchiveConfig
 from matriarch.backup.children import find_tool
 from matriarch.backup.jobresult import RecoverResult
-from matriarch.backup.jobspec import JobSpec, Moment, RecoverTask
+from matriarch.backup.jobspec import JobSpec, RecoverTask, RecoveryTarget
 from matriarch.backup.jsonclass import decode, encode
 from matriarch.backup.keys import Kek
 from matriarch.backup.names import timestamp
 from matriarch.backup.physical import restore as filling
 from matriarch.backup.physical.recovery import settings
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop, in_thread
+from matriarch.backup.stop import StopFlag, in_thread
 from matriarch.backup.store import Store
 from matriarch.backup.storespec import ClusterIdentity
 from matriarch.decide.pitr import LATEST
@@ -46,14 +46,14 @@ from matriarch.postgres.restored import MARK, RESTORED, restored_by
 from matriarch.postgres.volumelock import VolumeLock
 from matriarch.recovery import identity
 from matriarch.recovery.replay import NotReached, Replayed, replay, restore_command, serving_wal
-from matriarch.recovery.way import Way, find_way
+from matriarch.recovery.way import RecoveryPlan, find_way
 
 _LOCK_WAIT = 120.0  # seconds: a run before this one may still be ending
 _AUTO_CONF = "postgresql.auto.conf"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Request:
+class RecoveryRequest:
     """`key_folder`: where the keys that `spec` names are files."""
 
     spec: JobSpec
@@ -61,8 +61,8 @@ class Request:
     store: Store
     keys: tuple[Kek, ...]
     key_folder: str
-    tracker: Tracker = field(default_factory=Tracker)
-    stop: Stop = field(default_factory=Stop)
+    tracker: ProgressTracker = field(default_factory=ProgressTracker)
+    stop: StopFlag = field(default_factory=StopFlag)
 
     @property
     def volume(self) -> Path:
@@ -79,7 +79,7 @@ class Request:
         return self.pgdata.with_name(f"pgdata.{RESTORED}{self.task.restore_id}") if self.task.replaces else self.pgdata
 
 
-async def recover(request: Request) -> RecoverResult:
+async def recover(request: RecoveryRequest) -> RecoverResult:
     """Fill the volume, or tell what an earlier run of the same Restore put there. Raises MatriarchError."""
     async with _locked(request):
         if (done := _done(request)) is not None:
@@ -94,7 +94,7 @@ async def recover(request: Request) -> RecoverResult:
 
 
 @asynccontextmanager
-async def _locked(request: Request) -> AsyncIterator[None]:
+async def _locked(request: RecoveryRequest) -> AsyncIterator[None]:
     """The lock that an agent's supervisor takes as well: never two at one volume."""
     try:
         lock = VolumeLock(str(request.volume / "lock"))
@@ -113,7 +113,7 @@ async def _locked(request: Request) -> AsyncIterator[None]:
         lock.drop()
 
 
-def _done(request: Request) -> RecoverResult | None:
+def _done(request: RecoveryRequest) -> RecoverResult | None:
     """Raises Refused for data that is not this Restore's where there should be none: it is never touched."""
     try:
         text = (request.made / MARK).read_text()
@@ -133,7 +133,7 @@ def _done(request: Request) -> RecoverResult | None:
     return None
 
 
-def _look(request: Request) -> Way:
+def _look(request: RecoveryRequest) -> RecoveryPlan:
     task = request.task
     return find_way(
         request.store,
@@ -159,11 +159,11 @@ def _begin_anew(new: Path) -> None:
         ) from None
 
 
-def _lay_down(request: Request, way: Way, new: Path) -> None:
+def _lay_down(request: RecoveryRequest, way: RecoveryPlan, new: Path) -> None:
     command = restore_command(_socket(request)) if way.route is not None else None
     timeline = way.route.timeline if way.route is not None else None
     filling.restore(
-        filling.Request(
+        filling.PhysicalRestoreRequest(
             store=request.store,
             keys=request.keys,
             backup=way.opened.body.file,
@@ -181,12 +181,12 @@ def _lay_down(request: Request, way: Way, new: Path) -> None:
     (new / _AUTO_CONF).write_text(settings(way.target, command, timeline), encoding="utf-8")
 
 
-def _socket(request: Request) -> Path:
+def _socket(request: RecoveryRequest) -> Path:
     """Short, and on no volume."""
     return Path(tempfile.gettempdir()) / f"wal-{request.task.restore_id[:8]}.sock"
 
 
-async def _replay(request: Request, way: Way, new: Path) -> Replayed:
+async def _replay(request: RecoveryRequest, way: RecoveryPlan, new: Path) -> Replayed:
     tracker, body = request.tracker, way.opened.body
     assert body.physical is not None
     begin = parse_lsn(body.physical.start_lsn)
@@ -203,7 +203,7 @@ async def _replay(request: Request, way: Way, new: Path) -> Replayed:
     return await _or_to_its_end(request.task.moment, way, new, run)
 
 
-def _is_own(request: Request, way: Way) -> bool:
+def _is_own(request: RecoveryRequest, way: RecoveryPlan) -> bool:
     """Whether a cluster goes back to data of its own. A Restore in place gives it another system identifier, and who
     deletes and adopts it another uid."""
     replaced, origin = request.task.replaced, way.opened.body.origin
@@ -212,7 +212,9 @@ def _is_own(request: Request, way: Way) -> bool:
     return origin.system_identifier == replaced.system_identifier or (origin.cluster_uid or None) == replaced.uid
 
 
-async def _or_to_its_end(moment: Moment, way: Way, new: Path, run: Callable[[], Awaitable[Replayed]]) -> Replayed:
+async def _or_to_its_end(
+    moment: RecoveryTarget, way: RecoveryPlan, new: Path, run: Callable[[], Awaitable[Replayed]]
+) -> Replayed:
     """PostgreSQL knows that it is past a target only by WAL that comes after it, and there may be none.
 
     `immediate` of a server that was idle while it was backed up: there is no WAL after the point at which the copy
@@ -243,7 +245,7 @@ async def _or_to_its_end(moment: Moment, way: Way, new: Path, run: Callable[[], 
     return replayed
 
 
-def _archive(request: Request, new: Path) -> ArchiveConfig:
+def _archive(request: RecoveryRequest, new: Path) -> ArchiveConfig:
     return ArchiveConfig(
         cluster=ClusterIdentity(namespace="", name="", uid=""),  # nothing is stored
         store=request.spec.required_store,
@@ -258,7 +260,7 @@ def _archive(request: Request, new: Path) -> ArchiveConfig:
     )
 
 
-def _finish(request: Request, way: Way, new: Path, replayed: Replayed) -> RecoverResult:
+def _finish(request: RecoveryRequest, way: RecoveryPlan, new: Path, replayed: Replayed) -> RecoverResult:
     request.tracker.step("Finishing")
     control, physical = _control(new), way.opened.body.physical
     assert physical is not None
@@ -322,7 +324,7 @@ def _sync(path: Path) -> None:
         os.close(descriptor)
 
 
-def answered(result: RecoverResult, moment: Moment) -> str:
+def answered(result: RecoverResult, moment: RecoveryTarget) -> str:
     """For people."""
     what = "its end" if moment.kind in ("backup", "latest") else f"{moment.kind} {moment.value}".strip()
     last = f", last commit {result.last_commit}" if result.last_commit else ""

@@ -13,15 +13,15 @@ from datetime import UTC
 from matriarch.archive.listing import read_listing
 from matriarch.archive.restorable import base_of, look_for, newest_for, read_archive
 from matriarch.backup.children import tool_version
-from matriarch.backup.jobspec import Moment, WalPoint
+from matriarch.backup.jobspec import RecoveryTarget, WalPoint
 from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.physical import restore as filling
 from matriarch.backup.physical import unpacking
 from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store
 from matriarch.decide.pitr import LATEST, Archive, Route, Target, Written, expected_end, route
-from matriarch.decide.recovery import Base
+from matriarch.decide.recovery import BaseBackup
 from matriarch.decide.verdict import Verdict
 from matriarch.errors import Corrupt, Refused
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn
@@ -32,13 +32,13 @@ _LOOK = 3.0  # seconds
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
+class RecoveryPlan:
     """`route` and `archive` are None when only the backup's own WAL is replayed. LSNs in bytes.
 
     `choice`: what a person should know of why it is this backup, and of an end before the newest WAL. `whole`: LSN
     before which the archive has whatever was committed up to the target, a time; None where nobody knows that."""
 
-    opened: Opened
+    opened: OpenedManifest
     target: Target
     archive: Archive | None
     route: Route | None
@@ -56,7 +56,7 @@ class Way:
         return max(0, end - parse_lsn(physical.start_lsn))
 
 
-def target_of(moment: Moment) -> Target:
+def target_of(moment: RecoveryTarget) -> Target:
     """Raises Refused for a value that PostgreSQL would not take."""
     try:
         return LATEST if moment.kind == "backup" else Target(moment.kind, moment.value)
@@ -68,13 +68,13 @@ def find_way(
     store: Store,
     wanted: str,
     keys: tuple[Kek, ...],
-    moment: Moment,
+    moment: RecoveryTarget,
     *,
     allow_unencrypted: bool = False,
     manifest_sha256: str | None = None,
     written: WalPoint | None = None,
     pause: Callable[[float], None] = time.sleep,
-) -> Way:
+) -> RecoveryPlan:
     """`wanted`: any form of a backup's id; `latest` is the newest good one that ended before the moment. `pause`: for
     waiting until a hole is filled that an upload may still fill.
 
@@ -102,7 +102,7 @@ def find_way(
     _same_version(opened)
     unpacking.merged(store, opened, keys)  # of an incremental backup also what it builds on
     if moment.kind == "backup":
-        return Way(opened, target, None, None)
+        return RecoveryPlan(opened, target, None, None)
     known, end = _written(written) if written is not None else None, time.monotonic() + HOLE_WAIT
     archive = archive or read_archive(store, keys, int(opened.body.origin.system_identifier))
     while _is_filling(store, archive, opened, target, known) and time.monotonic() < end:
@@ -121,7 +121,7 @@ def find_way(
     if moment.kind == "latest" and not holds:
         choice = f"{choice} {ends_early(way, base_of(opened.body))}".strip()
     whole = known.lsn if known is not None and holds and moment.kind == "time" else None
-    return Way(opened, target, archive, way, choice, whole)
+    return RecoveryPlan(opened, target, archive, way, choice, whole)
 
 
 def _is_behind(way: Route, source: Written, archive: Archive) -> bool:
@@ -131,7 +131,9 @@ def _is_behind(way: Route, source: Written, archive: Archive) -> bool:
     return all(timeline < source.timeline for timeline, _ in archive.segments)
 
 
-def _is_filling(store: Store, archive: Archive, opened: Opened, target: Target, written: Written | None) -> bool:
+def _is_filling(
+    store: Store, archive: Archive, opened: OpenedManifest, target: Target, written: Written | None
+) -> bool:
     """Whether a file that is missing before the archive's end is needed, and may be on its way: several are stored at a
     time, and a later one may come first."""
     made = base_of(opened.body)
@@ -144,7 +146,7 @@ def _is_filling(store: Store, archive: Archive, opened: Opened, target: Target, 
     return (store.now() - max(archive.segments.values())).total_seconds() < HOLE_WAIT
 
 
-def ends_early(found: Route, made: Base) -> str:
+def ends_early(found: Route, made: BaseBackup) -> str:
     """For people, where the newest that can be restored is not the end of all that was written; else empty."""
     if found.lacks:
         return (
@@ -176,7 +178,7 @@ def _written(point: WalPoint) -> Written:
     return Written(point.timeline, parse_lsn(point.lsn))
 
 
-def _same_version(opened: Opened) -> None:
+def _same_version(opened: OpenedManifest) -> None:
     physical = opened.body.physical
     if physical is not None and physical.wal_segment_size != SEGMENT_SIZE:
         raise Refused(

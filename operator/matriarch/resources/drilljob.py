@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from matriarch.api.quantities import quantity
-from matriarch.resources.job import CONTAINER, FINAL_EXIT_CODES, JobWish, job, labels
+from matriarch.resources.job import CONTAINER, FINAL_EXIT_CODES, JobTemplate, job, labels
 
 Object = dict[str, Any]
 
@@ -39,7 +39,7 @@ class DrillVolume:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DrillWish:
+class DrillJobTemplate:
     """What tells a drill's Job from the others."""
 
     timeout: int
@@ -49,7 +49,7 @@ class DrillWish:
     limits: Mapping[str, str] = field(default_factory=dict)
 
 
-def drill_job(wish: JobWish, drill: DrillWish) -> Object:
+def drill_job(wish: JobTemplate, drill: DrillJobTemplate) -> Object:
     """The Job as it is created; nothing of it is changed later."""
     made = job(replace(wish, account=None, priority_class=None))  # it can wait, and takes nobody's place
     spec = made["spec"]
@@ -73,7 +73,7 @@ def has_claim(made: Object) -> bool:
     return any("ephemeral" in volume for volume in made["spec"]["template"]["spec"].get("volumes") or ())
 
 
-def _resources(drill: DrillWish, memory: str) -> Object:
+def _resources(drill: DrillJobTemplate, memory: str) -> Object:
     least = {**LIMITS, "memory": max(LIMITS["memory"], memory, key=quantity)}
     # A default never contradicts what is given for the other of the two.
     requests = {**{k: v for k, v in REQUESTS.items() if k not in drill.limits}, **drill.requests}
@@ -83,7 +83,7 @@ def _resources(drill: DrillWish, memory: str) -> Object:
     return {"requests": requests, "limits": limits}
 
 
-def _volume(wish: JobWish, volume: DrillVolume) -> Object:
+def _volume(wish: JobTemplate, volume: DrillVolume) -> Object:
     if volume.storage_class is None:
         return {"emptyDir": {"sizeLimit": volume.size}}
     claim = {

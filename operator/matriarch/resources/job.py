@@ -55,7 +55,7 @@ FINAL_EXIT_CODES = (20, 30)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class JobWish:
+class JobTemplate:
     """All that tells one Job from another."""
 
     name: str
@@ -97,7 +97,7 @@ class JobWish:
     """Stays until its owner goes; else it is removed an hour after its end."""
 
 
-def job(wish: JobWish) -> Object:
+def job(wish: JobTemplate) -> Object:
     """The Job as it is created. Nothing of it is changed later but `suspend`."""
     spec: Object = {
         "backoffLimit": RETRIES,
@@ -188,7 +188,7 @@ def _owner(owner: Mapping[str, Any]) -> Object:
     }
 
 
-def _pod(wish: JobWish) -> Object:
+def _pod(wish: JobTemplate) -> Object:
     pod: Object = {
         "restartPolicy": "Never",
         "terminationGracePeriodSeconds": GRACE,
@@ -229,7 +229,7 @@ def _pod(wish: JobWish) -> Object:
     return pod
 
 
-def _volume(wish: JobWish) -> dict[str, str]:
+def _volume(wish: JobTemplate) -> dict[str, str]:
     """As a label, which is shorter than a claim's name may be."""
     return {names.VOLUME_LABEL: hashlib.sha256(wish.claim.encode()).hexdigest()[:16]} if wish.claim is not None else {}
 
@@ -249,7 +249,7 @@ def _gone_nodes(given: Iterable[Mapping[str, Any]]) -> list[Object]:
     ]
 
 
-def _container(wish: JobWish) -> Object:
+def _container(wish: JobTemplate) -> Object:
     env: list[Object] = [{"name": "MATRIARCH_JOB", "value": wish.task}, {"name": "HOME", "value": "/tmp"}]  # noqa: S108 - an emptyDir of this pod alone
     if wish.password is not None:
         source = {"secretKeyRef": {"name": wish.password, "key": "password"}}
@@ -285,7 +285,7 @@ def _container(wish: JobWish) -> Object:
     }
 
 
-def _volumes(wish: JobWish) -> list[Object]:
+def _volumes(wish: JobTemplate) -> list[Object]:
     volumes: list[Object] = [{"name": "tmp", "emptyDir": {}}]
     if wish.tls is not None:
         volumes.append({"name": "tls", "secret": {"secretName": wish.tls, "defaultMode": 0o440}})

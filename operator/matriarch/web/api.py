@@ -18,7 +18,7 @@ from matriarch.backup import records
 from matriarch.errors import MatriarchError, Refused
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.config import Connection
-from matriarch.kube.errors import ApiError, Conflict, WebhookAway
+from matriarch.kube.errors import ApiError, Conflict, WebhookUnavailable
 from matriarch.kube.of_cluster import backups_of
 from matriarch.resources import names
 from matriarch.web import answers, orders
@@ -43,7 +43,7 @@ class Unauthorized(MatriarchError):  # noqa: N818 - reads as the outcome it is
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class RequestScope:
     namespace: str
     cluster: str
 
@@ -129,13 +129,13 @@ class Api:
             raise Refused("The token's namespace is none: say which one by namespace.", reason="BadRequest")
         return str(found)
 
-    async def _place(self, kube: Kube, token: str, asked: Mapping[str, Any]) -> Place:
+    async def _place(self, kube: Kube, token: str, asked: Mapping[str, Any]) -> RequestScope:
         """What was named, or the one cluster that there is."""
         namespace = self._namespace(token, asked)
         if (cluster := asked.get("cluster")) is not None:
-            return Place(namespace, cluster)
+            return RequestScope(namespace, cluster)
         found = sorted(c["metadata"]["name"] for c in await kube.list("DatabaseCluster", namespace))
-        return Place(namespace, only(found, namespace))
+        return RequestScope(namespace, only(found, namespace))
 
 
 def only(clusters: list[str], namespace: str) -> str:
@@ -152,7 +152,7 @@ def only(clusters: list[str], namespace: str) -> str:
     return clusters[0]
 
 
-async def earlier(kube: Kube, asked: orders.Order, namespace: str) -> Object | None:
+async def earlier(kube: Kube, asked: orders.ResourceRequest, namespace: str) -> Object | None:
     """What the same request has made already, by its Idempotency-Key."""
     if asked.kept_name is None:
         return None
@@ -160,7 +160,7 @@ async def earlier(kube: Kube, asked: orders.Order, namespace: str) -> Object | N
     return orders.same(found, asked) if found is not None else None
 
 
-async def submit(kube: Kube, asked: orders.Order, place: Place) -> Object:
+async def submit(kube: Kube, asked: orders.ResourceRequest, place: RequestScope) -> Object:
     """Make the resource."""
     name = asked.kept_name or asked.new_name(place.cluster, datetime.now(UTC))
     if asked.action == "create":
@@ -177,7 +177,7 @@ async def submit(kube: Kube, asked: orders.Order, place: Place) -> Object:
         return found  # the same request at the same time
 
 
-async def _restore(kube: Kube, asked: orders.Order, place: Place) -> Object:
+async def _restore(kube: Kube, asked: orders.ResourceRequest, place: RequestScope) -> Object:
     target = asked.given.get("target")
     if target is None:
         await _cluster(kube, place)
@@ -191,14 +191,14 @@ async def _restore(kube: Kube, asked: orders.Order, place: Place) -> Object:
     return orders.restore_for(asked, place.cluster, backup["metadata"]["name"])
 
 
-async def _cluster(kube: Kube, place: Place) -> Object:
+async def _cluster(kube: Kube, place: RequestScope) -> Object:
     found = await kube.get("DatabaseCluster", place.namespace, place.cluster)
     if found is None:
         raise Refused(f"There is no DatabaseCluster {place.cluster} in namespace {place.namespace}.", reason="NotFound")
     return found
 
 
-async def _schedules(kube: Kube, place: Place) -> list[Object]:
+async def _schedules(kube: Kube, place: RequestScope) -> list[Object]:
     return [s for s in await kube.list("BackupSchedule", place.namespace) if s["spec"]["cluster"] == place.cluster]
 
 
@@ -235,7 +235,7 @@ def refusal(error: MatriarchError, unknown: str = "") -> web.Response:
         case ApiError(status=401):
             said = "Kubernetes does not know this token, or it has expired: get a new one."
             return _problem(401, "Unauthorized", said, {"WWW-Authenticate": 'Bearer error="invalid_token"'})
-        case WebhookAway():
+        case WebhookUnavailable():
             return _problem(502, "Unavailable", error.said)
         case ApiError():
             return _problem(error.status, error.reason or "Refused", error.said)

@@ -76,7 +76,7 @@ _JSON = {str: "a string", int: "a whole number", bool: "true or false", dict: "a
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class ResourceRequest:
     """A request that makes a resource. `given` are its fields without the action."""
 
     action: str
@@ -98,7 +98,7 @@ class Order:
         return f"{self.given.get('target') or cluster}-{now:%Y%m%d-%H%M%S}-{secrets.token_hex(2)}"
 
 
-def read_order(body: bytes, query: Mapping[str, str], key: str | None) -> Order:
+def read_order(body: bytes, query: Mapping[str, str], key: str | None) -> ResourceRequest:
     """Raises Refused with the first thing that is wrong."""
     try:
         found = json.loads(body)
@@ -116,7 +116,7 @@ def read_order(body: bytes, query: Mapping[str, str], key: str | None) -> Order:
             raise Refused(f"{name} is {value} in the URL and another one in the body.", reason="BadRequest")
     _check(found, ACTIONS[action], action)
     digest = hashlib.sha256(json.dumps([action, found], sort_keys=True).encode()).hexdigest()
-    return Order(action, found, key, digest)
+    return ResourceRequest(action, found, key, digest)
 
 
 def place_in(query: Mapping[str, str], known: tuple[str, ...]) -> dict[str, str]:
@@ -149,12 +149,12 @@ def _listed(words: Mapping[str, Any] | tuple[str, ...]) -> str:
     return ", ".join(words)
 
 
-def backup_for(order: Order, cluster: str) -> Object:
+def backup_for(order: ResourceRequest, cluster: str) -> Object:
     """The spec of a Backup."""
     return {"cluster": cluster, **{k: v for k, v in order.given.items() if k not in WHERE}}
 
 
-def restore_for(order: Order, cluster: str, backup: str) -> Object:
+def restore_for(order: ResourceRequest, cluster: str, backup: str) -> Object:
     """The spec of a Restore of the Backup of this name. Without a target it is the whole recovery procedure: the
     application is stopped, the present data backed up, the backup restored and compared, and all is opened again.
 
@@ -179,7 +179,7 @@ def restore_for(order: Order, cluster: str, backup: str) -> Object:
     return spec | {name: given[name] for name in ("recoveryTarget", "maxRate") if name in given}
 
 
-def resource(order: Order, namespace: str, name: str, spec: Object) -> Object:
+def resource(order: ResourceRequest, namespace: str, name: str, spec: Object) -> Object:
     """The manifest."""
     metadata: Object = {"name": name, "namespace": namespace}
     if order.key is not None:
@@ -187,7 +187,7 @@ def resource(order: Order, namespace: str, name: str, spec: Object) -> Object:
     return {"apiVersion": API, "kind": order.kind, "metadata": metadata, "spec": spec}
 
 
-def same(found: Object, order: Order) -> Object:
+def same(found: Object, order: ResourceRequest) -> Object:
     """What an earlier request of this Idempotency-Key made. Raises Refused (KeyReused) where that asked for another
     thing."""
     if (found["metadata"].get("annotations") or {}).get(REQUEST) != order.digest:

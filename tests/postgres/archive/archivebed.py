@@ -16,8 +16,8 @@ from typing import Any
 
 from matriarch.archive.config import ENVIRONMENT, ArchiveConfig
 from matriarch.archive.keyring import Keyring
-from matriarch.archive.vault import Vault
-from matriarch.archive.walfolder import WalFolder
+from matriarch.archive.vault import WalRepository
+from matriarch.archive.walfolder import WalDirectory
 from matriarch.backup.keys import Kek
 from matriarch.backup.store import Store, open_store
 from matriarch.backup.storespec import ClusterIdentity, StoreSpec
@@ -103,9 +103,9 @@ class Archiver:
     def store(self) -> Store:
         return open_store(self.config.store)
 
-    def vault(self, *, keys: tuple[Kek, ...] = (KEY,)) -> Vault:
-        system = WalFolder(Path(self.config.pgdata)).system_identifier()
-        return Vault(self.store, Keyring(keys, time.time), system=system, cluster=CLUSTER)
+    def vault(self, *, keys: tuple[Kek, ...] = (KEY,)) -> WalRepository:
+        system = WalDirectory(Path(self.config.pgdata)).system_identifier()
+        return WalRepository(self.store, Keyring(keys, time.time), system=system, cluster=CLUSTER)
 
     def fetch_mode(self, folder: Path, pgdata: Path, **how: Any) -> Archiver:
         """A recovery's archiver for the same store."""

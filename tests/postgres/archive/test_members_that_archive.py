@@ -15,8 +15,8 @@ import pytest
 
 from matriarch.archive.archiver import Archiver
 from matriarch.archive.keyring import Keyring
-from matriarch.archive.vault import Vault
-from matriarch.archive.walfolder import WalFolder
+from matriarch.archive.vault import WalRepository
+from matriarch.archive.walfolder import WalDirectory
 from matriarch.postgres.lsn import parse_lsn, segment_name
 from matriarch.postgres.timeline import Switch
 from tests.postgres.backup.bed import CLUSTER, KEY, local
@@ -76,10 +76,10 @@ async def test_a_switchover_and_a_failover_without_any_archiver(box: Box) -> Non
 async def archiving(member: Member, folder: Path, *, leads: bool) -> AsyncIterator[Archiver]:
     """Beside the member's own PostgreSQL, which asks nobody here."""
 
-    def vault(system: int) -> Vault:
-        return Vault(local(folder), Keyring((KEY,), time.time), system=system, cluster=CLUSTER, level=1)
+    def vault(system: int) -> WalRepository:
+        return WalRepository(local(folder), Keyring((KEY,), time.time), system=system, cluster=CLUSTER, level=1)
 
-    archiver = Archiver(WalFolder(member.paths.pgdata), vault, leads=leads, patience=15.0)
+    archiver = Archiver(WalDirectory(member.paths.pgdata), vault, leads=leads, patience=15.0)
     task = asyncio.create_task(archiver.run())
     try:
         yield archiver

@@ -21,8 +21,8 @@ from typing import Any
 import pytest
 
 from matriarch.backup.jobresult import Result, exit_code
-from matriarch.backup.jobspec import Exit, JobSpec, Moment, RecoverTask, VerifyTask, WalPoint
-from matriarch.backup.manifest import Opened
+from matriarch.backup.jobspec import Exit, JobSpec, RecoverTask, RecoveryTarget, VerifyTask, WalPoint
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.ownership import OWNER
 from matriarch.backup.reasons import Reason
 from matriarch.backup.storespec import LocalStore, StoreSpec
@@ -43,12 +43,12 @@ class World:
 
     place: Path
     archiver: Archiver
-    opened: Opened
+    opened: OpenedManifest
     commits: dict[int, datetime]
     ended: WalPoint
     """Where all of it lies before."""
 
-    def spec(self, moment: Moment, volume: Path | None, **more: Any) -> JobSpec:
+    def spec(self, moment: RecoveryTarget, volume: Path | None, **more: Any) -> JobSpec:
         task: dict[str, Any]
         if volume is None:
             task = {"task": "verify", "verify": VerifyTask(method="physical", moment=moment, **more)}
@@ -57,7 +57,7 @@ class World:
             task = {"task": "recover", "recover": RecoverTask(volume=str(volume), moment=moment, **told)}
         return JobSpec(cluster=CLUSTER, store=self.archiver.config.store, keys=("k",), **task)
 
-    def run(self, moment: Moment, volume: Path | None, **more: Any) -> Result:
+    def run(self, moment: RecoveryTarget, volume: Path | None, **more: Any) -> Result:
         job = Job(JobSpec.from_json(self.spec(moment, volume, **more).to_json()), self.archiver.config.key_folder)
         return asyncio.run(job.run())
 
@@ -138,7 +138,7 @@ def looked_at(volume: Path) -> tuple[list[int], dict[str, Any]]:
 def test_exactly_what_was_committed_before_a_random_moment(world: World) -> None:
     first, last = min(world.commits.values()), max(world.commits.values())
     moment = first + (last - first) * random.random()  # another one each time
-    wish = Moment(kind="time", value=moment.isoformat())
+    wish = RecoveryTarget(kind="time", value=moment.isoformat())
     checked = world.run(wish, None)
     assert checked.ok, checked.message
     assert checked.backup is not None
@@ -170,13 +170,13 @@ def test_exactly_what_was_committed_before_a_random_moment(world: World) -> None
 @pytest.mark.parametrize(
     ("moment", "expected"),
     [
-        pytest.param(Moment(kind="latest"), range(24), id="latest"),
-        pytest.param(Moment(kind="name", value="half"), range(12), id="name"),
-        pytest.param(Moment(kind="immediate"), range(0), id="immediate"),
-        pytest.param(Moment(), range(0), id="the backup itself"),
+        pytest.param(RecoveryTarget(kind="latest"), range(24), id="latest"),
+        pytest.param(RecoveryTarget(kind="name", value="half"), range(12), id="name"),
+        pytest.param(RecoveryTarget(kind="immediate"), range(0), id="immediate"),
+        pytest.param(RecoveryTarget(), range(0), id="the backup itself"),
     ],
 )
-def test_to_other_targets(world: World, moment: Moment, expected: range) -> None:
+def test_to_other_targets(world: World, moment: RecoveryTarget, expected: range) -> None:
     volume = volume_in(world.place)
     done = world.run(moment, volume)
     assert done.ok, done.message
@@ -194,16 +194,16 @@ def test_what_cannot_be_reached_is_refused_and_nothing_is_written(world: World) 
     late, early = datetime.now(UTC) + timedelta(seconds=5), ended - timedelta(seconds=5)
     volume = volume_in(world.place)
     for moment, reason in (
-        (Moment(kind="time", value=late.isoformat()), Reason.TARGET_TOO_LATE),
-        (Moment(kind="time", value=early.isoformat()), Reason.TARGET_TOO_EARLY),
-        (Moment(kind="lsn", value="FF/0"), Reason.TARGET_TOO_LATE),
-        (Moment(kind="lsn", value="0/1"), Reason.TARGET_TOO_EARLY),
-        (Moment(kind="time", value="2026-13-01T00:00:00Z"), Reason.BAD_SPEC),
+        (RecoveryTarget(kind="time", value=late.isoformat()), Reason.TARGET_TOO_LATE),
+        (RecoveryTarget(kind="time", value=early.isoformat()), Reason.TARGET_TOO_EARLY),
+        (RecoveryTarget(kind="lsn", value="FF/0"), Reason.TARGET_TOO_LATE),
+        (RecoveryTarget(kind="lsn", value="0/1"), Reason.TARGET_TOO_EARLY),
+        (RecoveryTarget(kind="time", value="2026-13-01T00:00:00Z"), Reason.BAD_SPEC),
     ):
         for where in (None, volume):
             refused = world.run(moment, where)
             assert (refused.reason, exit_code(refused)) == (reason, Exit.REFUSED), refused.message
-    altered = world.run(Moment(), volume, manifest_sha256="00" * 32)
+    altered = world.run(RecoveryTarget(), volume, manifest_sha256="00" * 32)
     assert (altered.reason, exit_code(altered)) == (Reason.MANIFEST_CORRUPT, Exit.CORRUPT)
     assert [p.name for p in volume.iterdir()] == ["lock"]
 
@@ -218,7 +218,7 @@ def test_one_changed_byte_of_the_archive_is_named_and_not_tried_again(world: Wor
     store.delete(victim)
     store.put(victim, whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :])
     try:
-        done = world.run(Moment(kind="latest"), volume)
+        done = world.run(RecoveryTarget(kind="latest"), volume)
     finally:
         store.delete(victim)
         store.put(victim, whole)
@@ -240,7 +240,7 @@ def test_a_damaged_mark_of_the_folder_blocks_no_restore(world: World, how: str) 
     store.put(OWNER, whole.replace(system, other) if how == "another digit" else b"~" + whole[1:])
     try:
         for backup in ("latest", world.opened.body.file):
-            checked = world.run(Moment(kind="latest"), None, backup=backup)
+            checked = world.run(RecoveryTarget(kind="latest"), None, backup=backup)
             assert checked.ok, checked.message
             assert "on timeline 2" in checked.message
     finally:
@@ -252,7 +252,7 @@ def test_a_moment_after_the_last_commit_is_not_taken_for_reached(world: World) -
     """Archived WAL ends after it by the store's clock, and nobody knows what was committed in the next segment."""
     moment = max(world.commits.values()) + timedelta(seconds=1)
     volume = volume_in(world.place)
-    missed = world.run(Moment(kind="time", value=moment.isoformat()), volume)
+    missed = world.run(RecoveryTarget(kind="time", value=moment.isoformat()), volume)
     assert (missed.reason, exit_code(missed)) == (Reason.TARGET_NOT_REACHED, Exit.REFUSED), missed.message
     assert "committed at 20" in missed.message
     assert not (volume / "pgdata").exists(), "an instance would start on it"
@@ -261,7 +261,7 @@ def test_a_moment_after_the_last_commit_is_not_taken_for_reached(world: World) -
 def test_a_moment_after_the_last_commit_is_reached_where_the_source_vouches_for_it(world: World) -> None:
     """Its primary said, after that moment, where its WAL was."""
     moment = max(world.commits.values()) + timedelta(days=1)  # nothing that is archived is as new
-    wish = Moment(kind="time", value=moment.isoformat())
+    wish = RecoveryTarget(kind="time", value=moment.isoformat())
     assert world.run(wish, None).reason is Reason.TARGET_TOO_LATE
     checked = world.run(wish, None, written=world.ended)
     assert checked.ok, checked.message
@@ -282,14 +282,14 @@ def test_what_is_archived_after_the_decision_does_not_come_in(world: World) -> N
     (_, before), (_, after) = commits[-2:]
     volume = volume_in(world.place)
     done = world.run(
-        Moment(kind="time", value=(before + (after - before) / 2).isoformat()), volume, written=world.ended
+        RecoveryTarget(kind="time", value=(before + (after - before) / 2).isoformat()), volume, written=world.ended
     )
     assert done.ok, done.message
     assert looked_at(volume)[0] == list(range(23))
 
 
 def test_killed_at_random_it_leaves_nothing_that_passes_as_data(world: World) -> None:
-    wish, volume = Moment(kind="latest"), volume_in(world.place)
+    wish, volume = RecoveryTarget(kind="latest"), volume_in(world.place)
     environment = {
         **os.environ,
         "PYTHONPATH": "operator",
@@ -322,12 +322,12 @@ def test_killed_at_random_it_leaves_nothing_that_passes_as_data(world: World) ->
 def test_in_place_what_is_there_is_read_and_not_touched(world: World) -> None:
     """The data of now, on which a server crashed; beside it, what was before. An agent exchanges them, not the Job."""
     volume = volume_in(world.place)
-    now = world.run(Moment(kind="latest"), volume)
+    now = world.run(RecoveryTarget(kind="latest"), volume)
     assert now.ok, now.message
     (volume / "pgdata" / "postmaster.pid").write_text("1\n")
     (volume / "pgdata.new").mkdir()
     before = _digests(volume / "pgdata")
-    wish = Moment(kind="name", value="half")
+    wish = RecoveryTarget(kind="name", value="half")
     refused = world.run(wish, volume, restore_id="other")
     assert refused.reason is Reason.TARGET_NOT_EMPTY, "not without being told that it replaces"
     done = world.run(wish, volume, restore_id="other", replaces=True)
@@ -348,8 +348,8 @@ def test_in_place_what_is_there_is_read_and_not_touched(world: World) -> None:
 
 def test_killed_at_random_in_place_the_data_is_as_it_was(world: World) -> None:
     volume = volume_in(world.place)
-    assert world.run(Moment(kind="latest"), volume).ok
-    before, wish = _digests(volume / "pgdata"), Moment(kind="name", value="half")
+    assert world.run(RecoveryTarget(kind="latest"), volume).ok
+    before, wish = _digests(volume / "pgdata"), RecoveryTarget(kind="name", value="half")
     environment = {
         **os.environ,
         "PYTHONPATH": "operator",

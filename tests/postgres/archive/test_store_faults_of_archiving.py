@@ -14,7 +14,7 @@ import pytest
 from dev.s3 import S3Server
 from matriarch.archive.keyring import Keyring
 from matriarch.archive.names import WalName
-from matriarch.archive.vault import Vault
+from matriarch.archive.vault import WalRepository
 from matriarch.backup.s3 import S3
 from matriarch.backup.store import Store
 from matriarch.errors import Refused, Unavailable
@@ -36,9 +36,9 @@ FILES: dict[WalName, bytes] = {
 }
 
 
-def vault(store: Store) -> Vault:
+def vault(store: Store) -> WalRepository:
     """A process that has just begun: it knows no data key."""
-    return Vault(store, Keyring((KEY,), time.time), system=SYSTEM, cluster=CLUSTER)
+    return WalRepository(store, Keyring((KEY,), time.time), system=SYSTEM, cluster=CLUSTER)
 
 
 def push(store: S3) -> None:

@@ -14,10 +14,10 @@ from matriarch.archive import maintenance as tending
 from matriarch.archive.listing import read_listing
 from matriarch.archive.restorable import restorable
 from matriarch.backup import catalog, expire
-from matriarch.backup.jobresult import TendResult
-from matriarch.backup.jobspec import TendTask
+from matriarch.backup.jobresult import MaintenanceResult
+from matriarch.backup.jobspec import MaintenanceTask
 from matriarch.backup.store import Store, open_store
-from matriarch.backup.storespec import ExpectedStore, ObjectLock, Retention, Seen, StoreSpec
+from matriarch.backup.storespec import ExpectedStore, KnownManifest, ObjectLock, Retention, StoreSpec
 from matriarch.decide import holes, sharing, wal_retention
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
 from tests.postgres.archive.test_expiring import Killed, Mortal
@@ -25,11 +25,11 @@ from tests.postgres.backup.bed import Postgres, s3_spec
 from tests.postgres.backup.physbed import physical_backup, physical_restore
 
 
-def tend(store: Store, expected: ExpectedStore, *, delete: bool = True) -> TendResult:
-    return tending.tend(store, (KEY,), TendTask(expected=expected, wal=True, delete=delete))
+def tend(store: Store, expected: ExpectedStore, *, delete: bool = True) -> MaintenanceResult:
+    return tending.tend(store, (KEY,), MaintenanceTask(expected=expected, wal=True, delete=delete))
 
 
-def remember(found: TendResult) -> ExpectedStore:
+def remember(found: MaintenanceResult) -> ExpectedStore:
     """As the controller does."""
     return ExpectedStore(head=found.head, wal=found.wal.newest if found.wal is not None else None)
 
@@ -38,7 +38,7 @@ def segments(store: Store) -> list[str]:
     return sorted(read_listing(store).segment_names)
 
 
-def filled(place: Path, store: StoreSpec) -> tuple[Postgres, Archiver, list[Seen]]:
+def filled(place: Path, store: StoreSpec) -> tuple[Postgres, Archiver, list[KnownManifest]]:
     """Two physical backups with WAL before, between and after them; both stopped."""
     server = Postgres(place / "p").create()
     server.stop()
@@ -53,7 +53,9 @@ def filled(place: Path, store: StoreSpec) -> tuple[Postgres, Archiver, list[Seen
             server.sql(f"INSERT INTO marks VALUES ({n})", "SELECT pg_switch_wal()")
             if n in (1, 3):
                 opened = physical_backup(archiver.store, server, key=KEY)
-                made.append(Seen(id=opened.body.id, sha256=opened.manifest.sha256, sequence=opened.body.sequence))
+                made.append(
+                    KnownManifest(id=opened.body.id, sha256=opened.manifest.sha256, sequence=opened.body.sequence)
+                )
         wait(lambda: not ready(server), "all is stored")
     finally:
         archiver.stop()
@@ -100,7 +102,7 @@ def test_what_is_marked_goes_under_kills_at_every_change_and_nothing_while_anyth
             found = tending.tend(
                 Mortal(where, 1),  # type: ignore[arg-type]  # a store, by delegation
                 (KEY,),
-                TendTask(expected=expected, wal=True, delete=True),
+                MaintenanceTask(expected=expected, wal=True, delete=True),
             )
         except Killed:
             kills += 1
@@ -132,7 +134,7 @@ def test_two_clusters_in_one_folder_delete_nothing_until_one_is_gone(
     monkeypatch.setattr(wal_retention, "WAIT", timedelta(minutes=-1))  # S3 tells whole seconds
 
     def look(uid: str) -> tuple[str, str]:
-        task = TendTask(expected=ExpectedStore(backups=tuple(made)), wal=True, delete=True)
+        task = MaintenanceTask(expected=ExpectedStore(backups=tuple(made)), wal=True, delete=True)
         found = tending.tend(where, (KEY,), task, uid).wal
         assert found is not None
         return found.step, found.frozen or ""

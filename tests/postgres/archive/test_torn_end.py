@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.backup.jobspec import Moment, WalPoint
+from matriarch.backup.jobspec import RecoveryTarget, WalPoint
 from matriarch.backup.reasons import Reason
 from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_start
@@ -49,17 +49,19 @@ def test_what_lies_before_the_hole_is_restored(place: Path, tmp_path: Path, monk
 
     late = threading.Timer(2, store.put, (victim, whole))  # it was on its way
     late.start()
-    checked = world.run(Moment(kind="latest"), None)
+    checked = world.run(RecoveryTarget(kind="latest"), None)
     late.join()
     assert (checked.ok, checked.warnings) == (True, ()), checked.message
     store.delete(victim)
 
     monkeypatch.setattr(way, "HOLE_WAIT", 0.0)
-    assert world.run(Moment(kind="latest"), None, written=world.ended).reason is Reason.WAL_MISSING, "its source lives"
-    checked = world.run(Moment(kind="latest"), None)
+    assert world.run(RecoveryTarget(kind="latest"), None, written=world.ended).reason is Reason.WAL_MISSING, (
+        "its source lives"
+    )
+    checked = world.run(RecoveryTarget(kind="latest"), None)
     assert checked.ok, checked.message
     assert f"{hole} is not in the archive" in checked.warnings[0]
-    for moment in (Moment(kind="latest"), Moment(kind="lsn", value=format_lsn(segment_start(hole)))):
+    for moment in (RecoveryTarget(kind="latest"), RecoveryTarget(kind="lsn", value=format_lsn(segment_start(hole)))):
         volume = volume_in(place)
         done = world.run(moment, volume)
         assert done.ok, done.message
@@ -69,8 +71,8 @@ def test_what_lies_before_the_hole_is_restored(place: Path, tmp_path: Path, monk
         if any(name in entry.key for name in files[4:]):
             store.delete(entry.key)
     monkeypatch.setattr(job_handlers, "await_archived", lambda *_: False)  # five minutes
-    late_source = world.run(Moment(kind="latest"), None, written=world.ended)
+    late_source = world.run(RecoveryTarget(kind="latest"), None, written=world.ended)
     assert late_source.reason is Reason.WAL_MISSING, "it has what the archive will get"
     assert "name a time" in late_source.message
-    failed_over = world.run(Moment(kind="latest"), None, written=WalPoint(timeline=2, lsn=end))
+    failed_over = world.run(RecoveryTarget(kind="latest"), None, written=WalPoint(timeline=2, lsn=end))
     assert failed_over.reason is Reason.WAL_MISSING, "also where the archive has nothing of its timeline yet"

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import JobSpec, Moment, RecoverTask, VerifyTask
+from matriarch.backup.jobspec import JobSpec, RecoverTask, RecoveryTarget, VerifyTask
 from matriarch.backup.keys import Kek
 from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.jobs.runner import Job
@@ -57,11 +57,11 @@ def test_to_what_is_older_than_the_newest_backup(
         return asyncio.run(Job(spec, archiver.config.key_folder).run())
 
     for moment, taken, marks in (
-        (Moment(kind="xid", value=xids[3]), first, 4),
-        (Moment(kind="name", value="half"), first, 6),
-        (Moment(kind="lsn", value=before_commit), first, 6),
-        (Moment(kind="lsn", value=lsn), first, 7),
-        (Moment(kind="xid", value=xids[7]), second, 8),
+        (RecoveryTarget(kind="xid", value=xids[3]), first, 4),
+        (RecoveryTarget(kind="name", value="half"), first, 6),
+        (RecoveryTarget(kind="lsn", value=before_commit), first, 6),
+        (RecoveryTarget(kind="lsn", value=lsn), first, 7),
+        (RecoveryTarget(kind="xid", value=xids[7]), second, 8),
     ):
         above = StoreSpec(local=LocalStore(path=str(tmp_path)))
         told: dict[str, Any] = {"cluster": CLUSTER, "store": above, "keys": ("k",)}

@@ -26,9 +26,9 @@ from matriarch.backup import backup, jobspec, restore
 from matriarch.backup.jobresult import RestoreResult
 from matriarch.backup.jobspec import BackupTask, RestoreTask
 from matriarch.backup.keys import Kek, LocalKey
-from matriarch.backup.local import Local
-from matriarch.backup.manifest import Opened
-from matriarch.backup.progress import Tracker
+from matriarch.backup.local import LocalDirectory
+from matriarch.backup.manifest import OpenedManifest
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.s3 import S3
 from matriarch.backup.server import Server
 from matriarch.backup.store import Store
@@ -257,10 +257,10 @@ def fill(server: Postgres) -> None:
     server.sql('CREATE TABLE "straße" (w text)', """INSERT INTO "straße" VALUES ('käse')""", database=ODD)
 
 
-def make_backup(store: Store, source: Postgres, *, key: Kek | None = KEY, **how: Any) -> Opened:
+def make_backup(store: Store, source: Postgres, *, key: Kek | None = KEY, **how: Any) -> OpenedManifest:
     """A backup in this process, as the restricted role."""
     task = BackupTask(**{"encryption": key is not None, **how.pop("task", {})})
-    request = backup.Request(
+    request = backup.BackupRequest(
         store=store,
         servers=how.pop("servers", [source.server("matriarch_backup")]),
         prefer=how.pop("prefer", "any"),
@@ -280,31 +280,31 @@ def do_restore(
     keys: tuple[Kek, ...] = (KEY,),
     restore_id: str = "r",
     behind_door: bool = False,
-    tracker: Tracker | None = None,
+    tracker: ProgressTracker | None = None,
     **task: Any,
 ) -> RestoreResult:
     wanted = RestoreTask(**{"backup": "latest", "mode": "new", "restore_id": restore_id, **task})
-    request = restore.Request(
+    request = restore.RestoreRequest(
         store=store,
         servers=[target.server()],
         keys=keys,
         task=wanted,
         behind_door=behind_door,
-        tracker=tracker or Tracker(),
+        tracker=tracker or ProgressTracker(),
     )
     return in_loop(restore.restore(request))
 
 
-def load_by_hand(store: Local, opened: Opened, target: Postgres) -> None:
+def load_by_hand(store: LocalDirectory, opened: OpenedManifest, target: Postgres) -> None:
     """The SQL of a backup in the clear, with nothing but psql."""
     where = f"host={target.folder} user=postgres dbname=postgres"
     path = root(store) / opened.body.object.path
     subprocess.run(["psql", "-X", "-q", "-v", "ON_ERROR_STOP=1", "-d", where, "-f", path], check=True)
 
 
-def local(folder: Path) -> Local:
+def local(folder: Path) -> LocalDirectory:
     folder.mkdir(parents=True, exist_ok=True)
-    return Local(LocalStore(path=str(folder)))
+    return LocalDirectory(LocalStore(path=str(folder)))
 
 
 def s3_spec(server: Any, bucket: str, credentials: Path, prefix: str = "backups") -> S3Store:
@@ -331,7 +331,7 @@ def root(store: Store) -> Path:
     """Where the objects of a test's store lie as files."""
     if isinstance(store, OpenS3):
         return store.root
-    assert isinstance(store, Local)
+    assert isinstance(store, LocalDirectory)
     return Path(store.address)
 
 

@@ -13,7 +13,7 @@ from dev import gcs as gcs_server
 from dev import s3 as s3_server
 from dev.rootfs import Rootfs
 from matriarch.backup import bigtables
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from tests.postgres.backup.bed import Postgres, fill, install_tools, local, make_backup
 
 
@@ -75,12 +75,12 @@ def target(target_server: Postgres) -> Postgres:
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> Local:
+def store(tmp_path: Path) -> LocalDirectory:
     return local(tmp_path / "store")
 
 
 @pytest.fixture
-def shop(target: Postgres, store: Local) -> Postgres:
+def shop(target: Postgres, store: LocalDirectory) -> Postgres:
     """A server whose database `shop` was backed up with 1000 rows, and went on."""
     target.sql("CREATE ROLE keeper LOGIN PASSWORD 'old'", "CREATE DATABASE shop OWNER keeper")
     target.sql("CREATE TABLE t AS SELECT i, md5(i::text) AS w FROM generate_series(1, 1000) i", database="shop")

@@ -13,7 +13,7 @@ import pytest
 from dev.s3 import S3Server
 from matriarch.backup import s3 as s3_module
 from matriarch.backup.s3 import S3
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import s3, s3_spec
 from tests.postgres.backup.faultproxy import Fault, FaultProxy
@@ -25,7 +25,7 @@ OUTAGE = 2.0  # seconds that a call of these tests waits for a store that is awa
 READ_TIMEOUT = 0.7  # seconds; longer than the real server ever takes for the little that is sent here
 
 
-class Hasty(Stop):
+class Hasty(StopFlag):
     """Pauses between two tries are as many as ever, and short."""
 
     def sleep(self, seconds: float) -> None:

@@ -7,7 +7,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.manifestbody import Lineage
 from matriarch.backup.store import Store
 from tests.postgres.backup.bed import Postgres
@@ -20,7 +20,7 @@ def summarizing(server: Postgres, on: bool = True) -> None:
     server.sql(f"ALTER SYSTEM SET summarize_wal = {'on' if on else 'off'}", "SELECT pg_reload_conf()")
 
 
-def incremental(store: Store, source: Postgres, **how: object) -> tuple[Opened, Lineage]:
+def incremental(store: Store, source: Postgres, **how: object) -> tuple[OpenedManifest, Lineage]:
     """An incremental backup, or a full one in its place, and what its manifest says of it."""
     how.setdefault("max_increments", MAX)
     opened = physical_backup(store, source, **how)  # type: ignore[arg-type]  # handed on

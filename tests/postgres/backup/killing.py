@@ -39,8 +39,8 @@ from matriarch.backup.jobresult import Result
 from matriarch.backup.jobspec import BackupTask, JobSpec, ServerSpec
 from matriarch.backup.names import BackupName
 from matriarch.backup.physical import unpacking
-from matriarch.backup.progress import Tracker
-from matriarch.backup.stop import Stop
+from matriarch.backup.progress import ProgressTracker
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store, open_store
 from matriarch.backup.storespec import StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, done, wait
@@ -122,9 +122,9 @@ def check(bed: Bed) -> None:
         if manifest.sha256 not in bed.verified:
             opened = opening.find_trusted(store, manifest.body.id, (KEY,), False, manifest.body.kind)
             if manifest.body.kind == "logical":
-                loading.check_object(store, opened, Tracker(), Stop())
+                loading.check_object(store, opened, ProgressTracker(), StopFlag())
             else:
-                unpacking.verify(store, opened, Tracker(), Stop())
+                unpacking.verify(store, opened, ProgressTracker(), StopFlag())
             bed.verified.add(manifest.sha256)
             bed.figures[f"{manifest.body.kind} verified"] += 1
     missing = bed.reported - {m.body.id for m in known.manifests}

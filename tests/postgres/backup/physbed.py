@@ -15,29 +15,33 @@ from typing import Any
 import asyncpg
 
 from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.physical import backup, restore
 from matriarch.backup.store import Store
 from matriarch.decide.pitr import Target
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop
 
 
-def physical_backup(store: Store, source: Postgres, *, key: Kek | None = KEY, **how: Any) -> Opened:
+def physical_backup(store: Store, source: Postgres, *, key: Kek | None = KEY, **how: Any) -> OpenedManifest:
     """A physical backup in this process, as the superuser."""
     return in_loop(backup.backup(physical_request(store, source, key=key, **how)))
 
 
-def physical_request(store: Store, source: Postgres, *, key: Kek | None = KEY, **how: Any) -> backup.Request:
+def physical_request(
+    store: Store, source: Postgres, *, key: Kek | None = KEY, **how: Any
+) -> backup.PhysicalBackupRequest:
     how.setdefault("pgdata", source.folder / "data")
     how.setdefault("cluster", CLUSTER)
-    return backup.Request(store=store, server=source.server(), key=key, encryption=key is not None, **how)
+    return backup.PhysicalBackupRequest(store=store, server=source.server(), key=key, encryption=key is not None, **how)
 
 
 def physical_restore(
     store: Store, directory: Path, *, keys: tuple[Kek, ...] = (KEY,), backup: str = "latest", **how: Any
-) -> Opened:
+) -> OpenedManifest:
     how["target"] = Target(how.pop("target", "latest"))
-    return restore.restore(restore.Request(store=store, keys=keys, backup=backup, directory=directory, **how))
+    return restore.restore(
+        restore.PhysicalRestoreRequest(store=store, keys=keys, backup=backup, directory=directory, **how)
+    )
 
 
 def started(folder: Path) -> Postgres:

@@ -16,8 +16,8 @@ import pytest
 from matriarch.backup import bigtables, copyout, dumptext, turns
 from matriarch.backup import server as server_module
 from matriarch.backup.native import NATIVE
-from matriarch.backup.rowsum import RowSum
-from matriarch.backup.stop import Stop
+from matriarch.backup.rowsum import RowChecksum
+from matriarch.backup.stop import StopFlag
 from matriarch.errors import MatriarchError, Refused, Unavailable
 from tests.postgres.backup.bed import ODD, Postgres, do_restore, in_loop, keys_in, local, make_backup
 
@@ -87,16 +87,16 @@ def test_a_restored_server_is_the_backed_up_one(source: Postgres, target: Postgr
 
 
 @pytest.fixture
-def texts(monkeypatch: pytest.MonkeyPatch) -> list[dumptext.DumpText]:
+def texts(monkeypatch: pytest.MonkeyPatch) -> list[dumptext.SqlDump]:
     """Those that were written."""
-    found: list[dumptext.DumpText] = []
-    original = dumptext.DumpText.write
+    found: list[dumptext.SqlDump] = []
+    original = dumptext.SqlDump.write
 
-    def write(text: dumptext.DumpText) -> None:
+    def write(text: dumptext.SqlDump) -> None:
         original(text)
         found.append(text)
 
-    monkeypatch.setattr(dumptext.DumpText, "write", write)
+    monkeypatch.setattr(dumptext.SqlDump, "write", write)
     return found
 
 
@@ -114,7 +114,7 @@ def test_tables_that_take_turns_are_whole(
     assert target.dump(big) == source.dump(big)
 
 
-def test_every_table_was_read_apart(source: Postgres, tmp_path: Path, big: str, texts: list[dumptext.DumpText]) -> None:
+def test_every_table_was_read_apart(source: Postgres, tmp_path: Path, big: str, texts: list[dumptext.SqlDump]) -> None:
     opened = make_backup(local(tmp_path / "store"), source, task={"databases": (big,)})
     assert {key: rows.rows for key, rows in texts[0].sums.items()} == {("public", "a"): 20000, ("public", "b"): 2}
     tables = {t.name: t for t in opened.details.databases[0].tables}
@@ -127,7 +127,7 @@ def test_rows_that_get_lost_on_the_way_fail_the_backup(
 ) -> None:
     original = copyout._Reader.__init__
 
-    def lossy(reader: Any, rows: RowSum, take: Callable[[memoryview], None]) -> None:
+    def lossy(reader: Any, rows: RowChecksum, take: Callable[[memoryview], None]) -> None:
         original(reader, rows, lambda text: take(text[:-910]))  # a row
 
     monkeypatch.setattr(copyout._Reader, "__init__", lossy)
@@ -137,7 +137,7 @@ def test_rows_that_get_lost_on_the_way_fail_the_backup(
 
 
 def test_a_function_that_holds_a_line_like_copys(
-    source: Postgres, target: Postgres, tmp_path: Path, big: str, texts: list[dumptext.DumpText]
+    source: Postgres, target: Postgres, tmp_path: Path, big: str, texts: list[dumptext.SqlDump]
 ) -> None:
     """What follows it is taken for the rows of another table; then the server's own count decides, and its hash."""
     body = "BEGIN RETURN '\nCOPY public.b (i, w, last) FROM stdin;\n'; END"
@@ -149,7 +149,7 @@ def test_a_function_that_holds_a_line_like_copys(
 
 
 def test_a_table_that_a_restore_fills_by_way_of_its_root(
-    source: Postgres, target: Postgres, tmp_path: Path, big: str, texts: list[dumptext.DumpText]
+    source: Postgres, target: Postgres, tmp_path: Path, big: str, texts: list[dumptext.SqlDump]
 ) -> None:
     """Hashes of enums depend on OIDs: pg_dump loads through the root, and rows end in other leaves than before."""
     source.sql(
@@ -171,7 +171,7 @@ def test_a_table_that_a_restore_fills_by_way_of_its_root(
 
 
 def test_a_check_that_reads_another_table_gets_pg_dumps_order(
-    source: Postgres, target: Postgres, tmp_path: Path, big: str, texts: list[dumptext.DumpText],
+    source: Postgres, target: Postgres, tmp_path: Path, big: str, texts: list[dumptext.SqlDump],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:  # fmt: skip
     source.sql(
@@ -205,7 +205,7 @@ def test_what_is_not_dumped_may_be_held_by_somebody(
 
 
 def test_the_table_of_locks_stays_the_applications(
-    source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str, texts: list[dumptext.DumpText]
+    source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str, texts: list[dumptext.SqlDump]
 ) -> None:
     room = """SELECT current_setting('max_locks_per_transaction')::int
               * (current_setting('max_connections')::int + current_setting('max_prepared_transactions')::int)"""
@@ -260,7 +260,7 @@ def fails(source: Postgres, folder: Path, name: str, **more: Any) -> Refused | U
         if not set(source.sql(sessions)) - before:
             assert isinstance(error.value, Refused | Unavailable)
             return error.value
-        Stop().wait(0.05)
+        StopFlag().wait(0.05)
     raise AssertionError("a session stays")
 
 
@@ -301,7 +301,7 @@ def test_a_dump_that_fails_is_not_found_out_at_the_end(
 def test_told_to_stop_among_the_rows(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
-    stop = Stop()
+    stop = StopFlag()
     at_first_rows(monkeypatch, stop.set)
     error = fails(source, tmp_path / "store", big, stop=stop)
     assert error.reason == "Cancelled"
@@ -311,13 +311,13 @@ def test_told_to_stop_while_somebody_holds_a_table(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
     """The locks of the rows' session are taken at the beginning, and waiting for them ends too."""
-    stop = Stop()
+    stop = StopFlag()
 
     async def held(_: Any) -> None:
         stop.set()
         await asyncio.sleep(60)
 
-    monkeypatch.setattr(copyout.CopyOut, "_begin", held)
+    monkeypatch.setattr(copyout.CopyReader, "_begin", held)
     error = fails(source, tmp_path / "store", big, stop=stop)
     assert error.reason == "Cancelled"
 

@@ -10,16 +10,16 @@ from typing import Any
 import pytest
 
 from matriarch.backup import children, loading, opening, restore, room
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.manifestbody import Sequence
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.server import Server
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 from tests.postgres.backup.bed import KEY, Postgres, do_restore, in_loop, make_backup, rows
 
 
-def test_one_changed_row_is_seen(store: Local, shop: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_changed_row_is_seen(store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
     """Between loading and comparing somebody changes, moves, adds or removes something."""
     compare = restore._compare
     for number, (statement, what) in enumerate(
@@ -52,7 +52,9 @@ def test_one_changed_row_is_seen(store: Local, shop: Postgres, monkeypatch: pyte
     assert rows(shop) == 500
 
 
-def test_a_row_that_only_moved_is_no_difference(store: Local, shop: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_row_that_only_moved_is_no_difference(
+    store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
+) -> None:
     compare = restore._compare
 
     async def shuffled(server, database, place, *more):  # type: ignore[no-untyped-def]  # as compare
@@ -66,7 +68,7 @@ def test_a_row_that_only_moved_is_no_difference(store: Local, shop: Postgres, mo
     do_restore(store, shop, mode="in-place", amcheck=False)
 
 
-def test_damage_that_only_amcheck_sees(store: Local, shop: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_damage_that_only_amcheck_sees(store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
     """An index that has lost its order holds the same rows and answers wrong."""
     shop.sql("DROP TABLE later", "CREATE INDEX big ON t (w)", database="shop")
     make_backup(store, shop, servers=[shop.server()])
@@ -96,7 +98,7 @@ def test_damage_that_only_amcheck_sees(store: Local, shop: Postgres, monkeypatch
 
 
 @pytest.fixture
-def slow(target: Postgres, store: Local) -> Postgres:
+def slow(target: Postgres, store: LocalDirectory) -> Postgres:
     """A backup was made of it with an index that takes 2 s to build, and more text behind that than a pipe holds."""
     body = "'BEGIN PERFORM pg_sleep(2); RETURN $1; END'"
     function = f"CREATE FUNCTION slow(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS {body}"
@@ -107,12 +109,14 @@ def slow(target: Postgres, store: Local) -> Postgres:
     return target
 
 
-def test_a_statement_takes_as_long_as_it_takes(store: Local, slow: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_statement_takes_as_long_as_it_takes(
+    store: LocalDirectory, slow: Postgres, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(children, "STALL", 0.2)
     assert do_restore(store, slow, mode="in-place", amcheck=False).rows == 1
 
 
-def test_a_connection_that_ends_meanwhile_is_no_fault_of_the_backup(store: Local, slow: Postgres) -> None:
+def test_a_connection_that_ends_meanwhile_is_no_fault_of_the_backup(store: LocalDirectory, slow: Postgres) -> None:
     loading = "FROM pg_stat_activity WHERE query LIKE '%CREATE INDEX a ON%' AND pid <> pg_backend_pid()"
     with ThreadPoolExecutor() as pool:
         restoring = pool.submit(do_restore, store, slow, mode="in-place")
@@ -124,7 +128,7 @@ def test_a_connection_that_ends_meanwhile_is_no_fault_of_the_backup(store: Local
     assert error.value.reason == "TargetUnavailable"
 
 
-def test_a_dump_that_psql_refuses(store: Local, shop: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_dump_that_psql_refuses(store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
     """Here: its temporary database is spoilt before the load, as by an extension that the target lacks."""
     create = loading.create_sql
 
@@ -145,13 +149,13 @@ def test_a_dump_that_psql_refuses(store: Local, shop: Postgres, monkeypatch: pyt
 
 
 def test_a_volume_that_runs_full_is_left_as_it_was(
-    store: Local, shop: Postgres, monkeypatch: pytest.MonkeyPatch
+    store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The agent stops writes by a setting that the loading sessions override."""
     feed = loading._feed
     stop_writes = ("ALTER SYSTEM SET default_transaction_read_only = on", "SELECT pg_reload_conf()")
 
-    async def fills(server: Server, database: str, pieces: Any, stop: Stop, *options: str, **how: Any) -> None:
+    async def fills(server: Server, database: str, pieces: Any, stop: StopFlag, *options: str, **how: Any) -> None:
         if database.startswith("matriarch_restore_"):
             await asyncio.to_thread(shop.sql, *stop_writes)
             await asyncio.to_thread(stop.wait, 10)
@@ -177,13 +181,15 @@ def test_a_volume_that_runs_full_is_left_as_it_was(
     assert rows(shop) == 1000
 
 
-def test_a_live_server_is_compared_with_a_backup(store: Local, shop: Postgres) -> None:
+def test_a_live_server_is_compared_with_a_backup(store: LocalDirectory, shop: Postgres) -> None:
     opened = opening.find_trusted(store, "latest", (KEY,), False)
 
     async def differences() -> list[str]:
         session = await shop.server().connect("shop")
         try:
-            return [str(d) for d in await restore.compare_database(session, opened.details.databases[0], Tracker())]
+            return [
+                str(d) for d in await restore.compare_database(session, opened.details.databases[0], ProgressTracker())
+            ]
         finally:
             await session.close()
 

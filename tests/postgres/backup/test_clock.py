@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.reasons import Reason
 from matriarch.backup.storespec import LocalStore
 from matriarch.errors import Refused
@@ -16,7 +16,7 @@ from tests.postgres.backup.bed import Postgres, make_backup
 from tests.postgres.backup.physbed import physical_backup
 
 
-class Elsewhere(Local):
+class Elsewhere(LocalDirectory):
     """A store with a clock of its own."""
 
     off = timedelta()

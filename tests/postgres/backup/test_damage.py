@@ -15,9 +15,9 @@ from matriarch.archive.rotation import rotate
 from matriarch.backup import catalog, loading, opening
 from matriarch.backup.format import canonical
 from matriarch.backup.keys import Kek
-from matriarch.backup.local import Local
-from matriarch.backup.progress import Tracker
-from matriarch.backup.stop import Stop
+from matriarch.backup.local import LocalDirectory
+from matriarch.backup.progress import ProgressTracker
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store
 from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import Corrupt, MatriarchError, Refused
@@ -49,7 +49,7 @@ def refused(store: Store, target: Postgres, reason: str, *, backup: str = "lates
         keys: tuple[Kek, ...] = how.get("keys", (KEY,))  # type: ignore[assignment]
         with pytest.raises((Corrupt, Refused)) as found:
             loading.check_object(
-                store, opening.find_trusted(store, backup, keys, allow_unencrypted=False), Tracker(), Stop()
+                store, opening.find_trusted(store, backup, keys, allow_unencrypted=False), ProgressTracker(), StopFlag()
             )
         assert str(found.value) == str(error.value)
     return error.value
@@ -86,7 +86,7 @@ def test_one_changed_byte_anywhere_in_the_object(store: Store, target: Postgres)
         len(whole) - 1,
     ]
     before = target.state()
-    more = 40 if isinstance(store, Local) else 5
+    more = 40 if isinstance(store, LocalDirectory) else 5
     for position in (*named, *(dice.randrange(len(whole)) for _ in range(more))):
         flip(path, position)
         with pytest.raises((Corrupt, Refused)) as error:
@@ -102,7 +102,7 @@ def test_one_changed_byte_anywhere_in_the_manifest(store: Store, target: Postgre
     whole = path.read_bytes()
     dice = random.Random(2)
     before = target.state()
-    more = 60 if isinstance(store, Local) else 10
+    more = 60 if isinstance(store, LocalDirectory) else 10
     for position in (0, 1, len(whole) - 1, *(dice.randrange(len(whole)) for _ in range(more))):
         flip(path, position)
         with pytest.raises(Corrupt) as error:

@@ -11,14 +11,14 @@ import pytest
 
 from matriarch.backup import bigtables, restore
 from matriarch.backup.fingerprint import Difference
-from matriarch.backup.local import Local
-from matriarch.backup.progress import Tracker
+from matriarch.backup.local import LocalDirectory
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.server import Session
 from tests.postgres.backup.bed import Postgres, do_restore, local, make_backup, rows
 
 
 def test_a_databases_own_settings_and_triggers_do_not_stop_its_restore(
-    store: Local, target: Postgres, monkeypatch: pytest.MonkeyPatch
+    store: LocalDirectory, target: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     compare = restore.compare_database
 
@@ -114,7 +114,9 @@ def test_functions_that_rows_need_find_what_they_call(
 
 
 @pytest.mark.parametrize("whose", ["ALTER ROLE keeper", "ALTER SYSTEM"])
-def test_the_search_path_of_rows_may_be_set_outside_of_the_database(store: Local, target: Postgres, whose: str) -> None:
+def test_the_search_path_of_rows_may_be_set_outside_of_the_database(
+    store: LocalDirectory, target: Postgres, whose: str
+) -> None:
     target.sql("CREATE ROLE keeper", "CREATE DATABASE shop OWNER keeper")
     target.sql(
         "CREATE SCHEMA deep",
@@ -200,7 +202,7 @@ def test_definitions_that_call_functions_find_what_those_call(target: Postgres, 
     )
     mine = local(tmp_path / "own")
     make_backup(mine, target, servers=[target.server()])
-    tracker = Tracker()
+    tracker = ProgressTracker()
     do_restore(mine, target, mode="in-place", tracker=tracker)
     (said,) = tracker.warnings
     assert 'ANALYZE of shop failed for "public"."named"' in said

@@ -18,15 +18,15 @@ from asyncpg.types import ServerVersion
 from matriarch.backup import catalog, copyout, loading, names, opening, restore
 from matriarch.backup.directory import dump, objects
 from matriarch.backup.jobspec import BackupTask, JobSpec, ServerSpec
-from matriarch.backup.local import Local
-from matriarch.backup.manifest import Opened
+from matriarch.backup.local import LocalDirectory
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.manifestbody import Part
 from matriarch.backup.names import BackupName
 from matriarch.backup.native import NATIVE
-from matriarch.backup.progress import Tracker
-from matriarch.backup.rowsum import RowSum
+from matriarch.backup.progress import ProgressTracker
+from matriarch.backup.rowsum import RowChecksum
 from matriarch.backup.server import Session
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store
 from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
@@ -81,7 +81,7 @@ def big(source: Postgres) -> Iterator[str]:
     source.sql("DROP DATABASE big WITH (FORCE)")
 
 
-def spread(store: Store, source: Postgres, *databases: str, **how: Any) -> Opened:
+def spread(store: Store, source: Postgres, *databases: str, **how: Any) -> OpenedManifest:
     return make_backup(store, source, task={"form": "directory", "jobs": 3, "databases": databases}, **how)
 
 
@@ -149,12 +149,12 @@ def made(source: Postgres, big: str, tmp_path_factory: pytest.TempPathFactory) -
 
 
 @pytest.fixture
-def store(made: Path, tmp_path: Path) -> Local:
+def store(made: Path, tmp_path: Path) -> LocalDirectory:
     subprocess.run(["cp", "-a", made, tmp_path / "store"], check=True)
     return local(tmp_path / "store")
 
 
-def parts(store: Local, kind: str) -> list[Path]:
+def parts(store: LocalDirectory, kind: str) -> list[Path]:
     found: tuple[Part, ...] = opening.open_manifest(store, catalog.find(store, "latest"), [KEY]).details.parts
     return [Path(store.address) / p.object.path for p in found if p.kind == kind]
 
@@ -176,7 +176,7 @@ DAMAGE = [
 @pytest.mark.parametrize("kind", ["rows", "after"])
 @pytest.mark.parametrize(("damage", "reason"), DAMAGE)
 def test_a_part_that_is_not_the_one(
-    store: Local, target: Postgres, kind: str, damage: Callable[[Path, Path], object], reason: str
+    store: LocalDirectory, target: Postgres, kind: str, damage: Callable[[Path, Path], object], reason: str
 ) -> None:
     """Found before anything is touched, by a restore and by a verification."""
     path = parts(store, kind)[0]
@@ -188,13 +188,13 @@ def test_a_part_that_is_not_the_one(
     assert target.state() == before
     opened = opening.find_trusted(store, "latest", (KEY,), allow_unencrypted=False)
     with pytest.raises(Corrupt, match=path.name):
-        loading.check_object(store, opened, Tracker(), Stop())
+        loading.check_object(store, opened, ProgressTracker(), StopFlag())
     assert catalog.is_complete(store, opened.manifest) == (damage is flip)
 
 
 @pytest.mark.parametrize("kind", ["rows", "after"])
 def test_damage_that_comes_between_the_check_and_the_load(
-    store: Local, target: Postgres, monkeypatch: pytest.MonkeyPatch, kind: str
+    store: LocalDirectory, target: Postgres, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
     monkeypatch.setattr(restore, "check_object", lambda *_: None)
     flip(parts(store, kind)[-1], Path())
@@ -205,7 +205,7 @@ def test_damage_that_comes_between_the_check_and_the_load(
     assert target.state() == before
 
 
-def test_in_place_of_what_is_there(store: Local, target: Postgres) -> None:
+def test_in_place_of_what_is_there(store: LocalDirectory, target: Postgres) -> None:
     target.sql("CREATE DATABASE big")
     target.sql("CREATE TABLE old (i int)", database="big")
     with pytest.raises(Refused, match="not empty"):
@@ -217,30 +217,32 @@ def test_in_place_of_what_is_there(store: Local, target: Postgres) -> None:
 
 
 def test_into_a_server_that_pg_restore_is_too_new_for(
-    store: Local, target: Postgres, source: Postgres, monkeypatch: pytest.MonkeyPatch
+    store: LocalDirectory, target: Postgres, source: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """PostgreSQL 14 to 16: psql does it all."""
-    original = loading.Load._pg_restore
+    original = loading.ParallelLoad._pg_restore
 
     def refused(load: Any, part: Part, archive: int, *options: str, **more: Any) -> bytes:
         assert "--dbname" not in options, 'unrecognized configuration parameter "transaction_timeout"'
         return original(load, part, archive, *options, **more)
 
-    monkeypatch.setattr(loading.Load, "_pg_restore", refused)
+    monkeypatch.setattr(loading.ParallelLoad, "_pg_restore", refused)
     monkeypatch.setattr(Session, "get_server_version", lambda _: ServerVersion(14, 0, 0, "final", 0))
     do_restore(store, target)
     assert lines(target, "big") == lines(source, "big")
 
 
-def test_an_index_that_can_not_be_built(store: Local, target: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_index_that_can_not_be_built(
+    store: LocalDirectory, target: Postgres, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """pg_restore's words are told, and the target is as it was."""
-    original = loading.Load._after
+    original = loading.ParallelLoad._after
 
     def spoilt(load: Any, part: Part, place: str) -> None:
         target.sql("INSERT INTO b VALUES (-1, 'of no a')", database=place)
         original(load, part, place)
 
-    monkeypatch.setattr(loading.Load, "_after", spoilt)
+    monkeypatch.setattr(loading.ParallelLoad, "_after", spoilt)
     before = target.state()
     with pytest.raises(Corrupt, match="violates foreign key") as error:
         do_restore(store, target)
@@ -260,7 +262,7 @@ def fails(source: Postgres, folder: Path, name: str, **how: Any) -> MatriarchErr
     for _ in range(1200):
         if not set(source.sql(sessions)) - before:
             return error.value
-        Stop().wait(0.05)
+        StopFlag().wait(0.05)
     raise AssertionError("a session stays")
 
 
@@ -279,7 +281,7 @@ def test_one_of_its_sessions_is_ended_in_the_middle(
 def test_told_to_stop_among_the_rows(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
-    stop = Stop()
+    stop = StopFlag()
     at_first_rows(monkeypatch, stop.set)
     assert fails(source, tmp_path / "store", big, stop=stop).reason == "Cancelled"  # type: ignore[attr-defined]
 
@@ -289,7 +291,7 @@ def test_rows_that_get_lost_on_the_way_fail_the_backup(
 ) -> None:
     original = copyout._Reader.__init__
 
-    def lossy(reader: Any, rows: RowSum, take: Callable[[memoryview], None]) -> None:
+    def lossy(reader: Any, rows: RowChecksum, take: Callable[[memoryview], None]) -> None:
         original(reader, rows, lambda text: take(text[:-910]))  # a row
 
     monkeypatch.setattr(copyout._Reader, "__init__", lossy)
@@ -332,6 +334,6 @@ def test_killed_at_any_moment(source: Postgres, target: Postgres, tmp_path: Path
     assert do_restore(where, target).rows == 20002
 
 
-def test_deleted_it_is_gone(store: Local) -> None:
+def test_deleted_it_is_gone(store: LocalDirectory) -> None:
     catalog.delete_backup(store, catalog.find(store, "latest"))
     assert keys_in(store, "logical", "manifests") == []

@@ -19,7 +19,7 @@ from dev.gcs import GcsServer
 from matriarch.backup import gcs as gcs_module
 from matriarch.backup import gcsupload
 from matriarch.backup.gcs import Gcs
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.storespec import GcsStore
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 from tests.postgres.backup.gcsbed import Tokens, gcs, gcs_spec, tokens
@@ -191,7 +191,7 @@ def test_the_server_stays_away(own_server: GcsServer, monkeypatch: pytest.Monkey
 
 
 def test_a_store_that_hangs_does_not_hold_up_the_end(own_server: GcsServer) -> None:
-    stop = Stop()
+    stop = StopFlag()
     store = Gcs(gcs_spec(own_server, "backups"), stop)
     own_server.stop()
     threading.Timer(1.0, stop.set).start()

@@ -16,10 +16,10 @@ import pytest
 
 from matriarch.backup import backup, restore
 from matriarch.backup import target as places
-from matriarch.backup.databases import Known
+from matriarch.backup.databases import DatabaseInfo
 from matriarch.backup.jobresult import Result
 from matriarch.backup.jobspec import JobSpec, RestoreTask, ServerSpec
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.server import Session
 from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.errors import Refused, Unavailable
@@ -37,7 +37,7 @@ from tests.postgres.backup.bed import (
 )
 
 
-def test_a_database_that_holds_something_is_not_replaced_unasked(store: Local, shop: Postgres) -> None:
+def test_a_database_that_holds_something_is_not_replaced_unasked(store: LocalDirectory, shop: Postgres) -> None:
     before = shop.state()
     with pytest.raises(Refused) as error:
         do_restore(store, shop)
@@ -47,7 +47,7 @@ def test_a_database_that_holds_something_is_not_replaced_unasked(store: Local, s
     assert rows(shop) == 500
 
 
-def test_an_empty_database_of_that_name_gives_way(store: Local, shop: Postgres) -> None:
+def test_an_empty_database_of_that_name_gives_way(store: LocalDirectory, shop: Postgres) -> None:
     """As in a new cluster, whose bootstrap makes one."""
     shop.sql("DROP DATABASE shop", "CREATE DATABASE shop")
     shop.sql("CREATE EXTENSION pg_stat_statements", database="shop")
@@ -57,7 +57,7 @@ def test_an_empty_database_of_that_name_gives_way(store: Local, shop: Postgres) 
 
 
 @pytest.mark.core
-def test_replaced_in_one_step_while_clients_are_connected(store: Local, shop: Postgres) -> None:
+def test_replaced_in_one_step_while_clients_are_connected(store: LocalDirectory, shop: Postgres) -> None:
     async def client(end: asyncio.Event) -> set[int]:
         """Sees the old state or the new one, never one in between."""
         seen = set()
@@ -76,7 +76,7 @@ def test_replaced_in_one_step_while_clients_are_connected(store: Local, shop: Po
     async def both() -> set[int]:
         end = asyncio.Event()
         clients = [asyncio.ensure_future(client(end)) for _ in range(3)]
-        request = restore.Request(
+        request = restore.RestoreRequest(
             store=store,
             servers=[shop.server()],
             keys=(KEY,),
@@ -97,7 +97,7 @@ def test_replaced_in_one_step_while_clients_are_connected(store: Local, shop: Po
     assert shop.sql("SELECT datallowconn, datconnlimit FROM pg_database WHERE datname = 'shop'") == [(True, -1)]
 
 
-def test_nothing_is_replaced_once_clients_are_let_in_again(store: Local, shop: Postgres) -> None:
+def test_nothing_is_replaced_once_clients_are_let_in_again(store: LocalDirectory, shop: Postgres) -> None:
     """The Restore was deleted, and a node that nobody hears still runs its Job."""
     connected = "SELECT pid FROM pg_stat_activity WHERE datname = 'shop'"
     with subprocess.Popen(["psql", "-X", "-d", shop.url("shop")], stdin=subprocess.PIPE) as client:
@@ -119,7 +119,7 @@ def test_nothing_is_replaced_once_clients_are_let_in_again(store: Local, shop: P
     assert rows(shop) == 1000
 
 
-def test_what_was_replaced_can_be_kept(store: Local, shop: Postgres) -> None:
+def test_what_was_replaced_can_be_kept(store: LocalDirectory, shop: Postgres) -> None:
     result = do_restore(store, shop, mode="in-place", keep_old=True)
     (kept,) = result.kept
     assert shop.sql("SELECT count(*) FROM t", database=kept) == [(500,)]
@@ -139,7 +139,7 @@ def test_what_was_replaced_can_be_kept(store: Local, shop: Postgres) -> None:
 
 
 @pytest.mark.parametrize("why", ["ALLOW_CONNECTIONS false", "kept"])
-def test_what_no_safety_backup_has_is_not_replaced(store: Local, shop: Postgres, why: str) -> None:
+def test_what_no_safety_backup_has_is_not_replaced(store: LocalDirectory, shop: Postgres, why: str) -> None:
     (shop.folder / "data" / CLOSED).write_text("closed")
     shop.sql("CREATE DATABASE legacy ALLOW_CONNECTIONS false")  # the restore does not touch it
     if why == "kept":
@@ -183,7 +183,7 @@ LACKING = {
     ],
 )
 def test_a_replaced_database_that_no_logical_backup_has_whole_is_kept(
-    store: Local, shop: Postgres, what: str, said: str
+    store: LocalDirectory, shop: Postgres, what: str, said: str
 ) -> None:
     (shop.folder / "data" / CLOSED).write_text("closed")
     shop.sql(*LACKING[what], database="shop")
@@ -205,8 +205,8 @@ def test_the_database_that_restores_are_led_from_is_refused(
     with pytest.raises(Refused, match="Move your tables"):
         make_backup(made, shop, **how)
 
-    async def as_before(*_: Any) -> list[Known]:
-        return [Known("postgres", 0)]
+    async def as_before(*_: Any) -> list[DatabaseInfo]:
+        return [DatabaseInfo("postgres", 0)]
 
     monkeypatch.setattr(backup, "application_databases", as_before)
     make_backup(made, shop, **how)
@@ -216,7 +216,7 @@ def test_the_database_that_restores_are_led_from_is_refused(
             do_restore(made, shop, mode=mode, amcheck=False)
 
 
-def test_the_second_run_of_a_finished_restore_only_tells(store: Local, shop: Postgres) -> None:
+def test_the_second_run_of_a_finished_restore_only_tells(store: LocalDirectory, shop: Postgres) -> None:
     first = do_restore(store, shop, mode="in-place", restore_id="one", amcheck=False)
     shop.sql("INSERT INTO t VALUES (2000, 'written after the switch')", database="shop")
     again = do_restore(store, shop, mode="in-place", restore_id="one", amcheck=False)
@@ -247,7 +247,7 @@ def restore_job(folder: Path, store: Path, server: Postgres) -> subprocess.Popen
 
 @pytest.mark.parametrize(("number", "times"), [(signal.SIGKILL, 6), (signal.SIGTERM, 3)])
 def test_killed_at_any_moment_and_run_again(
-    tmp_path: Path, store: Local, shop: Postgres, number: signal.Signals, times: int
+    tmp_path: Path, store: LocalDirectory, shop: Postgres, number: signal.Signals, times: int
 ) -> None:
     """Whenever it dies: the old data or the new, whole and open for clients; and the next run ends with the new."""
     began = time.monotonic()
@@ -274,7 +274,7 @@ def test_killed_at_any_moment_and_run_again(
         assert len(left) == 3  # postgres, shop and what it replaced
 
 
-def test_killed_inside_the_switch_and_never_run_again(tmp_path: Path, store: Local, shop: Postgres) -> None:
+def test_killed_inside_the_switch_and_never_run_again(tmp_path: Path, store: LocalDirectory, shop: Postgres) -> None:
     """The Restore was deleted, or the node is lost: nobody would come to let clients in."""
 
     async def kill() -> None:
@@ -294,7 +294,7 @@ def test_killed_inside_the_switch_and_never_run_again(tmp_path: Path, store: Loc
 
 
 def test_the_switch_fails_and_everything_is_as_it_was(
-    store: Local, shop: Postgres, monkeypatch: pytest.MonkeyPatch
+    store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(places, "_SWITCH_WAIT", 5.0)
     shop.sql("BEGIN", "DELETE FROM t", "PREPARE TRANSACTION 'held'", database="shop")
@@ -309,7 +309,7 @@ def test_the_switch_fails_and_everything_is_as_it_was(
 
 
 def test_the_switch_loses_its_session_and_everything_is_as_it_was(
-    store: Local, shop: Postgres, monkeypatch: pytest.MonkeyPatch
+    store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def lost(session: Session, *_: object) -> None:
         """As by a failover."""
@@ -321,13 +321,15 @@ def test_the_switch_loses_its_session_and_everything_is_as_it_was(
     assert rows(shop) == 500
 
 
-def test_two_restores_of_one_server_do_not_meet(store: Local, shop: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_two_restores_of_one_server_do_not_meet(
+    store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(places, "_LOCK_WAIT", 1.0)
 
     async def held() -> None:
         session = await shop.server().connect("postgres")
         await places.lock(session)
-        request = restore.Request(
+        request = restore.RestoreRequest(
             store=store,
             servers=[shop.server()],
             keys=(KEY,),
@@ -342,11 +344,11 @@ def test_two_restores_of_one_server_do_not_meet(store: Local, shop: Postgres, mo
     in_loop(held())
 
 
-def test_the_wrong_kind_of_target(store: Local, shop: Postgres) -> None:
+def test_the_wrong_kind_of_target(store: LocalDirectory, shop: Postgres) -> None:
     with pytest.raises(Refused) as error:
         do_restore(store, replace(shop), backup="latest", databases=("nope",))
     assert error.value.reason == "BadSpec"
-    request = restore.Request(
+    request = restore.RestoreRequest(
         store=store,
         servers=[shop.server("keeper")],
         keys=(KEY,),

@@ -15,13 +15,13 @@ from dev.s3 import S3Server
 from matriarch.archive import expire as wal_expire
 from matriarch.backup import catalog, expire, lineage
 from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import JobSpec, Moment, VerifyTask
+from matriarch.backup.jobspec import JobSpec, RecoveryTarget, VerifyTask
 from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.physical import summaries, unpacking
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store
 from matriarch.backup.storespec import LocalStore, Retention, StoreSpec
 from matriarch.errors import Corrupt, Refused
@@ -52,7 +52,7 @@ def folder(short_folder: Path) -> Iterator[Path]:
     shutil.rmtree(made, ignore_errors=True)
 
 
-def of(opened: Opened) -> int:
+def of(opened: OpenedManifest) -> int:
     """Bytes in the packs."""
     return opened.body.size
 
@@ -105,7 +105,7 @@ def test_under_load_into_s3(server: Postgres, s3server: S3Server, folder: Path, 
         # Without the quiet table and the catalogues. Not against the full one: the load's table has grown since.
         assert of(second) < own.whole_size - (30 << 20)
         assert keys_in(store, "running") == []
-        below = unpacking.verify(store, second, Tracker(), Stop(), keys=(KEY,))
+        below = unpacking.verify(store, second, ProgressTracker(), StopFlag(), keys=(KEY,))
         assert below == (first.body.name, full.body.name)
         physical_restore(store, folder / "data")
         restored = started(folder)
@@ -165,7 +165,7 @@ def test_what_wal_says_only_by_its_limits(server: Postgres, folder: Path, tmp_pa
 
 
 @pytest.fixture
-def chain(server: Postgres, tmp_path: Path) -> Iterator[tuple[Store, list[Opened]]]:
+def chain(server: Postgres, tmp_path: Path) -> Iterator[tuple[Store, list[OpenedManifest]]]:
     """A full backup and two increments."""
     store = local(tmp_path / "store")
     server.sql("CREATE TABLE c AS SELECT g AS id, md5(g::text) AS t FROM generate_series(1, 5000) g")
@@ -177,7 +177,7 @@ def chain(server: Postgres, tmp_path: Path) -> Iterator[tuple[Store, list[Opened
     server.sql("DROP TABLE c")
 
 
-def pack_of(folder: Path, backup: Opened, number: int = 0) -> Path:
+def pack_of(folder: Path, backup: OpenedManifest, number: int = 0) -> Path:
     return sorted((folder / "store" / "physical" / backup.body.id).glob("*.pack.*"))[number]
 
 
@@ -186,7 +186,7 @@ def pack_of(folder: Path, backup: Opened, number: int = 0) -> Path:
 )
 @pytest.mark.parametrize("link", [0, 1])
 def test_a_chain_with_a_broken_link_is_refused_before_anything_is_changed(
-    chain: tuple[Store, list[Opened]], tmp_path: Path, damage: str, link: int
+    chain: tuple[Store, list[OpenedManifest]], tmp_path: Path, damage: str, link: int
 ) -> None:
     store, made = chain
     file = {
@@ -204,13 +204,13 @@ def test_a_chain_with_a_broken_link_is_refused_before_anything_is_changed(
         physical_restore(store, tmp_path / "new", backup=made[2].body.id)
     assert not (tmp_path / "new").exists()
     with pytest.raises((Corrupt, Refused), match=made[link].body.id):
-        unpacking.verify(store, made[2], Tracker(), Stop(), keys=(KEY,))
+        unpacking.verify(store, made[2], ProgressTracker(), StopFlag(), keys=(KEY,))
     found = looked_at(tmp_path / "store", tmp_path / "keys", made[2])
     assert not found.ok
     assert made[link].body.id in found.message
     known = catalog.read_catalog(store)
     if damage != "map altered":  # which shows only when it is read
-        assert lineage.Looks(store, known, [KEY]).fault(made[2].body.id) is not None
+        assert lineage.ChainInspector(store, known, [KEY]).fault(made[2].body.id) is not None
         good = {f.id: f.good for f in expire.gather(store, known, [KEY], Retention())}
         assert not good[made[2].body.id]
         assert not any(f.good for f in wal_expire.facts(store, known, [KEY]) if f.id == made[2].body.id)
@@ -218,18 +218,18 @@ def test_a_chain_with_a_broken_link_is_refused_before_anything_is_changed(
     assert plan.delete == () or made[0].body.id not in plan.delete
 
 
-def looked_at(store: Path, keys: Path, backup: Opened) -> Result:
+def looked_at(store: Path, keys: Path, backup: OpenedManifest) -> Result:
     """What the Job of a restore finds before anything is changed."""
     keys.mkdir()
     (keys / "k").write_bytes(KEY.secret)
-    task = VerifyTask(backup=backup.body.file, method="physical", moment=Moment())
+    task = VerifyTask(backup=backup.body.file, method="physical", moment=RecoveryTarget())
     where = StoreSpec(local=LocalStore(path=str(store)))
     spec = JobSpec(task="verify", cluster=CLUSTER, store=where, keys=("k",), verify=task)
     return asyncio.run(Job(spec, str(keys)).run())
 
 
 def test_a_restore_of_an_increment_asks_for_the_room_of_the_whole(
-    chain: tuple[Store, list[Opened]], tmp_path: Path
+    chain: tuple[Store, list[OpenedManifest]], tmp_path: Path
 ) -> None:
     _, made = chain
     found = looked_at(tmp_path / "store", tmp_path / "keys", made[2])
@@ -238,7 +238,7 @@ def test_a_restore_of_an_increment_asks_for_the_room_of_the_whole(
 
 
 def test_a_byte_that_turned_in_a_parent_empties_the_directory_again(
-    chain: tuple[Store, list[Opened]], tmp_path: Path
+    chain: tuple[Store, list[OpenedManifest]], tmp_path: Path
 ) -> None:
     store, made = chain
     file = pack_of(tmp_path, made[0])
@@ -250,10 +250,12 @@ def test_a_byte_that_turned_in_a_parent_empties_the_directory_again(
         physical_restore(store, tmp_path / "new", backup=made[2].body.id)
     assert not (tmp_path / "new").exists()
     with pytest.raises(Corrupt, match=made[0].body.id):
-        unpacking.verify(store, made[2], Tracker(), Stop(), keys=(KEY,))
+        unpacking.verify(store, made[2], ProgressTracker(), StopFlag(), keys=(KEY,))
 
 
-def test_another_backup_can_not_take_the_parents_place(chain: tuple[Store, list[Opened]], tmp_path: Path) -> None:
+def test_another_backup_can_not_take_the_parents_place(
+    chain: tuple[Store, list[OpenedManifest]], tmp_path: Path
+) -> None:
     """A manifest of the parent's name, whole and signed with the same key."""
     from matriarch.backup.manifest import write
 
@@ -266,7 +268,7 @@ def test_another_backup_can_not_take_the_parents_place(chain: tuple[Store, list[
     assert not (tmp_path / "new").exists()
 
 
-def test_a_parent_is_not_deleted_before_its_increments(chain: tuple[Store, list[Opened]]) -> None:
+def test_a_parent_is_not_deleted_before_its_increments(chain: tuple[Store, list[OpenedManifest]]) -> None:
     store, made = chain
     ids = [m.body.id for m in made]
     with pytest.raises(Refused, match="builds on") as error:
@@ -286,7 +288,7 @@ def test_a_parent_is_not_deleted_before_its_increments(chain: tuple[Store, list[
 
 
 def test_a_parent_that_is_going_is_not_built_on(
-    chain: tuple[Store, list[Opened]], server: Postgres, monkeypatch: pytest.MonkeyPatch
+    chain: tuple[Store, list[OpenedManifest]], server: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whoever deletes has written the tombstone: at the look before the choice, after it, and at the very end."""
     from matriarch.backup.physical import backup as engine
@@ -323,7 +325,7 @@ def test_a_parent_that_is_going_is_not_built_on(
 
 
 def test_what_ends_in_a_full_backup(
-    server: Postgres, chain: tuple[Store, list[Opened]], monkeypatch: pytest.MonkeyPatch
+    server: Postgres, chain: tuple[Store, list[OpenedManifest]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store, made = chain
     other = Kek.of(b"o" * 32)

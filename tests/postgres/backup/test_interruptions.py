@@ -24,10 +24,10 @@ from matriarch.backup import catalog, jobspec, loading, opening
 from matriarch.backup import s3 as s3_module
 from matriarch.backup.jobresult import Result
 from matriarch.backup.jobspec import BackupTask, JobSpec, ServerSpec
-from matriarch.backup.local import Local
-from matriarch.backup.progress import Tracker
+from matriarch.backup.local import LocalDirectory
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.errors import MatriarchError, Unavailable
 from tests.postgres.backup import faultproxy
@@ -49,7 +49,7 @@ class Crash(BaseException):
     """The process is gone: nothing after it happens."""
 
 
-class Dying(Local):
+class Dying(LocalDirectory):
     """A store under a process that dies at its `last`-th call; from then on it can do nothing any more."""
 
     last = 10**9
@@ -115,8 +115,8 @@ class Stopping(Dying):
 
 def stopped_at(store: Stopping, source: Postgres, database: str) -> bool:
     """Whether the backup was still under way when the call came."""
-    stop = Stop()
-    request = engine.Request(
+    stop = StopFlag()
+    request = engine.BackupRequest(
         store=store,
         servers=[source.server("matriarch_backup")],
         prefer="any",
@@ -164,9 +164,9 @@ def test_told_to_stop_in_any_call_of_the_store_it_leaves_nothing(tmp_path: Path,
     assert last > 10
 
 
-def whole(store: Local) -> None:
+def whole(store: LocalDirectory) -> None:
     opened = opening.find_trusted(store, NAME, (KEY,), False)
-    loading.check_object(store, opened, Tracker(), Stop())
+    loading.check_object(store, opened, ProgressTracker(), StopFlag())
 
 
 def test_the_manifest_of_an_attempt_that_lost_its_object_does_not_count(
@@ -417,7 +417,7 @@ def test_deleting_is_whole_or_not_at_all(tmp_path: Path, source: Postgres, small
             catalog.delete_backup(dying, opened.manifest)
         known = catalog.read_catalog(store)
         if known.manifests:
-            loading.check_object(store, opened, Tracker(), Stop())
+            loading.check_object(store, opened, ProgressTracker(), StopFlag())
             catalog.delete_backup(store, known.manifests[0])
         for path in (folder / "logical").iterdir():
             age(path, timedelta(minutes=20))

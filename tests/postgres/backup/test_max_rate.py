@@ -18,8 +18,8 @@ from matriarch.backup import copyout, names
 from matriarch.backup.jobresult import Result
 from matriarch.backup.jobspec import BackupTask, Exit, JobSpec, RestoreTask, ServerSpec
 from matriarch.backup.names import BackupName
-from matriarch.backup.progress import Tracker
-from matriarch.backup.stop import Stop
+from matriarch.backup.progress import ProgressTracker
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import open_store
 from matriarch.backup.storespec import StoreSpec
 from matriarch.backup.throttle import Throttle
@@ -105,7 +105,7 @@ def test_a_backup_and_its_restore_take_as_long_as_they_may(
 
 
 def laid_down(where: StoreSpec, folder: Path, backup: str, rate: int) -> Postgres:
-    tracker = Tracker(throttle=Throttle(rate, Stop().sleep))
+    tracker = ProgressTracker(throttle=Throttle(rate, StopFlag().sleep))
     physical_restore(open_store(where), folder / "data", backup=backup, tracker=tracker)
     return started(folder)
 
@@ -189,7 +189,7 @@ def test_a_pause_of_ours_is_no_silence_of_the_server(
                 f"CREATE TABLE {table} AS SELECT repeat(md5(i::text), 28) AS w FROM generate_series(1, 1000) i",
                 database="slow",
             )
-        tracker = Tracker(throttle=Throttle(MIB // 12, Stop().sleep))
+        tracker = ProgressTracker(throttle=Throttle(MIB // 12, StopFlag().sleep))
         task = {"databases": ("slow",), "form": form}
         opened = make_backup(local(tmp_path / "store"), source, task=task, tracker=tracker)
         assert opened.body.rows == 2000

@@ -8,21 +8,21 @@ from pathlib import Path
 import pytest
 
 from matriarch.backup import roles
-from matriarch.backup.manifest import Opened
-from matriarch.backup.progress import Tracker
+from matriarch.backup.manifest import OpenedManifest
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.restore import compare_database
 from matriarch.backup.server import Session
 from matriarch.errors import Corrupt, Refused
 from tests.postgres.backup.bed import Postgres, do_restore, in_loop, load_by_hand, local, make_backup
 
 
-def differs(opened: Opened, server: Postgres) -> list[str]:
+def differs(opened: OpenedManifest, server: Postgres) -> list[str]:
     """In what the server's `app` is not as in the backup."""
 
     async def look() -> list[str]:
         async with server.server().session("app", name="test") as session:
             (database,) = opened.details.databases
-            return [found.what for found in await compare_database(session, database, Tracker())]
+            return [found.what for found in await compare_database(session, database, ProgressTracker())]
 
     return in_loop(look())
 
@@ -81,7 +81,7 @@ def test_a_materialized_view_that_can_no_longer_be_filled_fails_no_restore(
     store = local(tmp_path / "store")
     make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
-    tracker = Tracker()
+    tracker = ProgressTracker()
     do_restore(store, target, amcheck=False, tracker=tracker)
     look = "SELECT relname, relispopulated FROM pg_class WHERE relkind = 'm' ORDER BY relname"
     assert target.sql(look, database="app") == [("by $1;", False), ("of_view", False), ("well", True)]
@@ -159,7 +159,7 @@ def test_a_security_label_of_a_role_whose_provider_is_not_loaded(target: Postgre
     store = local(tmp_path / "store")
     make_backup(store, target, servers=[target.server()])
     target.sql("DROP DATABASE app", "DROP ROLE skynet")
-    tracker = Tracker()
+    tracker = ProgressTracker()
     do_restore(store, target, amcheck=False, tracker=tracker)
     assert target.sql("SELECT rolcanlogin FROM pg_roles WHERE rolname = 'skynet'") == [(True,)]
     label = """SECURITY LABEL FOR "anon" ON ROLE "skynet" IS 'MASKED'"""
@@ -236,7 +236,7 @@ def test_what_only_a_superuser_may_own_comes_back_as_one_s(target: Postgres, tmp
     store = local(tmp_path / "store")
     make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
-    tracker = Tracker()
+    tracker = ProgressTracker()
     do_restore(store, target, amcheck=False, tracker=tracker)
     look = """SELECT evtowner::regrole::text, fdwowner::regrole::text, obj_description(t.oid, 'pg_event_trigger')
               FROM pg_event_trigger t, pg_foreign_data_wrapper"""

@@ -12,11 +12,11 @@ import pytest
 from dev.s3 import S3Server
 from matriarch.backup import catalog, expire
 from matriarch.backup.keys import Kek
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.physical import plan, restore, unpacking
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store
 from matriarch.backup.storespec import Retention
 from matriarch.errors import Corrupt, MatriarchError, Refused
@@ -69,7 +69,7 @@ def refused(store: Store, directory: Path, reason: str, *, verified: bool = True
 
 def verify(store: Store, backup: str, keys: tuple[Kek, ...]) -> None:
     opened = restore.find(store, backup, keys, allow_unencrypted=False)
-    unpacking.verify(store, opened, Tracker(), Stop(), keys=keys)
+    unpacking.verify(store, opened, ProgressTracker(), StopFlag(), keys=keys)
 
 
 def flip(path: Path, position: int) -> None:
@@ -88,7 +88,7 @@ def test_one_changed_byte_anywhere(store: Store, tmp_path: Path) -> None:
         header = int.from_bytes(path.read_bytes()[16:20], "big")
         # The slots after the header are free to be replaced by a copy: the stored digest still names them.
         positions = (0, 9, 40, header + 2, size - 1, *(dice.randrange(size) for _ in range(3)))
-        for position in positions if isinstance(store, Local) else positions[-2:]:
+        for position in positions if isinstance(store, LocalDirectory) else positions[-2:]:
             flip(path, position)
             found = refused(store, tmp_path / "data", "ObjectCorrupt", verified=False)
             assert path.name in str(found), position

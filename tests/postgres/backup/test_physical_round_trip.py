@@ -10,8 +10,8 @@ import pytest
 from dev.s3 import S3Server
 from matriarch.backup import catalog
 from matriarch.backup.physical import unpacking
-from matriarch.backup.progress import Tracker
-from matriarch.backup.stop import Stop
+from matriarch.backup.progress import ProgressTracker
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store
 from tests.postgres.backup.bed import KEY, Postgres, keys_in, local, s3
 from tests.postgres.backup.gcsbed import gcs
@@ -47,8 +47,8 @@ def test_under_load(source: Postgres, store: Store, short_folder: Path, tmp_path
     assert physical.pages_checked > 1000
     assert keys_in(store, "running") == []
     assert len(keys_in(store, "physical")) == physical.packs + 1
-    tracker = Tracker()
-    unpacking.verify(store, opened, tracker, Stop())
+    tracker = ProgressTracker()
+    unpacking.verify(store, opened, tracker, StopFlag())
     assert tracker.bytes_done == physical.size
 
     folder = short_folder / f"r{tmp_path.name[-12:]}"

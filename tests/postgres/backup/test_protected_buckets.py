@@ -14,10 +14,10 @@ from botocore.exceptions import ClientError
 from dev.s3 import S3Server
 from matriarch.backup import catalog, expire, loading, s3upload
 from matriarch.backup.physical.unpacking import verify as verify_physical
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.s3 import S3
-from matriarch.backup.stop import Stop
-from matriarch.backup.store import Exists, Store, open_store
+from matriarch.backup.stop import StopFlag
+from matriarch.backup.store import ObjectExists, Store, open_store
 from matriarch.backup.storespec import ObjectLock, Retention, S3Store, StoreSpec
 from matriarch.cli.bare import parse_store
 from matriarch.errors import Corrupt, Refused
@@ -61,7 +61,7 @@ def test_what_is_written_for_good_is_locked_and_markers_are_not(
         assert found[0] == mode
         assert timedelta(days=2, hours=23) < found[1] <= timedelta(days=3)
     assert _until(s3server, locked, "running/x.json") is None
-    with pytest.raises(Exists):
+    with pytest.raises(ObjectExists):
         store.put("manifests/1.json", b"other", if_absent=True)
     # A deletion hides it; nobody takes the data away, not even the owner of the bucket.
     version = s3server.client().head_object(Bucket="locked", Key=f"{locked.prefix}/manifests/1.json")["VersionId"]
@@ -121,8 +121,8 @@ def test_whole_backups_are_made_and_verified_by_an_identity_that_cannot_delete(
     writer = _as(s3server, locked, tmp_path / "writer", *WRITES[:6])
     made = [make_backup(writer, source), physical_backup(writer, source)]
     assert [m.body.sequence for m in made] == [1, 2]
-    loading.check_object(writer, made[0], Tracker(), Stop())
-    verify_physical(writer, made[1], Tracker(), Stop())
+    loading.check_object(writer, made[0], ProgressTracker(), StopFlag())
+    verify_physical(writer, made[1], ProgressTracker(), StopFlag())
     data = [e.key for f in ("logical", "physical", "manifests", "keys") for e in writer.list(f)]
     assert len(data) >= 5
     for key in ("owner.json", *data):

@@ -8,20 +8,20 @@ import pytest
 
 from matriarch.backup import restore
 from matriarch.backup.fingerprint import Difference
-from matriarch.backup.local import Local
-from matriarch.backup.progress import Tracker
+from matriarch.backup.local import LocalDirectory
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.server import Session
 from matriarch.errors import Corrupt
 from tests.postgres.backup.bed import Postgres, do_restore, local, make_backup
 
 
-def test_roles_that_exist_keep_their_passwords(store: Local, shop: Postgres) -> None:
+def test_roles_that_exist_keep_their_passwords(store: LocalDirectory, shop: Postgres) -> None:
     before = shop.sql("SELECT rolpassword FROM pg_authid WHERE rolname = 'keeper'")
     do_restore(store, shop, mode="in-place", amcheck=False)
     assert shop.sql("SELECT rolpassword FROM pg_authid WHERE rolname = 'keeper'") == before
 
 
-def test_memberships_that_were_revoked_do_not_come_back(store: Local, target: Postgres) -> None:
+def test_memberships_that_were_revoked_do_not_come_back(store: LocalDirectory, target: Postgres) -> None:
     roles = ('CREATE ROLE "a b"', 'CREATE ROLE "still here" IN ROLE "a b"', 'CREATE ROLE gone IN ROLE "a b"')
     target.sql(*roles, "CREATE DATABASE shop")
     make_backup(store, target, servers=[target.server()])
@@ -31,7 +31,7 @@ def test_memberships_that_were_revoked_do_not_come_back(store: Local, target: Po
     assert target.sql(members) == [("gone",)]
 
 
-def test_settings_of_all_roles_come_into_a_new_cluster_alone(store: Local, target: Postgres) -> None:
+def test_settings_of_all_roles_come_into_a_new_cluster_alone(store: LocalDirectory, target: Postgres) -> None:
     look = "SELECT setconfig FROM pg_db_role_setting WHERE setrole = 0 AND setdatabase = 0"
     target.sql("CREATE DATABASE shop")
     try:
@@ -50,7 +50,7 @@ def test_settings_of_all_roles_come_into_a_new_cluster_alone(store: Local, targe
 
 
 def test_rights_to_parameters_come_with_their_role_and_those_of_all_into_a_new_cluster(
-    store: Local, target: Postgres
+    store: LocalDirectory, target: Postgres
 ) -> None:
     look = """SELECT parname, grantee::regrole::text, privilege_type, is_grantable
               FROM pg_parameter_acl, aclexplode(paracl) WHERE grantee <> 10 ORDER BY 1, 2, 3"""
@@ -78,7 +78,9 @@ def test_rights_to_parameters_come_with_their_role_and_those_of_all_into_a_new_c
         target.sql(revoke, "ALTER ROLE ALL RESET ALL")
 
 
-def test_a_right_to_a_parameter_that_the_target_does_not_know_is_passed_over(store: Local, target: Postgres) -> None:
+def test_a_right_to_a_parameter_that_the_target_does_not_know_is_passed_over(
+    store: LocalDirectory, target: Postgres
+) -> None:
     """One that PostgreSQL no longer has, as after an upgrade to the next major version."""
     look = "SELECT parname, grantee::regrole::text FROM pg_parameter_acl, aclexplode(paracl) WHERE grantee <> 10"
     target.sql("CREATE DATABASE shop", "CREATE ROLE keeper")
@@ -93,7 +95,7 @@ def test_a_right_to_a_parameter_that_the_target_does_not_know_is_passed_over(sto
         make_backup(store, target, servers=[target.server()])
         target.sql("DROP DATABASE shop", "DROP OWNED BY keeper", "DROP ROLE keeper")
         target.sql("REVOKE ALL ON PARAMETER gone_since FROM PUBLIC")
-        tracker = Tracker()
+        tracker = ProgressTracker()
         do_restore(store, target, amcheck=False, tracker=tracker)
         assert target.sql(look) == [("log_statement", "keeper")]
         assert [said.split(" (")[0] for said in tracker.warnings] == [
@@ -104,7 +106,7 @@ def test_a_right_to_a_parameter_that_the_target_does_not_know_is_passed_over(sto
         target.sql("DELETE FROM pg_parameter_acl WHERE parname = 'gone_since'")
 
 
-def test_passwords_come_into_no_log(store: Local, target: Postgres, tmp_path: Path) -> None:
+def test_passwords_come_into_no_log(store: LocalDirectory, target: Postgres, tmp_path: Path) -> None:
     target.sql("CREATE ROLE teller LOGIN PASSWORD 'word'", "CREATE DATABASE till OWNER teller")
     mine = local(tmp_path / "own")
     make_backup(mine, target, servers=[target.server()])
@@ -121,7 +123,7 @@ def test_passwords_come_into_no_log(store: Local, target: Postgres, tmp_path: Pa
     assert "SCRAM-SHA-256$" not in log.read_text()[before:]
 
 
-def test_a_new_clusters_owner_gets_all_but_the_password(store: Local, target: Postgres) -> None:
+def test_a_new_clusters_owner_gets_all_but_the_password(store: LocalDirectory, target: Postgres) -> None:
     """Bootstrap made it. On a server that others use too, roles stay as they are."""
     look = """SELECT rolcreatedb, rolconnlimit, rolcanlogin, rolvaliduntil, rolconfig,
               shobj_description(oid, 'pg_authid'),
@@ -150,7 +152,7 @@ def test_a_new_clusters_owner_gets_all_but_the_password(store: Local, target: Po
 
 
 def test_a_failed_restore_takes_back_its_own_roles_alone(
-    store: Local, shop: Postgres, monkeypatch: pytest.MonkeyPatch
+    store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shop.sql("GRANT SET ON PARAMETER log_statement TO keeper")
     make_backup(store, shop, servers=[shop.server()])

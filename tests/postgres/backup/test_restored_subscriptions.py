@@ -8,12 +8,12 @@ import pytest
 
 from matriarch.backup import restore
 from matriarch.backup.fingerprint import Difference
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.errors import Corrupt
 from tests.postgres.backup.bed import Postgres, do_restore, local, make_backup, rows
 
 
-def test_workers_of_a_subscription_do_not_keep_the_switch_from_its_end(store: Local, shop: Postgres) -> None:
+def test_workers_of_a_subscription_do_not_keep_the_switch_from_its_end(store: LocalDirectory, shop: Postgres) -> None:
     """No door keeps them out, and they come again at once."""
     shop.sql("ALTER SYSTEM SET wal_retrieve_retry_interval = 1", "SELECT pg_reload_conf()")
     shop.sql(
@@ -63,7 +63,7 @@ def test_a_copy_in_place_of_other_data_leaves_its_source_s_slot_alone(
         target.sql("ALTER SUBSCRIPTION s SET (slot_name = NONE)", "DROP SUBSCRIPTION s", database=name)
 
 
-def test_one_server_at_a_time_reads_a_publisher_s_slot(store: Local, shop: Postgres) -> None:
+def test_one_server_at_a_time_reads_a_publisher_s_slot(store: LocalDirectory, shop: Postgres) -> None:
     shop.sql(SUBSCRIBES, "ALTER SUBSCRIPTION s ENABLE", database="shop")
     make_backup(store, shop, servers=[shop.server()])
     done = do_restore(store, shop, mode="in-place", amcheck=False, keep_old=True)
@@ -79,7 +79,7 @@ def test_one_server_at_a_time_reads_a_publisher_s_slot(store: Local, shop: Postg
 
 
 def test_a_restore_that_fails_leaves_no_database_that_subscribes(
-    store: Local, shop: Postgres, monkeypatch: pytest.MonkeyPatch
+    store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shop.sql(SUBSCRIBES, database="shop")
     make_backup(store, shop, servers=[shop.server()])

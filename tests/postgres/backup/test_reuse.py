@@ -14,13 +14,13 @@ from pathlib import Path
 import pytest
 
 from matriarch.backup import catalog
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.physical import plan, restore, unpacking
-from matriarch.backup.physical.contents import Contents, Pack
+from matriarch.backup.physical.contents import FileMap, Pack
 from matriarch.backup.physical.exclude import CONTROL
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.storespec import LocalStore
 from matriarch.backup.throttle import Throttle
 from matriarch.errors import Corrupt, Refused, Unavailable
@@ -31,7 +31,7 @@ from tests.postgres.backup.physbed import amcheck, load, physical_restore, start
 PACK = 4 << 20  # bytes: of a small server's files there have to be several
 
 
-class Counted(Local):
+class Counted(LocalDirectory):
     """Which packs were read."""
 
     def __init__(self, folder: Path) -> None:
@@ -118,12 +118,12 @@ def same(new: Path, plain: Path) -> bool:
     return one == other
 
 
-def the_map(store: Local, backup: str = "latest") -> Contents:
+def the_map(store: LocalDirectory, backup: str = "latest") -> FileMap:
     opened = restore.find(store, backup, (KEY,), allow_unencrypted=False)
     return unpacking.read_map(store, opened)[1]
 
 
-def biggest(store: Local) -> str:
+def biggest(store: LocalDirectory) -> str:
     """The file that lies in the most packs: a table."""
     return max(the_map(store).files, key=lambda f: len({p.pack for p in f.pieces})).path
 
@@ -137,7 +137,7 @@ def flip(path: Path, at: int) -> None:
 
 
 def test_of_the_same_content_nothing_is_fetched(store: Counted, old: Path, made: Path, tmp_path: Path) -> None:
-    before, tracker = files(old), Tracker()
+    before, tracker = files(old), ProgressTracker()
     physical_restore(store, tmp_path / "new", reuse=old, tracker=tracker)
     assert store.packs == []
     assert tracker.reused == the_map(store).size
@@ -145,37 +145,37 @@ def test_of_the_same_content_nothing_is_fetched(store: Counted, old: Path, made:
     assert files(old) == before
 
 
-def half_gone(old: Path, store: Local) -> None:
+def half_gone(old: Path, store: LocalDirectory) -> None:
     """Every second file."""
     for number, path in enumerate(sorted(p for p in old.rglob("*") if p.is_file())):
         if number % 2:
             path.unlink()
 
 
-def half_long(old: Path, store: Local) -> None:
+def half_long(old: Path, store: LocalDirectory) -> None:
     path = old / biggest(store)
     os.truncate(path, path.stat().st_size // 2)
 
 
-def turned_around(old: Path, store: Local) -> None:
+def turned_around(old: Path, store: LocalDirectory) -> None:
     path = old / biggest(store)
     content = path.read_bytes()
     path.write_bytes(content[PACK : 2 * PACK] + content[:PACK] + content[2 * PACK :])
 
 
-def linked_away(old: Path, store: Local) -> None:
+def linked_away(old: Path, store: LocalDirectory) -> None:
     """With the same content behind the link."""
     (old / "base").rename(old.parent / "base")
     (old / "base").symlink_to(old.parent / "base")
 
 
-def linked(old: Path, store: Local) -> None:
+def linked(old: Path, store: LocalDirectory) -> None:
     path = old / biggest(store)
     path.rename(old.parent / "table")
     path.symlink_to(old.parent / "table")
 
 
-def unreadable(old: Path, store: Local) -> None:
+def unreadable(old: Path, store: LocalDirectory) -> None:
     """A directory under the table's name, and a pipe under another one."""
     path = old / biggest(store)
     path.unlink()
@@ -202,12 +202,12 @@ def test_a_damaged_directory(
     old: Path,
     made: Path,
     tmp_path: Path,
-    damage: Callable[[Path, Local], None],
+    damage: Callable[[Path, LocalDirectory], None],
     packs: int | None,
 ) -> None:
     damage(old, store)
     before = files(old)
-    tracker = Tracker()
+    tracker = ProgressTracker()
     physical_restore(store, tmp_path / "new", reuse=old, tracker=tracker)
     assert same(tmp_path / "new", made / "plain")
     assert files(old) == before
@@ -219,7 +219,7 @@ def test_a_damaged_directory(
     assert packs is None or len(fetched) == packs
 
 
-class Steps(Tracker):
+class Steps(ProgressTracker):
     """How many bytes each step had counted at its end, and how many it was to have."""
 
     ended: dict[str, tuple[int, int | None]]
@@ -243,7 +243,7 @@ def test_a_limit_is_for_what_is_read_there_too(store: Counted, old: Path, tmp_pa
 
 def test_a_directory_of_something_else(store: Counted, made: Path, tmp_path: Path) -> None:
     (tmp_path / "old").mkdir()
-    tracker = Tracker()
+    tracker = ProgressTracker()
     physical_restore(store, tmp_path / "new", reuse=tmp_path / "old", tracker=tracker)
     assert same(tmp_path / "new", made / "plain")
     assert tracker.reused == 0
@@ -281,7 +281,7 @@ def test_the_directory_of_a_server_that_writes(server: Postgres, short_folder: P
             store, plain, new = Counted(folder), tmp_path / "plain" / backup.body.id, tmp_path / "new" / backup.body.id
             physical_restore(store, plain, backup=backup.body.id)
             all_packs, store.packs = len(store.packs), []
-            tracker = Tracker()
+            tracker = ProgressTracker()
             physical_restore(store, new, backup=backup.body.id, reuse=server.folder / "data", tracker=tracker)
             assert same(new, plain)
             assert 0 < len(store.packs) < all_packs
@@ -318,7 +318,7 @@ def test_a_chain_onto_the_full_one_below_it(server: Postgres, tmp_path: Path) ->
 def test_an_end_in_the_middle_leaves_the_directory_empty(store: Counted, old: Path, made: Path, tmp_path: Path) -> None:
     half_gone(old, store)
     before = files(old)
-    stop = Stop()
+    stop = StopFlag()
     store.then = stop.set
     (tmp_path / "new").mkdir()
     with pytest.raises(Unavailable, match="cancelled"):
@@ -343,7 +343,7 @@ def test_a_damaged_pack_is_still_found(store: Counted, old: Path, made: Path, tm
     assert files(old) == before
 
 
-def copy_packs(store: Local) -> tuple[Pack, ...]:
+def copy_packs(store: LocalDirectory) -> tuple[Pack, ...]:
     """Those of the biggest file."""
     contents, path = the_map(store), biggest(store)
     (file,) = (f for f in contents.files if f.path == path)
@@ -407,7 +407,7 @@ def test_on_xfs_the_extents_are_shared(store: Counted, made: Path, xfs: Path) ->
     old = Path(shutil.copytree(made / "plain", xfs / "old"))
     table, size = biggest(store), the_map(store).size
     flip(old / table, PACK + 5)
-    before, empty, tracker = files(old), used(xfs), Tracker()
+    before, empty, tracker = files(old), used(xfs), ProgressTracker()
     physical_restore(store, xfs / "new", reuse=old, tracker=tracker)
     assert len(store.packs) == 1
     assert tracker.reused == size - PACK

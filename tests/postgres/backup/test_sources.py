@@ -16,9 +16,9 @@ from matriarch.backup import backup as backup_module
 from matriarch.backup import dump as dump_module
 from matriarch.backup import fingerprint, loading, opening
 from matriarch.backup.jobspec import ServerSpec
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.server import Server
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.errors import Refused, Unavailable
 from tests.postgres.backup.bed import KEY, Postgres, do_restore, in_loop, local, make_backup
 
@@ -398,7 +398,7 @@ def test_a_table_that_somebody_holds_is_not_waited_for_for_ever(
 def test_every_object_of_a_real_server_verifies(source: Postgres, tmp_path: Path) -> None:
     store = local(tmp_path / "store")
     opened = make_backup(store, source)
-    tracker = Tracker()
-    loading.check_object(store, opening.find_trusted(store, opened.body.id, (KEY,), False), tracker, Stop())
+    tracker = ProgressTracker()
+    loading.check_object(store, opening.find_trusted(store, opened.body.id, (KEY,), False), tracker, StopFlag())
     assert tracker.bytes_done == opened.body.object.text_size
     assert tracker.read().percent == 100

@@ -55,7 +55,7 @@ async def backed_up(box: Box, folder: Path) -> None:
     await member.server.set_standby_names(NOBODY)
     await member.server.configure(replace(member.settings, standby_names=NOBODY, read_only=True, delay=3600))
     where = f"postgresql://postgres@/postgres?host={member.paths.socket_dir}&port={box.port}"
-    request = backup.Request(
+    request = backup.PhysicalBackupRequest(
         store=local(folder), server=Server.from_url(where), pgdata=member.paths.pgdata, cluster=CLUSTER, key=KEY
     )
     await backup.backup(request)

@@ -17,7 +17,7 @@ from dev import s3 as s3_server
 from dev.s3 import S3Server
 from matriarch.backup import s3upload
 from matriarch.backup.s3 import S3
-from matriarch.backup.store import Exists
+from matriarch.backup.store import ObjectExists
 from matriarch.errors import Refused, Unavailable
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import s3_spec
@@ -33,7 +33,7 @@ BIG = bytes(range(256)) * (11 << 12)  # 11 MiB: three parts of the size that is 
 def put(store: S3) -> str:
     try:
         store.put("there", b"new", if_absent=True)
-    except Exists:
+    except ObjectExists:
         return "exists"
     return "replaced"
 
@@ -44,7 +44,7 @@ def upload(key: str, data: bytes) -> Callable[[S3], str]:
         try:
             uploading.write(data)
             uploading.finish()
-        except Exists:
+        except ObjectExists:
             return "exists"
         finally:
             uploading.abort()

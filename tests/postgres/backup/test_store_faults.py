@@ -21,9 +21,9 @@ from matriarch.backup import catalog, expire, loading, names, opening
 from matriarch.backup.keys import Kek
 from matriarch.backup.names import BackupName
 from matriarch.backup.physical import unpacking
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.s3 import S3
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store
 from matriarch.backup.storespec import Retention
 from matriarch.errors import MatriarchError, Refused
@@ -80,9 +80,9 @@ def verify(store: Store, *keys: Kek) -> list[str]:
     for manifest in known.manifests:
         opened = opening.open_manifest(store, manifest, keys or (KEY,))
         if manifest.body.kind == "logical":
-            loading.check_object(store, opened, Tracker(), Stop())
+            loading.check_object(store, opened, ProgressTracker(), StopFlag())
         else:
-            unpacking.verify(store, opened, Tracker(), Stop(), keys=keys or (KEY,))
+            unpacking.verify(store, opened, ProgressTracker(), StopFlag(), keys=keys or (KEY,))
     ids = [m.body.id for m in known.manifests]
     assert len(set(ids)) == len(ids), "two manifests of one backup"
     return ids

@@ -14,10 +14,10 @@ from dev.s3 import S3Server
 from matriarch.backup import gcsupload, ownership, s3upload
 from matriarch.backup import s3 as s3_module
 from matriarch.backup.gcs import Gcs
-from matriarch.backup.local import Local
+from matriarch.backup.local import LocalDirectory
 from matriarch.backup.s3 import S3
-from matriarch.backup.stop import Stop
-from matriarch.backup.store import Exists, Store
+from matriarch.backup.stop import StopFlag
+from matriarch.backup.store import ObjectExists, Store
 from matriarch.backup.storespec import LocalStore, S3Store
 from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
 from tests.postgres.backup import faultproxy
@@ -56,7 +56,7 @@ def test_small_objects(store: Store) -> None:
     store.put("a/b", b"one")
     store.put("a/b", b"two")
     assert (store.get("a/b"), store.size("a/b")) == (b"two", 3)
-    with pytest.raises(Exists):
+    with pytest.raises(ObjectExists):
         store.put("a/b", b"three", if_absent=True)
     store.put("a/c:d", b"", if_absent=True)
     store.put("ab/x", b"not below a")
@@ -87,7 +87,7 @@ def test_uploads_of_every_kind(store: Store, size: int, monkeypatch: pytest.Monk
         assert b"".join(pieces) == data
     second = store.upload("big", estimate=0)
     second.write(b"x" * size)
-    with pytest.raises(Exists):
+    with pytest.raises(ObjectExists):
         second.finish()
     second.abort()
     with store.read("big") as pieces:
@@ -136,7 +136,7 @@ def test_what_is_wrong_is_said_by_name(s3server: S3Server, tmp_path: Path) -> No
     assert "wrong" not in str(error)
     (tmp_path / "c" / "access-key").write_text("nobody")
     assert refusal(S3(good)).reason == "CredentialsRefused"
-    assert refusal(Local(LocalStore(path=str(tmp_path / "nowhere")))).reason == "BucketMissing"
+    assert refusal(LocalDirectory(LocalStore(path=str(tmp_path / "nowhere")))).reason == "BucketMissing"
 
 
 def test_no_credentials_at_all(s3server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -223,7 +223,7 @@ def test_the_server_stays_away(own_server: S3Server, tmp_path: Path, monkeypatch
 
 
 def test_a_store_that_hangs_does_not_hold_up_the_end(own_server: S3Server, tmp_path: Path) -> None:
-    stop = Stop()
+    stop = StopFlag()
     store = S3(s3_spec(own_server, "backups", tmp_path / "c"), stop)
     own_server.stop()
     threading.Timer(1.0, stop.set).start()

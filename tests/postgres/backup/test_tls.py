@@ -58,7 +58,7 @@ async def test_a_store_that_is_away_for_longer_than_the_server_waits_for_a_reade
 
     monkeypatch.setattr(Packer, "write", slow)
     reader = server(box, one, "matriarch_backup", tmp_path / "backup-tls", names)
-    request = engine.Request(
+    request = engine.BackupRequest(
         store=local(tmp_path / "store"), servers=[reader], prefer="any", key=KEY, task=BackupTask(), cluster=CLUSTER
     )
     opened, _ = await engine.backup(request)
@@ -81,7 +81,7 @@ async def test_a_cluster_is_backed_up_and_restored_by_certificates(
         pass
     store = local(tmp_path / "store")
     readers = [server(box, m, "matriarch_backup", tmp_path / "backup-tls", names) for m in (two, one)]
-    request = engine.Request(
+    request = engine.BackupRequest(
         store=store,
         servers=readers,
         prefer="standby",
@@ -98,7 +98,7 @@ async def test_a_cluster_is_backed_up_and_restored_by_certificates(
     await one.sql("DELETE FROM t")
     writer = server(box, one, "postgres", tmp_path / "restore-tls", names)
     task = RestoreTask(backup="latest", mode="in-place", restore_id="r")
-    again = restore.Request(store=store, servers=[writer], keys=(KEY,), task=task)
+    again = restore.RestoreRequest(store=store, servers=[writer], keys=(KEY,), task=task)
     done = await restore.restore(again)
     assert done.rows == 1001
     assert await one.value("SELECT count(*) FROM t") == 1000

@@ -11,7 +11,7 @@ from dev.s3 import S3Server
 from matriarch.backup.drillspec import DrillTask
 from matriarch.backup.jobresult import Result
 from matriarch.backup.jobspec import JobSpec
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.store import Store, open_store
 from matriarch.backup.storespec import StoreSpec
 from matriarch.jobs.runner import Job
@@ -20,7 +20,7 @@ from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop, s3_spec
 from tests.postgres.backup.physbed import physical_backup
 
 
-def spec_of(store: StoreSpec, folder: Path, backup: Opened, **more: Any) -> JobSpec:
+def spec_of(store: StoreSpec, folder: Path, backup: OpenedManifest, **more: Any) -> JobSpec:
     """What the controller would tell the Job about this backup."""
     task: dict[str, Any] = {
         "backup": backup.body.file,
@@ -33,7 +33,7 @@ def spec_of(store: StoreSpec, folder: Path, backup: Opened, **more: Any) -> JobS
     return JobSpec(task="drill", cluster=CLUSTER, store=store, keys=("k",), drill=DrillTask(**task))
 
 
-def drill(store: StoreSpec, folder: Path, backup: Opened, **more: Any) -> Result:
+def drill(store: StoreSpec, folder: Path, backup: OpenedManifest, **more: Any) -> Result:
     """One drill in this process; fails the test when it leaves or changes anything."""
     folder.mkdir(exist_ok=True)
     keys = folder.with_name(f"{folder.name}-keys")
@@ -80,7 +80,7 @@ class Archived:
     def store(self) -> Store:
         return open_store(self.spec)
 
-    def backup(self) -> Opened:
+    def backup(self) -> OpenedManifest:
         return physical_backup(self.store, self.postgres)
 
     def switch(self) -> str:

@@ -12,12 +12,12 @@ from dev.s3 import S3Server
 from matriarch.backup import catalog
 from matriarch.backup.drillspec import DrillQuery
 from matriarch.backup.jobresult import Result
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.reasons import Reason
 from matriarch.backup.store import Store, open_store
 from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.drill import checks
-from matriarch.drill.server import Throwaway
+from matriarch.drill.server import TemporaryServer
 from matriarch.errors import Refused
 from tests.postgres.backup.bed import KEY, Postgres, in_loop, local, make_backup
 from tests.postgres.backup.physbed import physical_backup
@@ -118,7 +118,7 @@ def raw(store: Store, key: str) -> bytes:
 def test_wal_that_is_missing_or_damaged(archived: Archived, tmp_path: Path) -> None:
     server, store, folder = archived.postgres, archived.store, tmp_path / "drill"
     server.sql("CREATE TABLE marks (n int)")
-    backup: Opened = archived.backup()
+    backup: OpenedManifest = archived.backup()
     ends = []
     for n in range(4):
         server.sql(f"INSERT INTO marks VALUES ({n})")
@@ -153,8 +153,8 @@ def test_wal_that_is_missing_or_damaged(archived: Archived, tmp_path: Path) -> N
 
 
 @pytest.fixture(scope="module")
-def instance(tools: Path, short_folder: Path) -> Iterator[Throwaway]:
-    place = Throwaway(short_folder / "throwaway", short_folder / "sockets")
+def instance(tools: Path, short_folder: Path) -> Iterator[TemporaryServer]:
+    place = TemporaryServer(short_folder / "throwaway", short_folder / "sockets")
     place.folder.mkdir()
     in_loop(place.create())
     in_loop(place.start())
@@ -191,7 +191,7 @@ def instance(tools: Path, short_folder: Path) -> Iterator[Throwaway]:
         ("SELECT i = 3 FROM t ORDER BY i DESC LIMIT 1", "true"),
     ],
 )
-def test_a_question_that_is_answered(instance: Throwaway, sql: str, expect: str | None) -> None:
+def test_a_question_that_is_answered(instance: TemporaryServer, sql: str, expect: str | None) -> None:
     in_loop(checks.ask(instance, [DrillQuery(name="it", sql=sql, database="app", expect=expect)]))
 
 
@@ -221,7 +221,7 @@ def test_a_question_that_is_answered(instance: Throwaway, sql: str, expect: str 
         ("SELECT rolpassword FROM pg_authid", None, None),
     ],
 )
-def test_a_question_that_is_not(instance: Throwaway, sql: str, expect: str | None, says: str | None) -> None:
+def test_a_question_that_is_not(instance: TemporaryServer, sql: str, expect: str | None, says: str | None) -> None:
     query = DrillQuery(name="it", sql=sql, database="app", expect=expect, timeout=1.0)
     if says is None:  # allowed and harmless: it ends with its session; pg_read_all_data covers the catalogue
         in_loop(checks.ask(instance, [query]))
@@ -234,7 +234,7 @@ def test_a_question_that_is_not(instance: Throwaway, sql: str, expect: str | Non
     assert Postgres(instance.sockets).sql("SELECT count(*) FROM shop.t", database="app") == [(3,)]
 
 
-def test_a_question_to_a_database_that_is_not_there(instance: Throwaway) -> None:
+def test_a_question_to_a_database_that_is_not_there(instance: TemporaryServer) -> None:
     query = DrillQuery(name="it", sql="SELECT 1", database="ap")
     with pytest.raises(Refused, match="has no database ap"):
         in_loop(checks.ask(instance, [query]))

@@ -27,7 +27,7 @@ _NO_FORK = re.compile(rb"E[^\0]")
 process for this connection, since there are too many or too little memory. Those who are connected go on."""
 
 
-class Attempt:
+class BackgroundQuery:
     """Begins at once, and never blocks. `words`: user, database and settings of the session.
 
     Raises OSError when nobody listens at `path`.

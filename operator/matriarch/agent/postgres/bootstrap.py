@@ -9,7 +9,7 @@ import os
 
 import asyncpg
 
-from matriarch.agent.postgres.outside import Outside
+from matriarch.agent.postgres.outside import ExternalSource
 from matriarch.postgres.conninfo import CLONE_ROLE, REWIND_ROLE, STREAM_ROLE
 from matriarch.postgres.outside import SOURCE_ROLE
 from matriarch.postgres.pgbouncer import LOOKUP, LOOKUP_SCHEMA, POOLER_ROLE
@@ -68,7 +68,7 @@ SELECT format('GRANT CONNECT ON DATABASE %I TO %I', d.datname, r.rolname) FROM p
 """  # noqa: S608 - names of our own
 
 
-class Bootstrap(Outside):
+class Bootstrap(ExternalSource):
     async def admit(self, *, timeout: float = 10.0) -> None:
         """Lets our own roles connect where they have to, also in databases that were made or closed since."""
         async with self._sessions.new("rights to connect", timeout) as session:

@@ -38,7 +38,7 @@ _SHARED = "SELECT name, setting::int AS value FROM pg_settings WHERE name = ANY(
 
 
 @dataclass(frozen=True, slots=True)
-class Replay:
+class ReplayStatus:
     """`patience_ms`: how long a reader may hold up replay; None for ever. `works`: a record is replayed at this moment,
     and nothing is waited for but the disk. `at_end`: every whole record is replayed, and more WAL is waited for."""
 
@@ -51,12 +51,12 @@ class Replay:
 log = logging.getLogger(__name__)
 
 
-class Care(Logical):
-    async def replay(self, *, timeout: float = 2.0) -> Replay:
+class StandbyRepair(Logical):
+    async def replay(self, *, timeout: float = 2.0) -> ReplayStatus:
         """How replay goes on. Only on a standby."""
         row = await self._sessions.fetchrow("replay", _REPLAY, timeout=timeout)
         patience = None if row["patience"] < 0 else row["patience"]
-        return Replay(row["paused"], patience, row["works"], at_end=row["startup"] in WAITS_FOR_WAL)
+        return ReplayStatus(row["paused"], patience, row["works"], at_end=row["startup"] in WAITS_FOR_WAL)
 
     async def lacking(self, *, timeout: float = 2.0) -> tuple[str, ...]:
         """The settings that keep a paused replay so, as the primary has more; none where the pause is somebody's wish.

@@ -16,7 +16,7 @@ from pathlib import Path
 from matriarch.agent.postgres import files, keptwal, streamkey, tools
 from matriarch.agent.postgres.base import DISK
 from matriarch.agent.postgres.facts import CloneProgress, RewindResult
-from matriarch.agent.postgres.unasked import Unasked
+from matriarch.agent.postgres.unasked import WalDump
 from matriarch.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.conninfo import CLONE_ROLE, REWIND_ROLE, Upstream, tool_conninfo
 from matriarch.postgres.outside import source_tool_conninfo
@@ -42,7 +42,7 @@ SELECT CASE WHEN pg_is_in_recovery() THEN true
 """
 
 
-class Copying(Unasked):
+class Cloning(WalDump):
     _hurried = ("", 0.0)  # the source that is still at a checkpoint which was asked for, and until when it is not again
 
     async def clone(

@@ -13,13 +13,13 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import ParamSpec, TypeVar
 
-from matriarch.agent.reserve import Reserve
+from matriarch.agent.reserve import Ballast
 from matriarch.errors import Unavailable
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
-RESERVE: Reserve | None = None
+RESERVE: Ballast | None = None
 """The agent's own room on the volume, once it has said where that is: its small files fit on a full one too."""
 
 

@@ -6,11 +6,11 @@ import asyncio
 
 import asyncpg
 
-from matriarch.agent.postgres.attempt import Attempt
+from matriarch.agent.postgres.attempt import BackgroundQuery
 from matriarch.agent.postgres.facts import PendingRestart, ReceiverStatus, ServerStatus, WalSender
 from matriarch.agent.postgres.promotion import Promoting
-from matriarch.decide.ageing import Ageing
-from matriarch.decide.lowered import Lowered
+from matriarch.decide.ageing import XidAge
+from matriarch.decide.lowered import SyncCommitOverride
 from matriarch.errors import Unavailable
 from matriarch.postgres.settings import says_of
 from matriarch.postgres.version import from_number
@@ -84,7 +84,7 @@ SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_logical_emit_message(true, 'mat
 """
 
 
-class Looking(Promoting):
+class StatusQueries(Promoting):
     async def status(self, *, timeout: float = 1.0) -> ServerStatus | None:
         """One look; None when the server is not there or does not answer in time."""
         if self.postmaster() is None:
@@ -116,15 +116,15 @@ class Looking(Promoting):
             for row in rows
         ]
 
-    async def lowered(self, *, timeout: float = 1.0) -> list[Lowered]:
+    async def lowered(self, *, timeout: float = 1.0) -> list[SyncCommitOverride]:
         """For whom commits do not wait for replicas, by a setting of a role or a database."""
         rows = await self._sessions.fetch("settings of roles", _LOWERED, timeout=timeout)
-        return [Lowered(r["role"], r["database"], r["value"], r["subscription"]) for r in rows]
+        return [SyncCommitOverride(r["role"], r["database"], r["value"], r["subscription"]) for r in rows]
 
-    async def ageing(self, *, timeout: float = 1.0) -> list[Ageing]:
+    async def ageing(self, *, timeout: float = 1.0) -> list[XidAge]:
         """Every database, the oldest first."""
         rows = await self._sessions.fetch("age of databases", _AGEING, timeout=timeout)
-        return [Ageing(r["name"], r["age"], r["resorted"]) for r in rows]
+        return [XidAge(r["name"], r["age"], r["resorted"]) for r in rows]
 
     async def unsummarized(self, *, timeout: float = 5.0) -> int | None:
         """Bytes of WAL here that PostgreSQL's summarizer has not read yet; None where it is off."""
@@ -132,7 +132,7 @@ class Looking(Promoting):
             behind = await session.fetchval(_UNSUMMARIZED)
         return None if behind is None else int(behind)
 
-    def canary(self) -> Attempt:
+    def canary(self) -> BackgroundQuery:
         """Begins a new connection and, on a primary, a commit. It never waits for standbys.
 
         Raises OSError when nobody listens.

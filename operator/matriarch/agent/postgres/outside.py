@@ -6,16 +6,16 @@ A role that may replicate needs no right on any database there, and these comman
 from __future__ import annotations
 
 from matriarch.agent.postgres import tools
-from matriarch.agent.postgres.copying import Copying
-from matriarch.decide.source import Source
+from matriarch.agent.postgres.copying import Cloning
+from matriarch.decide.source import SourceStatus
 from matriarch.errors import Unavailable
 from matriarch.postgres.conninfo import Upstream
 from matriarch.postgres.outside import replication_conninfo
 from matriarch.postgres.timeline import parse_history
 
 
-class Outside(Copying):
-    async def identify(self, source: Upstream, *, timeout: float = 15.0) -> Source:
+class ExternalSource(Cloning):
+    async def identify(self, source: Upstream, *, timeout: float = 15.0) -> SourceStatus:
         """The system, and the line of its present timeline. Raises Unavailable, with the server's or libpq's words."""
         present = await self._source_keys()
         conninfo = replication_conninfo(source, purpose="look", folder=str(self.paths.source_keys), present=present)
@@ -23,7 +23,7 @@ class Outside(Copying):
         try:
             identifier, timeline = str(int(words[0])), int(words[1])
             if timeline == 1:
-                return Source(identifier, timeline)
+                return SourceStatus(identifier, timeline)
             _, bar, text = (await self._ask(conninfo, f"TIMELINE_HISTORY {timeline}", source, timeout)).partition("|")
             line = parse_history(timeline, text)
         except (IndexError, ValueError) as e:
@@ -32,7 +32,7 @@ class Outside(Copying):
         if not bar or not line:
             msg = f"{source.hostname} has no history of its timeline {timeline}"
             raise Unavailable(msg)
-        return Source(identifier, timeline, line)
+        return SourceStatus(identifier, timeline, line)
 
     async def _ask(self, conninfo: str, command: str, source: Upstream, timeout: float) -> str:
         argv = [self._tool("psql"), "-XAtq", "--no-password", "-c", command, conninfo]

@@ -15,7 +15,7 @@ import asyncpg
 
 from matriarch.agent.postgres import files, processes
 from matriarch.agent.postgres.facts import WalSender
-from matriarch.agent.postgres.looking import Looking
+from matriarch.agent.postgres.looking import StatusQueries
 from matriarch.decide.fork import vouches
 from matriarch.errors import Refused, Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn
@@ -41,7 +41,7 @@ _FAR = "SELECT count(*) AS far FROM pg_replication_slots WHERE restart_lsn < pg_
 _WAITS = "SELECT wait_event = 'SyncRep' AS waits FROM pg_stat_activity WHERE pid = $1"
 
 
-class Quorum(Looking):
+class Quorum(StatusQueries):
     async def set_standby_names(self, value: str, *, slots: Sequence[str] | None = None, timeout: float = 5.0) -> None:
         """Writes `value`, and waits until a new session shows it: then every later child has it.
 

@@ -15,7 +15,7 @@ from typing import Any
 
 import asyncpg
 
-from matriarch.agent.postgres.attempt import Attempt
+from matriarch.agent.postgres.attempt import BackgroundQuery
 from matriarch.errors import Unavailable
 
 AGENT_APPLICATION = "matriarch"
@@ -64,10 +64,10 @@ class Sessions:
         """A new session; the caller sets the time limit, translates errors and closes it."""
         return await self._connect(database, settings, prepared=0)
 
-    def attempt(self, statement: str) -> Attempt:
+    def attempt(self, statement: str) -> BackgroundQuery:
         """One statement in a new session that ends with it. Raises OSError when nobody listens."""
         words = {"user": "postgres", "database": "postgres", **_SETTINGS}
-        return Attempt(self._socket, words, statement)
+        return BackgroundQuery(self._socket, words, statement)
 
     @property
     def _socket(self) -> Path:

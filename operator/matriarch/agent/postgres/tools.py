@@ -24,7 +24,7 @@ ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/bin:/bin", "LC_ALL": "C", "HOME": "/
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class ToolResult:
     status: int
     out: str
     err: str
@@ -43,7 +43,7 @@ async def run(
     timeout: float | None = None,
     stall: float | None = None,
     on_line: Callable[[str], None] | None = None,
-) -> Outcome:
+) -> ToolResult:
     """Runs `argv` in a session of its own. `on_line` gets each line of stderr.
 
     Raises Unavailable past `timeout` seconds in all, or `stall` seconds without a line (`_AT_LAST` once all is done);
@@ -75,7 +75,7 @@ async def run(
         with suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
         await process.wait()
-    return Outcome(status, out.decode(errors="replace"), err.decode(errors="replace"))
+    return ToolResult(status, out.decode(errors="replace"), err.decode(errors="replace"))
 
 
 async def _collect(

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from matriarch.agent.postgres import files, processes, tools, walfiles
 from matriarch.agent.postgres.base import DISK
-from matriarch.agent.postgres.care import Care
+from matriarch.agent.postgres.care import StandbyRepair
 from matriarch.errors import Unavailable
 from matriarch.postgres.lsn import format_lsn, parse_lsn, segment_name, segment_start
 from matriarch.postgres.timeline import WalPosition
@@ -23,7 +23,7 @@ _FURTHEST = 128
 """Files before the one that is waited in. A record has 1 GiB at most, which is 64, and may begin in another."""
 
 
-class Unasked(Care):
+class WalDump(StandbyRepair):
     def sleeps_over(self) -> tuple[int, str] | None:
         """The startup process and the WAL file that it wants more of; None while it works, or there is none.
 

@@ -15,17 +15,17 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
 
-from matriarch.backup.bigtables import Apart
-from matriarch.backup.copyout import CopyOut, Sink, copy
+from matriarch.backup.bigtables import LargeTable
+from matriarch.backup.copyout import CopyReader, Sink, copy
 from matriarch.backup.directory.objects import Parts
-from matriarch.backup.dumptext import DumpText, Source
+from matriarch.backup.dumptext import DumpSource, SqlDump
 from matriarch.backup.fingerprint import quote
 from matriarch.backup.manifestbody import Part
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.rowsum import RowSum
+from matriarch.backup.rowsum import RowChecksum
 from matriarch.backup.server import Session
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.decide.cuts import cut
 from matriarch.errors import Unavailable
 
@@ -34,10 +34,10 @@ STRETCH = 512 << 20  # bytes on the disk that one object holds, about
 
 
 @dataclass(frozen=True, slots=True)
-class Stretch:
+class PageRange:
     """Pages of a table from `first` up to `end`; all of it by default."""
 
-    of: Apart
+    of: LargeTable
     size: int
     first: int = 0
     end: int | None = None
@@ -52,7 +52,7 @@ class Stretch:
         return f"COPY ({rows}{until}) TO STDOUT"
 
 
-async def stretches(session: Session, apart: Sequence[Apart]) -> list[Stretch]:
+async def stretches(session: Session, apart: Sequence[LargeTable]) -> list[PageRange]:
     """The biggest first. A row stays on its page for as long as the session has the table locked."""
     rows = await session.fetch(_SIZES, [one.table.schema for one in apart], [one.table.name for one in apart])
     sizes = {(r["schema"], r["name"]): (r["pages"], r["size"]) for r in rows}
@@ -60,7 +60,7 @@ async def stretches(session: Session, apart: Sequence[Apart]) -> list[Stretch]:
     for one in apart:
         pages, size = sizes[one.key]
         pieces = cut(pages, size, STRETCH)
-        found += [Stretch(one, size // len(pieces), first, end) for first, end in pieces]
+        found += [PageRange(one, size // len(pieces), first, end) for first, end in pieces]
     return sorted(found, key=lambda s: -s.size)
 
 
@@ -76,11 +76,17 @@ _SIZES = """
 """
 
 
-class Spread(DumpText):
+class ParallelDump(SqlDump):
     """The SQL goes where that of a plain dump does, everything else to `parts`."""
 
     def __init__(
-        self, source: Source, wanted: Sequence[Stretch], parts: Parts, sink: Sink, tracker: Tracker, stop: Stop
+        self,
+        source: DumpSource,
+        wanted: Sequence[PageRange],
+        parts: Parts,
+        sink: Sink,
+        tracker: ProgressTracker,
+        stop: StopFlag,
     ) -> None:
         apart = list({s.of.key: s.of for s in wanted}.values())
         without = [f"--exclude-table-data={one.table.identifier}" for one in apart]
@@ -91,7 +97,7 @@ class Spread(DumpText):
         self._readers = self._made(source, apart, min(parts.jobs, len(wanted)))
 
     @asynccontextmanager
-    async def _begun(self, reader: CopyOut) -> AsyncIterator[Session]:
+    async def _begun(self, reader: CopyReader) -> AsyncIterator[Session]:
         async with super()._begun(reader) as session:
             # Its plan would be for all of the table.
             await session.execute("SET LOCAL max_parallel_workers_per_gather = 0")
@@ -104,8 +110,8 @@ class Spread(DumpText):
             self._read(after, packer.write)
             self._parts.add(Part(kind="after", database=self._database, object=packer.finish()))
 
-    async def _read_stretch(self, stretch: Stretch, session: Session) -> None:
-        rows, table = RowSum(), stretch.of.table
+    async def _read_stretch(self, stretch: PageRange, session: Session) -> None:
+        rows, table = RowChecksum(), stretch.of.table
 
         def take(piece: memoryview) -> None:
             packer.write(piece)
@@ -129,4 +135,4 @@ class Spread(DumpText):
             )
         self._parts.add(part)
         with self._lock:
-            self.sums.setdefault(stretch.of.key, RowSum()).include(rows)
+            self.sums.setdefault(stretch.of.key, RowChecksum()).include(rows)

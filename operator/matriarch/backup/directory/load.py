@@ -13,16 +13,16 @@ from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 
-from matriarch.backup.children import Child, tool_version
+from matriarch.backup.children import Subprocess, tool_version
 from matriarch.backup.copyout import watched
 from matriarch.backup.crew import share
 from matriarch.backup.directory.objects import read
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.manifestbody import Part
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
 from matriarch.backup.server import Server, Session
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store
 from matriarch.errors import Corrupt, Refused, Unavailable
 
@@ -31,7 +31,7 @@ _BY_PSQL = re.compile(rb"\d+; \d+ \d+ (MATERIALIZED VIEW DATA|EVENT TRIGGER|COMM
 """In an archive's list: what may fail without ending the restore, see searchpath. All of it comes last."""
 
 
-def check_tool(opened: Opened) -> None:
+def check_tool(opened: OpenedManifest) -> None:
     """Raises Refused (VersionUnsupported) without a pg_restore that reads the backup's archives."""
     made = re.search(r"\bpg_dump (\d+)", opened.body.origin.tool_version)
     major, _ = tool_version("pg_restore")
@@ -52,17 +52,25 @@ WHERE d.datname = current_database() AND s.setrole = 0 AND lower(name) IN ('time
 """Time zone and search path of the database, by which a CHECK may judge the rows; the session began with others."""
 
 
-class Load:
+class ParallelLoad:
     """Into one server. What it raises (Corrupt, Unavailable, asyncpg.PostgresError, OSError) leaves half a database."""
 
     def __init__(
-        self, store: Store, opened: Opened, server: Server, jobs: int, tracker: Tracker, stop: Stop, *, older: bool
+        self,
+        store: Store,
+        opened: OpenedManifest,
+        server: Server,
+        jobs: int,
+        tracker: ProgressTracker,
+        stop: StopFlag,
+        *,
+        older: bool,
     ) -> None:
         """`older`: the server is, than PostgreSQL 17."""
         self._store, self._opened, self._server = store, opened, server
         self._jobs, self._tracker, self._stop = jobs, tracker, stop
         self._older = older
-        self._ended = Stop()
+        self._ended = StopFlag()
 
     def database(self, name: str, place: str) -> bytes:
         """All that the backup has of database `name`, into the one that is called `place` now. Returns the SQL that
@@ -117,7 +125,7 @@ class Load:
         files = [archive] if wanted is None else [archive, wanted]
         chosen = [] if wanted is None else [f"--use-list=/proc/self/fd/{wanted}"]
         arguments = ["pg_restore", *options, *chosen, f"/proc/self/fd/{archive}"]
-        child = Child(arguments, environment, stdout=True, files=files, group=True)
+        child = Subprocess(arguments, environment, stdout=True, files=files, group=True)
         text = bytearray()
         try:
             child.copy_out(text.extend, self._stop.check, may_be_silent=True)

@@ -13,12 +13,12 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Iterator
 
-from matriarch.backup.manifest import Opened, object_context
+from matriarch.backup.manifest import OpenedManifest, object_context
 from matriarch.backup.manifestbody import DataObject, Directory, Part
 from matriarch.backup.physical.crew import work
 from matriarch.backup.pipeline import Packer, unpack
-from matriarch.backup.progress import Tracker
-from matriarch.backup.stop import Stop
+from matriarch.backup.progress import ProgressTracker
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store
 
 FIRST = "before.sql"
@@ -59,21 +59,21 @@ class Parts:
         )
 
 
-def read(store: Store, opened: Opened, wanted: DataObject) -> Iterator[bytes]:
+def read(store: Store, opened: OpenedManifest, wanted: DataObject) -> Iterator[bytes]:
     """The content of one of the backup's objects; see pipeline.unpack."""
     body = opened.body
     context = object_context(origin=body.origin, backup_id=body.id, path=wanted.path, codec=wanted.codec)
     return unpack(store, wanted, opened.dek, context)
 
 
-def jobs(opened: Opened, asked: int | None = None) -> int:
+def jobs(opened: OpenedManifest, asked: int | None = None) -> int:
     """At a time: as `asked`, or as it was made; a manifest in the clear may say anything. 1 for a plain one."""
     if opened.body.directory is None:
         return 1
     return max(1, min(asked or opened.body.directory.jobs, MOST))
 
 
-def check(store: Store, opened: Opened, tracker: Tracker, stop: Stop) -> None:
+def check(store: Store, opened: OpenedManifest, tracker: ProgressTracker, stop: StopFlag) -> None:
     """Read every object beside the first one to its last byte. Raises Corrupt that names it."""
 
     def one(_: int, part: Part) -> None:

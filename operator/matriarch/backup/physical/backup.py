@@ -23,26 +23,26 @@ from matriarch.backup.completing import Marker, complete, discard
 from matriarch.backup.databases import largest
 from matriarch.backup.format import SUITE
 from matriarch.backup.keys import Dek, Kek
-from matriarch.backup.manifest import FORMAT, Manifest, Opened
+from matriarch.backup.manifest import FORMAT, Manifest, OpenedManifest
 from matriarch.backup.manifestbody import Body, DataObject, Details, Encryption, Lineage, Physical
 from matriarch.backup.names import BackupName
 from matriarch.backup.origin import origin_of, require_system
 from matriarch.backup.physical import wal
-from matriarch.backup.physical.base import Base, find_base, summaries_before
-from matriarch.backup.physical.contents import INCREMENTAL, VERSION, Contents, Directory, File, Piece
-from matriarch.backup.physical.delta import Delta, Known, cut, of_relation, unchanged
+from matriarch.backup.physical.base import ParentBackup, find_base, summaries_before
+from matriarch.backup.physical.contents import INCREMENTAL, VERSION, Directory, File, FileMap, Piece
+from matriarch.backup.physical.delta import Delta, ParentFile, cut, of_relation, unchanged
 from matriarch.backup.physical.exclude import CONTROL, is_logged
 from matriarch.backup.physical.objects import Sealing, folder
-from matriarch.backup.physical.packing import Crew, Read
+from matriarch.backup.physical.packing import PackedFiles, PackWorkers
 from matriarch.backup.physical.pages import PAGE
-from matriarch.backup.physical.plan import Found, packs
+from matriarch.backup.physical.plan import DataFile, packs
 from matriarch.backup.physical.reading import order
-from matriarch.backup.physical.session import Begun, begin, connected, end, read_control
+from matriarch.backup.physical.session import BackupStart, begin, connected, end, read_control
 from matriarch.backup.physical.walk import Tree, walk
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.server import Facts, Server, Session, not_the_primary
-from matriarch.backup.stop import Stop, in_thread
+from matriarch.backup.server import Server, ServerFacts, Session, not_the_primary
+from matriarch.backup.stop import StopFlag, in_thread
 from matriarch.backup.store import Store, clock_warnings
 from matriarch.backup.storespec import ClusterIdentity
 from matriarch.errors import MatriarchError, Refused, Unavailable
@@ -54,7 +54,7 @@ _SHOWN = 10  # bad pages that are named in the manifest's warnings; all are in t
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Request:
+class PhysicalBackupRequest:
     """`key` None: in the clear, which the caller has asked for. `pgdata` is the server's data directory.
 
     `max_increments` None: a full backup; else an incremental one where a chain with fewer can go on.
@@ -76,24 +76,24 @@ class Request:
     resource: str | None = None
     schedule: str | None = None
     scheduled_for: str | None = None
-    tracker: Tracker = field(default_factory=Tracker)
-    stop: Stop = field(default_factory=Stop)
+    tracker: ProgressTracker = field(default_factory=ProgressTracker)
+    stop: StopFlag = field(default_factory=StopFlag)
 
 
 @dataclass(frozen=True, slots=True)
 class _Plan:
     """What is read: `whole` files, and pages of `deltas`; `same` is inherited as it is."""
 
-    whole: tuple[Found, ...]
+    whole: tuple[DataFile, ...]
     deltas: tuple[Delta, ...] = ()
-    same: Mapping[str, tuple[Found, Known]] = field(default_factory=dict)
+    same: Mapping[str, tuple[DataFile, ParentFile]] = field(default_factory=dict)
 
     @property
     def size(self) -> int:
         return sum(f.size for f in self.whole) + sum(len(d.pages) * PAGE for d in self.deltas)
 
 
-async def backup(request: Request) -> Opened:
+async def backup(request: PhysicalBackupRequest) -> OpenedManifest:
     """Make the backup; returns its manifest, whose warnings say what is not as it should be. Raises MatriarchError."""
     if (done := await asyncio.to_thread(_finished, request)) is not None:
         return done
@@ -114,7 +114,7 @@ async def backup(request: Request) -> Opened:
         raise
 
 
-def _finished(request: Request) -> Opened | None:
+def _finished(request: PhysicalBackupRequest) -> OpenedManifest | None:
     """What an earlier attempt completed, whole."""
     chosen, store = request.chosen, request.store
     if chosen is None:
@@ -128,7 +128,7 @@ def _finished(request: Request) -> Opened | None:
     return None
 
 
-async def _backup(request: Request, name: BackupName) -> Opened:
+async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedManifest:
     if request.encryption and request.key is None:
         raise Refused(
             "The backup is to be encrypted and no key was given; set BACKUP_ENCRYPTION_KEY or give a key file.",
@@ -153,7 +153,7 @@ async def _backup(request: Request, name: BackupName) -> Opened:
             tree = await in_thread(lambda: walk(request.pgdata, request.stop.check))
             plan = await in_thread(lambda: _plan(request, tree, base, begun.segment_blocks))
             request.tracker.step("Reading", bytes_total=plan.size)
-            crew = Crew(request, sealing, begun, session.is_closed)
+            crew = PackWorkers(request, sealing, begun, session.is_closed)
             data = await in_thread(lambda: crew.read(packs(plan.whole)))
             pages = await in_thread(lambda: crew.read(cut(plan.deltas)))
             request.tracker.step("Completing")
@@ -196,7 +196,9 @@ async def _backup(request: Request, name: BackupName) -> Opened:
             )
 
 
-async def _base(request: Request, session: Session, begun: Begun) -> tuple[Base | None, Lineage | None]:
+async def _base(
+    request: PhysicalBackupRequest, session: Session, begun: BackupStart
+) -> tuple[ParentBackup | None, Lineage | None]:
     """What to build on, and what the manifest says of it."""
     if request.max_increments is None:
         return None, None
@@ -211,16 +213,16 @@ async def _base(request: Request, session: Session, begun: Begun) -> tuple[Base 
         max_increments=request.max_increments,
         stop=request.stop,
     )
-    if isinstance(found, Base):
+    if isinstance(found, ParentBackup):
         return found, found.lineage
     return None, Lineage(type="full", because=found.because)
 
 
-def _has_parent(store: Store, base: Base | None) -> bool:
+def _has_parent(store: Store, base: ParentBackup | None) -> bool:
     return base is None or lineage.is_there(store, base.parent)
 
 
-def _plan(request: Request, tree: Tree, base: Base | None, segment_blocks: int) -> _Plan:
+def _plan(request: PhysicalBackupRequest, tree: Tree, base: ParentBackup | None, segment_blocks: int) -> _Plan:
     files = sorted(tree.files, key=order)
     if base is None:
         return _Plan(tuple(files))
@@ -235,7 +237,7 @@ def _plan(request: Request, tree: Tree, base: Base | None, segment_blocks: int) 
     )
 
 
-def _sealing(request: Request, name: BackupName, facts: Facts) -> Sealing:
+def _sealing(request: PhysicalBackupRequest, name: BackupName, facts: ServerFacts) -> Sealing:
     dek = Dek.generate() if request.encryption else None
     encryption = None
     if dek is not None:
@@ -245,10 +247,10 @@ def _sealing(request: Request, name: BackupName, facts: Facts) -> Sealing:
     return Sealing(backup_id=name.id, origin=origin, dek=dek, encryption=encryption)
 
 
-def _contents(name: BackupName, tree: Tree, plan: _Plan, rounds: Iterable[Read], stop_lsn: int) -> Contents:
+def _contents(name: BackupName, tree: Tree, plan: _Plan, rounds: Iterable[PackedFiles], stop_lsn: int) -> FileMap:
     rounds = tuple(rounds)
     pieces: dict[str, list[Piece]] = {}
-    found: dict[str, Found] = {}
+    found: dict[str, DataFile] = {}
     for part in (p for r in rounds for p in r.parts):
         found[part.file.path] = part.file
         some = pieces.setdefault(part.file.path, [])
@@ -276,7 +278,7 @@ def _contents(name: BackupName, tree: Tree, plan: _Plan, rounds: Iterable[Read],
         for f in findings
         if f.newest > stop_lsn
     ]
-    return Contents(
+    return FileMap(
         version=INCREMENTAL if deltas or plan.same else VERSION,
         backup=name.id,
         directories=tuple(Directory(path=f.path, mode=f.mode) for f in tree.folders),
@@ -287,14 +289,14 @@ def _contents(name: BackupName, tree: Tree, plan: _Plan, rounds: Iterable[Read],
 
 
 def _body(
-    request: Request,
+    request: PhysicalBackupRequest,
     name: BackupName,
     started: str,
-    begun: Begun,
+    begun: BackupStart,
     sealing: Sealing,
-    contents: Contents,
+    contents: FileMap,
     stored_map: DataObject,
-    data: tuple[Read, ...],
+    data: tuple[PackedFiles, ...],
     stop_lsn: int,
     needed: tuple[str, ...],
     of_it: Lineage | None,
@@ -341,7 +343,7 @@ def _body(
     )
 
 
-def _warned(body: Body, warnings: list[str], contents: Contents) -> Body:
+def _warned(body: Body, warnings: list[str], contents: FileMap) -> Body:
     if body.encryption is None:
         warnings.append("This backup is not encrypted: whoever reads the store reads the data.")
     if body.physical is not None and body.physical.pages == "off":

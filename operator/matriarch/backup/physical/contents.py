@@ -114,7 +114,7 @@ class Pack:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Contents:
+class FileMap:
     version: int
     backup: str
     directories: tuple[Directory, ...]

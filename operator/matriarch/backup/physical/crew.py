@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 
 T = TypeVar("T")
 R = TypeVar("R")
 
 
-def work(items: Iterable[T], workers: int, make: Callable[[], Callable[[int, T], R]], stop: Stop) -> list[R]:
+def work(items: Iterable[T], workers: int, make: Callable[[], Callable[[int, T], R]], stop: StopFlag) -> list[R]:
     """Each item, with its number, by one of `workers` threads; results in the items' order.
 
     `make` gives each thread its own function, with what it needs for itself. Raises the first failure after all

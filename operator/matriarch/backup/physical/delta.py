@@ -22,19 +22,19 @@ from pathlib import Path
 
 import numpy as np
 
-from matriarch.backup.physical.contents import Contents, File
+from matriarch.backup.physical.contents import File, FileMap
 from matriarch.backup.physical.exclude import is_logged, relation
 from matriarch.backup.physical.inside import open_inside
 from matriarch.backup.physical.objects import FRAME
 from matriarch.backup.physical.pages import PAGE
-from matriarch.backup.physical.plan import PACK, Found, Stretch
+from matriarch.backup.physical.plan import PACK, DataFile, FileRange
 from matriarch.backup.physical.summaries import Changes, Pages
 
 _NEARLY = 0.9  # of a file's pages: then all of it
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class ParentFile:
     """A file as the parent has it. `sha256` None: not known, or a relation's."""
 
     size: int
@@ -45,13 +45,13 @@ class Known:
 class Delta:
     """Read `pages` (numbers within the file); of the first `inherits` bytes the rest is the parent's."""
 
-    file: Found
+    file: DataFile
     pages: Pages
     inherits: int
 
 
-def known_files(parent: Contents) -> dict[str, Known]:
-    return {f.path: Known(f.size, _digest(f)) for f in parent.files}
+def known_files(parent: FileMap) -> dict[str, ParentFile]:
+    return {f.path: ParentFile(f.size, _digest(f)) for f in parent.files}
 
 
 def _digest(file: File) -> str | None:
@@ -62,7 +62,9 @@ def _digest(file: File) -> str | None:
     return None
 
 
-def of_relation(found: Found, known: Mapping[str, Known], changes: Changes, segment_blocks: int) -> Delta | None:
+def of_relation(
+    found: DataFile, known: Mapping[str, ParentFile], changes: Changes, segment_blocks: int
+) -> Delta | None:
     """The pages to read of a relation's file; None: all of it, or it is none whose pages are logged. Pure.
 
     What lies behind the fewest pages that the relation had meanwhile, or behind the parent's end of the file, is read
@@ -91,8 +93,8 @@ def of_relation(found: Found, known: Mapping[str, Known], changes: Changes, segm
 
 
 def unchanged(
-    root: Path, files: Iterable[Found], known: Mapping[str, Known], check: Callable[[], None]
-) -> dict[str, Known]:
+    root: Path, files: Iterable[DataFile], known: Mapping[str, ParentFile], check: Callable[[], None]
+) -> dict[str, ParentFile]:
     """Those of `files` whose content is the parent's, by reading them."""
     same = {}
     for file in files:
@@ -119,15 +121,15 @@ def _sha256(root: Path, path: str, size: int) -> str | None:
     return digest.hexdigest() if done == size else None
 
 
-def cut(deltas: Iterable[Delta], limit: int = PACK) -> Iterator[tuple[Stretch, ...]]:
+def cut(deltas: Iterable[Delta], limit: int = PACK) -> Iterator[tuple[FileRange, ...]]:
     """Every page of every delta once, in objects of at most `limit` bytes, a multiple of the page size. Pure."""
-    held: list[Stretch] = []
+    held: list[FileRange] = []
     room = limit // PAGE
     for delta in deltas:
         pages = delta.pages
         while len(pages):
             some, pages = pages[:room], pages[room:]
-            held.append(Stretch(delta.file, int(some[0]) * PAGE, len(some) * PAGE, some))
+            held.append(FileRange(delta.file, int(some[0]) * PAGE, len(some) * PAGE, some))
             room -= len(some)
             if not room:
                 yield tuple(held)

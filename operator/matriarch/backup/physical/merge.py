@@ -14,7 +14,7 @@ from itertools import pairwise
 import numpy as np
 import numpy.typing as npt
 
-from matriarch.backup.physical.contents import Contents, File, Pack, Piece
+from matriarch.backup.physical.contents import File, FileMap, Pack, Piece
 from matriarch.backup.physical.objects import Sealing
 from matriarch.backup.physical.pages import PAGE
 
@@ -22,7 +22,7 @@ Flags = npt.NDArray[np.bool_]
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class Destination:
     """Where a piece's bytes go: into `file`, those below `limit` of it, and of its pages those whose bit is set."""
 
     file: File
@@ -40,16 +40,16 @@ class Span:
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class SourcePack:
     """A pack to be read. `places` by where their piece begins in it; of the other pieces nothing is wanted."""
 
     sealing: Sealing
     pack: Pack
     pieces: tuple[tuple[File, Piece], ...]
-    places: Mapping[int, Place]
+    places: Mapping[int, Destination]
 
 
-def spans(piece: Piece, place: Place) -> list[Span]:
+def spans(piece: Piece, place: Destination) -> list[Span]:
     """What of the piece is written where, in its order."""
     if piece.runs is None and place.bits is None:
         return [Span(0, min(piece.size, place.limit - piece.offset), piece.offset)]
@@ -76,7 +76,7 @@ class _Open:
         self._bits: bytes | None = None  # pages that have one; None: no page
         self._count = -(-file.size // PAGE)
 
-    def take(self, piece: Piece) -> Place | None:
+    def take(self, piece: Piece) -> Destination | None:
         """What of the piece is the newest; it has a source from now on."""
         if piece.offset >= self.limit:
             return None
@@ -88,7 +88,7 @@ class _Open:
             return None
         done[pages[wanted]] = True
         self._bits = _packed(done)
-        return Place(self.file, self.limit, None if wanted.all() else _packed(wanted))
+        return Destination(self.file, self.limit, None if wanted.all() else _packed(wanted))
 
     def inherit(self, limit: int) -> bool:
         """Only the first `limit` bytes go on to the parent. Whether anything is left to look for."""
@@ -100,7 +100,7 @@ class _Open:
 class Merge:
     """Begins with the newest backup's map; `add` it first, then its parent's and so on."""
 
-    def __init__(self, newest: Contents) -> None:
+    def __init__(self, newest: FileMap) -> None:
         self._open = {f.path: _Open(f) for f in newest.files}
 
     @property
@@ -108,10 +108,10 @@ class Merge:
         """Nothing is left for the parent."""
         return not self._open
 
-    def add(self, sealing: Sealing, contents: Contents) -> list[Source]:
+    def add(self, sealing: Sealing, contents: FileMap) -> list[SourcePack]:
         """The packs of this backup that are needed. Raises ValueError when it lacks a file that was built on."""
         files = {f.path: f for f in contents.files}
-        places: dict[int, dict[int, Place]] = {}
+        places: dict[int, dict[int, Destination]] = {}
         still = {}
         for path, state in self._open.items():
             file = files.get(path)
@@ -124,13 +124,13 @@ class Merge:
                 still[path] = state
         self._open = still
         by_pack = contents.by_pack()
-        return [Source(sealing, contents.packs[n], by_pack[n], places[n]) for n in sorted(places)]
+        return [SourcePack(sealing, contents.packs[n], by_pack[n], places[n]) for n in sorted(places)]
 
 
-def everything(sealing: Sealing, contents: Contents) -> list[Source]:
+def everything(sealing: Sealing, contents: FileMap) -> list[SourcePack]:
     """All packs of one backup, to be read and written nowhere."""
     by_pack = contents.by_pack()
-    return [Source(sealing, pack, by_pack.get(n, ()), {}) for n, pack in enumerate(contents.packs)]
+    return [SourcePack(sealing, pack, by_pack.get(n, ()), {}) for n, pack in enumerate(contents.packs)]
 
 
 def _packed(flags: Flags) -> bytes:

@@ -12,22 +12,22 @@ import zstandard
 
 from matriarch.backup.format import CHUNK_LOG2
 from matriarch.backup.manifestbody import DataObject
-from matriarch.backup.physical.contents import Contents, Pack, Piece
+from matriarch.backup.physical.contents import FileMap, Pack, Piece
 from matriarch.backup.physical.crew import work
 from matriarch.backup.physical.objects import FRAME, ObjectWriter, Sealing
-from matriarch.backup.physical.plan import Found, Stretch
+from matriarch.backup.physical.plan import DataFile, FileRange
 from matriarch.backup.physical.reading import PackReader, PageFindings, PageRule, Part
-from matriarch.backup.physical.session import Begun
+from matriarch.backup.physical.session import BackupStart
 from matriarch.backup.reasons import Reason
-from matriarch.backup.store import Exists
+from matriarch.backup.store import ObjectExists
 from matriarch.errors import Unavailable
 
 if TYPE_CHECKING:
-    from matriarch.backup.physical.backup import Request
+    from matriarch.backup.physical.backup import PhysicalBackupRequest
 
 
 @dataclass(frozen=True, slots=True)
-class Read:
+class PackedFiles:
     """What one or more rounds of workers put into the store."""
 
     packs: tuple[Pack, ...]
@@ -35,15 +35,17 @@ class Read:
     findings: tuple[PageFindings, ...]
 
 
-class Crew:
+class PackWorkers:
     """The workers' side: numbers of packs go on from round to round."""
 
-    def __init__(self, request: Request, sealing: Sealing, begun: Begun, gone: Callable[[], bool]) -> None:
+    def __init__(
+        self, request: PhysicalBackupRequest, sealing: Sealing, begun: BackupStart, gone: Callable[[], bool]
+    ) -> None:
         self._request, self._sealing, self._gone = request, sealing, gone
         self._rule = PageRule(begun.start_lsn, begun.segment_blocks) if begun.checksums else None
         self._next = 0
 
-    def read(self, objects: Iterable[tuple[Stretch, ...]]) -> Read:
+    def read(self, objects: Iterable[tuple[FileRange, ...]]) -> PackedFiles:
         readers: list[PackReader] = []
 
         def make() -> _Worker:
@@ -54,24 +56,24 @@ class Crew:
         first = self._next
         done = work(objects, self._request.workers, make, self._request.stop)
         self._next += len(done)
-        return Read(
+        return PackedFiles(
             tuple(p for p, _ in done), tuple(p for _, some in done for p in some), tuple(r.findings for r in readers)
         )
 
-    def write(self, files: dict[str, bytes]) -> Read:
+    def write(self, files: dict[str, bytes]) -> PackedFiles:
         """Files whose content is already here, as one pack."""
         number, at, parts = self._next, 0, []
         with self.writer(number, self._compressor()) as writer:
             for path, data in files.items():
                 writer.write(data)
                 piece = Piece(pack=number, at=at, offset=0, size=len(data), sha256=hashlib.sha256(data).hexdigest())
-                parts.append(Part(Found(path, len(data), int(datetime.now(UTC).timestamp()), 0o600), piece))
+                parts.append(Part(DataFile(path, len(data), int(datetime.now(UTC).timestamp()), 0o600), piece))
                 at += len(data)
             pack = finished(writer)
         self._next += 1
-        return Read((pack,), tuple(parts), ())
+        return PackedFiles((pack,), tuple(parts), ())
 
-    def write_map(self, contents: Contents) -> DataObject:
+    def write_map(self, contents: FileMap) -> DataObject:
         text = contents.to_json()
         path = self._sealing.map
         context = self._sealing.context(path, "map")
@@ -109,12 +111,12 @@ class Crew:
 
 @dataclass(frozen=True, slots=True)
 class _Worker:
-    crew: Crew
+    crew: PackWorkers
     reader: PackReader
     compressor: zstandard.ZstdCompressor
     first: int
 
-    def __call__(self, index: int, stretches: tuple[Stretch, ...]) -> tuple[Pack, list[Part]]:
+    def __call__(self, index: int, stretches: tuple[FileRange, ...]) -> tuple[Pack, list[Part]]:
         number = self.first + index
         with self.crew.writer(number, self.compressor) as writer:
             parts = self.reader.read(number, stretches, writer)
@@ -124,7 +126,7 @@ class _Worker:
 def finished(writer: ObjectWriter) -> Pack:
     try:
         return writer.finish()
-    except Exists as error:
+    except ObjectExists as error:
         raise Unavailable(
             f"{error} is in the store already: another backup took its name; try again.",
             reason=Reason.STORE_UNAVAILABLE,

@@ -33,7 +33,7 @@ _WITHOUT_CHECKSUM = np.uint32(0xFFFF0000)  # the word that holds pd_checksum (lo
 
 
 @dataclass(frozen=True, slots=True)
-class Checked:
+class PageCheckResult:
     """What a batch of whole pages showed. `bad` are indices within the batch."""
 
     pages: int
@@ -72,7 +72,7 @@ def checksums(
     return (folded % np.uint32(65535) + np.uint32(1)).astype(np.uint16)
 
 
-def check(data: bytes | bytearray | memoryview, blocks: Sequence[int], start_lsn: int) -> Checked:
+def check(data: bytes | bytearray | memoryview, blocks: Sequence[int], start_lsn: int) -> PageCheckResult:
     """Look at whole pages as BASE_BACKUP does; a negative number in `blocks` is no page of a relation and is passed.
 
     A page written since the backup began (its LSN is not before `start_lsn`) may be torn: replay writes it again, so it
@@ -90,4 +90,4 @@ def check(data: bytes | bytearray | memoryview, blocks: Sequence[int], start_lsn
     for index in np.flatnonzero(ours & unused):
         wrong[index] = bool(words[index].any())
     newest = int(lsn[exempt].max()) if exempt.any() else 0
-    return Checked(int(ours.sum()), tuple(int(i) for i in np.flatnonzero(wrong)), newest)
+    return PageCheckResult(int(ours.sum()), tuple(int(i) for i in np.flatnonzero(wrong)), newest)

@@ -16,7 +16,7 @@ PACK = 64 << 20  # bytes of files in one object
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class DataFile:
     """A file as the walk met it. `mtime` in seconds, `mode` the permission bits."""
 
     path: str
@@ -26,31 +26,31 @@ class Found:
 
 
 @dataclass(frozen=True, slots=True)
-class Stretch:
+class FileRange:
     """A part of a file for one object; `length` None: as much as there is when it is read (the file is whole in it).
 
     With `pages` (numbers within the file, ascending) it is these alone, and `length` is what they have together.
     """
 
-    file: Found
+    file: DataFile
     offset: int
     length: int | None
     pages: npt.NDArray[np.uint32] | None = field(default=None, compare=False)
 
 
-def packs(files: Iterable[Found], limit: int = PACK) -> Iterator[tuple[Stretch, ...]]:
+def packs(files: Iterable[DataFile], limit: int = PACK) -> Iterator[tuple[FileRange, ...]]:
     """Every byte of every file once, in objects of at most `limit` bytes; a file is only cut when it has to be.
 
     `limit` has to be a multiple of the page size, so that no page is cut.
     """
-    held: list[Stretch] = []
+    held: list[FileRange] = []
     room = limit
     for file in files:
         if file.size <= limit:
             if file.size > room:
                 yield tuple(held)
                 held, room = [], limit
-            held.append(Stretch(file, 0, None))
+            held.append(FileRange(file, 0, None))
             room -= file.size
             continue
         if held:
@@ -58,8 +58,8 @@ def packs(files: Iterable[Found], limit: int = PACK) -> Iterator[tuple[Stretch, 
             held, room = [], limit
         whole = file.size // limit * limit
         for offset in range(0, whole, limit):
-            yield (Stretch(file, offset, limit),)
+            yield (FileRange(file, offset, limit),)
         if file.size > whole:
-            held, room = [Stretch(file, whole, file.size - whole)], limit - (file.size - whole)
+            held, room = [FileRange(file, whole, file.size - whole)], limit - (file.size - whole)
     if held:
         yield tuple(held)

@@ -19,7 +19,7 @@ from matriarch.backup.physical.exclude import relation
 from matriarch.backup.physical.inside import open_inside
 from matriarch.backup.physical.objects import FRAME
 from matriarch.backup.physical.pages import PAGE, check
-from matriarch.backup.physical.plan import Found, Stretch
+from matriarch.backup.physical.plan import DataFile, FileRange
 
 _LOOKS = 5  # at a page before it is called bad: the server may be writing it
 _PAUSE = 0.02  # seconds between them; a write of 8 KiB takes far less
@@ -49,13 +49,13 @@ class PageFindings:
 class Part:
     """What was read of one file. `size` 0: there was nothing, or no longer."""
 
-    file: Found
+    file: DataFile
     piece: Piece
 
 
 @dataclass(slots=True)
 class _Growing:
-    stretch: Stretch
+    stretch: FileRange
     at: int
     digest: Any = field(default_factory=hashlib.sha256)
     size: int = 0
@@ -72,7 +72,7 @@ class _Span:
     block: int  # of its first page, -1: not checked
 
 
-def _runs(fd: int, stretch: Stretch) -> Iterator[tuple[int, int]]:
+def _runs(fd: int, stretch: FileRange) -> Iterator[tuple[int, int]]:
     """Offset and length of what is to be read."""
     if stretch.pages is None:
         yield stretch.offset, os.fstat(fd).st_size if stretch.length is None else stretch.length
@@ -86,7 +86,7 @@ def _runs(fd: int, stretch: Stretch) -> Iterator[tuple[int, int]]:
     yield begin * PAGE, (last + 1 - begin) * PAGE
 
 
-def order(file: Found) -> tuple[bool, str]:
+def order(file: DataFile) -> tuple[bool, str]:
     return relation(file.path) is None, file.path
 
 
@@ -100,7 +100,7 @@ class PackReader:
         self._spans: list[_Span] = []
         self.findings = PageFindings()
 
-    def read(self, number: int, stretches: tuple[Stretch, ...], sink: Sink) -> list[Part]:
+    def read(self, number: int, stretches: tuple[FileRange, ...], sink: Sink) -> list[Part]:
         """All stretches into `sink`, as pack `number`. Files that are gone, and ends that were cut off, are passed."""
         self._fill, self._spans = 0, []
         parts, at = [], 0

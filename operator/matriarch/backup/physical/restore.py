@@ -18,17 +18,17 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.opening import find_trusted
 from matriarch.backup.physical import alone, recovery, reuse, writing
-from matriarch.backup.physical.contents import Contents
+from matriarch.backup.physical.contents import FileMap
 from matriarch.backup.physical.crew import work
 from matriarch.backup.physical.exclude import CONTROL
-from matriarch.backup.physical.merge import Source
+from matriarch.backup.physical.merge import SourcePack
 from matriarch.backup.physical.unpacking import merged, read_packs
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store
 from matriarch.decide.pitr import LATEST, Target
 from matriarch.errors import Refused, Unavailable
@@ -38,7 +38,7 @@ _AUTO_CONF = "postgresql.auto.conf"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Request:
+class PhysicalRestoreRequest:
     """`restore_command` None: only the WAL of the backup. `timeline`: that recovery follows, None: the backup's.
     `accept_suspect`: also one whose pages were bad. `reuse`: another data directory, of whose files what is the same is
     taken instead of fetched; it is only read, and `tracker.reused` says how much that was. `alone`: for a person who
@@ -57,11 +57,11 @@ class Request:
     reuse: Path | None = None
     alone: bool = False
     workers: int = 2
-    tracker: Tracker = field(default_factory=Tracker)
-    stop: Stop = field(default_factory=Stop)
+    tracker: ProgressTracker = field(default_factory=ProgressTracker)
+    stop: StopFlag = field(default_factory=StopFlag)
 
 
-def restore(request: Request) -> Opened:
+def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
     """Fill the directory. Raises MatriarchError with the directory as empty as it was."""
     request.tracker.step("Checking")
     if request.reuse is not None:
@@ -90,14 +90,14 @@ def restore(request: Request) -> Opened:
     return opened
 
 
-def _not_filled(request: Request, error: OSError) -> Unavailable:
+def _not_filled(request: PhysicalRestoreRequest, error: OSError) -> Unavailable:
     return Unavailable(
         f"The directory could not be filled: {error.strerror} ({error.filename or request.directory}).",
         reason=Reason.TARGET_UNAVAILABLE,
     )
 
 
-def find(store: Store, backup: str, keys: tuple[Kek, ...], allow_unencrypted: bool) -> Opened:
+def find(store: Store, backup: str, keys: tuple[Kek, ...], allow_unencrypted: bool) -> OpenedManifest:
     return find_trusted(store, backup, keys, allow_unencrypted, "physical")
 
 
@@ -144,7 +144,7 @@ def _empty(directory: Path, made: bool) -> None:
             directory.rmdir()
 
 
-def _fill(request: Request, contents: Contents, sources: Sequence[Source]) -> None:
+def _fill(request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[SourcePack]) -> None:
     root, tracker = request.directory, request.tracker
     tracker.step("Restoring", bytes_total=sum(s.pack.size for s in sources))
     for folder in contents.directories:
@@ -169,7 +169,7 @@ def _fill(request: Request, contents: Contents, sources: Sequence[Source]) -> No
     _sync_path(root.parent)
 
 
-def _settle(root: Path, contents: Contents) -> None:
+def _settle(root: Path, contents: FileMap) -> None:
     """Sizes, modes and times as they were."""
     for file in contents.files:
         path = root / writing.name(file)
@@ -179,7 +179,7 @@ def _settle(root: Path, contents: Contents) -> None:
         os.utime(path, (file.mtime, file.mtime))
 
 
-def _sync(root: Path, contents: Contents, stop: Stop) -> None:
+def _sync(root: Path, contents: FileMap, stop: StopFlag) -> None:
     """One syncfs writes everything out at the disk's speed; then each fsync finds it done, or tells of an error."""
     fd = os.open(root, os.O_RDONLY | os.O_DIRECTORY)
     try:

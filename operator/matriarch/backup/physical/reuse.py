@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from matriarch.backup.physical.contents import Piece
-from matriarch.backup.physical.merge import Place, Source, Span, spans
+from matriarch.backup.physical.merge import Destination, SourcePack, Span, spans
 from matriarch.backup.physical.objects import FRAME
 from matriarch.backup.physical.writing import Writer
 from matriarch.backup.reasons import Reason
@@ -59,7 +59,7 @@ def refuse(old: Path, new: Path) -> None:
         )
 
 
-class Old:
+class ExistingDirectory:
     """The other directory."""
 
     def __init__(self, root: int) -> None:
@@ -107,7 +107,7 @@ class Old:
 
 
 @contextlib.contextmanager
-def opened(directory: Path | None) -> Iterator[Old | None]:
+def opened(directory: Path | None) -> Iterator[ExistingDirectory | None]:
     """None where there is none, also when it went away."""
     try:
         root = os.open(directory, _ROOT) if directory is not None else None
@@ -117,12 +117,17 @@ def opened(directory: Path | None) -> Iterator[Old | None]:
         yield None
         return
     try:
-        yield Old(root)
+        yield ExistingDirectory(root)
     finally:
         os.close(root)
 
 
-def take(old: Old, source: Source, writer: Callable[[Piece, Place], Writer], look: Callable[[int], None]) -> int | None:
+def take(
+    old: ExistingDirectory,
+    source: SourcePack,
+    writer: Callable[[Piece, Destination], Writer],
+    look: Callable[[int], None],
+) -> int | None:
     """Write all that is wanted of the pack; how many bytes. None: fetch it.
 
     `look` gets the size of each piece that was read there, and raises when the restore is to end. Raises OSError of the
@@ -146,11 +151,11 @@ def take(old: Old, source: Source, writer: Callable[[Piece, Place], Writer], loo
 
 
 def _take_piece(
-    old: Old,
+    old: ExistingDirectory,
     fd: int,
     piece: Piece,
-    place: Place,
-    writer: Callable[[Piece, Place], Writer],
+    place: Destination,
+    writer: Callable[[Piece, Destination], Writer],
     buffer: memoryview,
     look: Callable[[int], None],
 ) -> bool:
@@ -195,13 +200,13 @@ class Part:
     clone: bool
 
 
-def parts(piece: Piece, place: Place, block: int) -> Iterator[Part]:
+def parts(piece: Piece, place: Destination, block: int) -> Iterator[Part]:
     """All of the piece in its order, for the digest is of all of it, whatever of it is wanted. Pure.
 
     `block` is the file system's, in bytes. Only whole blocks of pieces that are wanted whole are shared: of the others
     some pages are another pack's, which may be there already.
     """
-    whole = spans(piece, Place(place.file, sys.maxsize))
+    whole = spans(piece, Destination(place.file, sys.maxsize))
     alone = spans(piece, place) == whole
     for span in whole:
         begin = -(-span.offset // block) * block - span.offset

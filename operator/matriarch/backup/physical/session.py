@@ -23,8 +23,8 @@ from matriarch.backup.physical.control import SIZE, is_whole, system_identifier
 from matriarch.backup.physical.exclude import CONTROL
 from matriarch.backup.physical.pages import PAGE
 from matriarch.backup.reasons import Reason
-from matriarch.backup.said import said
-from matriarch.backup.server import Facts, Server, Session, look
+from matriarch.backup.said import safe_error_text
+from matriarch.backup.server import Server, ServerFacts, Session, look
 from matriarch.errors import Refused, Unavailable
 from matriarch.postgres.lsn import parse_lsn
 
@@ -43,10 +43,10 @@ _KEPT = ("reserved", "extended", "unreserved")  # pg_replication_slots.wal_statu
 
 
 @dataclass(frozen=True, slots=True)
-class Begun:
+class BackupStart:
     """LSNs in bytes."""
 
-    facts: Facts
+    facts: ServerFacts
     start_lsn: int
     checksums: bool
     segment_size: int  # of WAL, bytes
@@ -54,7 +54,7 @@ class Begun:
 
 
 @dataclass(frozen=True, slots=True)
-class Ended:
+class BackupStop:
     stop_lsn: int
     label: str
     next_xid: int  # of 64 bits: no transaction from this one on was committed before stop_lsn
@@ -70,7 +70,7 @@ async def connected(server: Server) -> AsyncIterator[Session]:
             await session.close(timeout=5)
 
 
-async def begin(session: Session, pgdata: Path, label: str, waits: Callable[[], None] = lambda: None) -> Begun:
+async def begin(session: Session, pgdata: Path, label: str, waits: Callable[[], None] = lambda: None) -> BackupStart:
     """Look, then keep the WAL, then start: in this order no segment between slot and start can go.
 
     `waits` is called while a standby that follows a new timeline has no checkpoint of it.
@@ -108,7 +108,7 @@ async def begin(session: Session, pgdata: Path, label: str, waits: Callable[[], 
         start = await patient(lambda: session.fetchval("SELECT pg_catalog.pg_backup_start($1, true)::text", label))
         # Again: the checkpoint may have brought a standby onto another timeline.
         facts = await patient(lambda: look(session))
-    return Begun(facts, parse_lsn(start), init["checksums"] != 0, init["wal"], init["blocks"])
+    return BackupStart(facts, parse_lsn(start), init["checksums"] != 0, init["wal"], init["blocks"])
 
 
 async def _of_its_timeline(session: Session, pgdata: Path, segment_size: int, waits: Callable[[], None]) -> None:
@@ -143,7 +143,7 @@ async def _replayed(session: Session) -> str:
     return str(await patient(lambda: session.fetchval("SELECT pg_catalog.pg_last_wal_replay_lsn()::text")))
 
 
-async def end(session: Session, begun: Begun, pgdata: Path) -> Ended:
+async def end(session: Session, begun: BackupStart, pgdata: Path) -> BackupStop:
     """Stop, and see that it still is the server of the start. Raises Unavailable (SourceChanged)."""
     with explained():
         (row,) = await patient(
@@ -189,7 +189,7 @@ async def end(session: Session, begun: Begun, pgdata: Path) -> Ended:
     # The first was written at the start, the folder is as it is now.
     if (row["spcmapfile"] or "").strip() or await asyncio.to_thread(lambda: any((pgdata / "pg_tblspc").iterdir())):
         raise Refused("A tablespace was made during the backup; they are not supported.", reason=Reason.BAD_SPEC)
-    return Ended(stop_lsn, row["labelfile"], next_xid)
+    return BackupStop(stop_lsn, row["labelfile"], next_xid)
 
 
 async def patient(ask: Callable[[], Awaitable[T]]) -> T:
@@ -247,13 +247,15 @@ def explained() -> Iterator[None]:
         yield
     except asyncpg.InsufficientPrivilegeError as error:
         raise Refused(
-            f"A physical backup needs a superuser of the server, or the rights of matriarch_backup: {said(error)}",
+            f"A physical backup needs a superuser of the server, or the rights of matriarch_backup: {safe_error_text(error)}",
             reason=Reason.PERMISSION_DENIED,
         ) from error
     except asyncpg.ConfigurationLimitExceededError as error:
         raise Refused(
-            f"The server has no replication slot left for the backup ({said(error)}); raise max_replication_slots.",
+            f"The server has no replication slot left for the backup ({safe_error_text(error)}); raise max_replication_slots.",
             reason=Reason.BAD_SPEC,
         ) from error
     except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
-        raise Unavailable(f"The server ended the backup: {said(error)}", reason=Reason.SOURCE_CHANGED) from error
+        raise Unavailable(
+            f"The server ended the backup: {safe_error_text(error)}", reason=Reason.SOURCE_CHANGED
+        ) from error

@@ -22,7 +22,7 @@ import google_crc32c
 import numpy as np
 import numpy.typing as npt
 
-from matriarch.decide.chain import Stretch
+from matriarch.decide.chain import WalRange
 from matriarch.errors import Unavailable
 
 FOLDER = "pg_wal/summaries"
@@ -40,7 +40,7 @@ NO_LIMIT = 0xFFFFFFFF
 Pages = npt.NDArray[np.uint32]
 
 
-def available(pgdata: Path) -> dict[Stretch, Path]:
+def available(pgdata: Path) -> dict[WalRange, Path]:
     """What each summary that is there covers. A server that never made one has no folder."""
     found = {}
     for path in (pgdata / FOLDER).glob("*.summary"):
@@ -63,10 +63,10 @@ def newest(pgdata: Path, timeline: int, until: int) -> dict[str, str]:
     return found
 
 
-def stretch(name: str) -> Stretch | None:
+def stretch(name: str) -> WalRange | None:
     """What the summary of this name covers."""
     match = _NAME.fullmatch(f"{name}.summary")
-    return Stretch(int(match[1], 16), int(match[2], 16), int(match[3], 16)) if match is not None else None
+    return WalRange(int(match[1], 16), int(match[2], 16), int(match[3], 16)) if match is not None else None
 
 
 @dataclass(slots=True)

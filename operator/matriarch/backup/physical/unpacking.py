@@ -11,15 +11,15 @@ from typing import TypeVar
 from matriarch.backup import lineage
 from matriarch.backup.catalog import Catalog
 from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import Opened
+from matriarch.backup.manifest import OpenedManifest
 from matriarch.backup.physical import reuse, writing
-from matriarch.backup.physical.contents import Contents, File, Pack, Piece
+from matriarch.backup.physical.contents import File, FileMap, Pack, Piece
 from matriarch.backup.physical.crew import work
-from matriarch.backup.physical.merge import Merge, Place, Source, everything, spans
+from matriarch.backup.physical.merge import Destination, Merge, SourcePack, everything, spans
 from matriarch.backup.physical.objects import Sealing, damaged, read_object
-from matriarch.backup.progress import Tracker
+from matriarch.backup.progress import ProgressTracker
 from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import Stop
+from matriarch.backup.stop import StopFlag
 from matriarch.backup.store import Store
 from matriarch.errors import Corrupt
 
@@ -28,9 +28,9 @@ T = TypeVar("T")
 
 def verify(
     store: Store,
-    opened: Opened,
-    tracker: Tracker,
-    stop: Stop,
+    opened: OpenedManifest,
+    tracker: ProgressTracker,
+    stop: StopFlag,
     workers: int = 2,
     keys: tuple[Kek, ...] = (),
     *,
@@ -55,14 +55,14 @@ def verify(
 
 
 def merged(
-    store: Store, opened: Opened, keys: tuple[Kek, ...], known: Catalog | None = None
-) -> tuple[Contents, list[Source]]:
+    store: Store, opened: OpenedManifest, keys: tuple[Kek, ...], known: Catalog | None = None
+) -> tuple[FileMap, list[SourcePack]]:
     """What a restore lays down, and the packs it comes from: of a full backup all, of a chain those that are needed.
 
     Every map is read and every pack of the chain is there in its size when this returns. Raises Corrupt, Refused.
     """
     first, newest = read_map(store, opened)
-    merge, sources = Merge(newest), list[Source]()
+    merge, sources = Merge(newest), list[SourcePack]()
     for link in lineage.links(store, opened, keys, known):
         sealing, contents = (first, newest) if link is opened else read_map(store, link)
         try:
@@ -74,7 +74,7 @@ def merged(
     return newest, sources
 
 
-def read_map(store: Store, opened: Opened) -> tuple[Sealing, Contents]:
+def read_map(store: Store, opened: OpenedManifest) -> tuple[Sealing, FileMap]:
     """The map, and that every object it names is there in its size. Raises Corrupt."""
     body = opened.body
     sealing = Sealing(backup_id=body.id, origin=body.origin, dek=opened.dek, encryption=body.encryption)
@@ -90,7 +90,7 @@ def read_map(store: Store, opened: Opened) -> tuple[Sealing, Contents]:
     text = b"".join(bytes(piece) for piece in read_object(store, pack, sealing, "map"))
     if hashlib.sha256(text).hexdigest() != wanted.text_sha256:
         raise damaged(wanted.path, "its content is not the one the manifest was made of")
-    contents = Contents.from_json(text, backup=body.id)
+    contents = FileMap.from_json(text, backup=body.id)
     there = {e.key: e.size for e in store.list(wanted.path.rpartition("/")[0])}
     for pack in contents.packs:
         if pack.path not in there:
@@ -102,21 +102,21 @@ def read_map(store: Store, opened: Opened) -> tuple[Sealing, Contents]:
 
 def read_packs(
     store: Store,
-    sources: Sequence[Source],
+    sources: Sequence[SourcePack],
     workers: int,
-    tracker: Tracker,
-    stop: Stop,
+    tracker: ProgressTracker,
+    stop: StopFlag,
     root: Path | None = None,
-    old: reuse.Old | None = None,
+    old: reuse.ExistingDirectory | None = None,
 ) -> None:
     """Every pack through `workers` threads, every piece of it to its place below `root`, every digest compared."""
     lock = threading.Lock()
 
-    def write(piece: Piece, place: Place) -> writing.Writer:
+    def write(piece: Piece, place: Destination) -> writing.Writer:
         assert root is not None
         return writing.Writer(root, place.file, spans(piece, place))
 
-    def take(old: reuse.Old, source: Source) -> bool:
+    def take(old: reuse.ExistingDirectory, source: SourcePack) -> bool:
         read = 0
 
         def look(size: int) -> None:
@@ -132,7 +132,7 @@ def read_packs(
             tracker.reused += taken or 0
         return taken is not None
 
-    def one(_: int, source: Source) -> None:
+    def one(_: int, source: SourcePack) -> None:
         if old is not None and take(old, source):
             return
 

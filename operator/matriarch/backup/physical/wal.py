@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from pathlib import Path
 
-from matriarch.backup.physical.plan import Found
+from matriarch.backup.physical.plan import DataFile
 from matriarch.backup.reasons import Reason
 from matriarch.errors import Unavailable
 from matriarch.postgres.lsn import segment_name, segment_start
@@ -48,7 +48,7 @@ def fault(head: bytes, name: str, size: int, system_identifier: str, segment_siz
     return None
 
 
-def find(pgdata: Path, names: tuple[str, ...], system_identifier: str, segment_size: int) -> list[Found]:
+def find(pgdata: Path, names: tuple[str, ...], system_identifier: str, segment_size: int) -> list[DataFile]:
     """The segments as files of the backup. Raises Unavailable (SourceChanged) when one is not there in full."""
     found = []
     for name in names:
@@ -61,11 +61,11 @@ def find(pgdata: Path, names: tuple[str, ...], system_identifier: str, segment_s
             raise _gone(name, str(error.strerror)) from error
         if why := fault(head, name, facts.st_size, system_identifier, segment_size):
             raise _gone(name, why)
-        found.append(Found(f"pg_wal/{name}", facts.st_size, int(facts.st_mtime), 0o600))
+        found.append(DataFile(f"pg_wal/{name}", facts.st_size, int(facts.st_mtime), 0o600))
     return found
 
 
-def history(pgdata: Path, timeline: int) -> list[Found]:
+def history(pgdata: Path, timeline: int) -> list[DataFile]:
     """The history of the backup's timeline: none for the first one. Raises Unavailable (SourceChanged)."""
     if timeline == 1:
         return []
@@ -74,7 +74,7 @@ def history(pgdata: Path, timeline: int) -> list[Found]:
         facts = (pgdata / "pg_wal" / name).stat()
     except OSError as error:
         raise _gone(name, str(error.strerror)) from error
-    return [Found(f"pg_wal/{name}", facts.st_size, int(facts.st_mtime), 0o600)]
+    return [DataFile(f"pg_wal/{name}", facts.st_size, int(facts.st_mtime), 0o600)]
 
 
 def _gone(name: str, why: str) -> Unavailable:

@@ -12,13 +12,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from matriarch.backup.physical.exclude import WAL_FOLDERS, enters, left_out
-from matriarch.backup.physical.plan import Found
+from matriarch.backup.physical.plan import DataFile
 from matriarch.backup.reasons import Reason
 from matriarch.errors import Refused
 
 
 @dataclass(frozen=True, slots=True)
-class Folder:
+class DataSubdirectory:
     path: str
     mode: int
 
@@ -27,8 +27,8 @@ class Folder:
 class Tree:
     """Sorted by path. `skipped` are sentences about what is no regular file."""
 
-    folders: tuple[Folder, ...]
-    files: tuple[Found, ...]
+    folders: tuple[DataSubdirectory, ...]
+    files: tuple[DataFile, ...]
     skipped: tuple[str, ...]
 
     @property
@@ -38,8 +38,8 @@ class Tree:
 
 def walk(root: Path, check: Callable[[], None] = lambda: None) -> Tree:
     """Read the directory. Raises Refused (BadSpec) for tablespaces, which lie elsewhere. `check` may end it."""
-    folders: list[Folder] = []
-    files: list[Found] = []
+    folders: list[DataSubdirectory] = []
+    files: list[DataFile] = []
     skipped: list[str] = []
     waiting = [""]
     while waiting:
@@ -65,7 +65,7 @@ def walk(root: Path, check: Callable[[], None] = lambda: None) -> Tree:
             if stat.S_ISDIR(facts.st_mode) or path == "pg_wal":  # which may be a link to another volume
                 if name.startswith("pgsql_tmp"):
                     continue
-                folders.append(Folder(path, mode if stat.S_ISDIR(facts.st_mode) else 0o700))
+                folders.append(DataSubdirectory(path, mode if stat.S_ISDIR(facts.st_mode) else 0o700))
                 if enters(path):
                     waiting.append(path)
             elif left_out(path, lambda other: other.rpartition("/")[2] in entries):  # noqa: B023 - used at once
@@ -73,8 +73,8 @@ def walk(root: Path, check: Callable[[], None] = lambda: None) -> Tree:
             elif not stat.S_ISREG(facts.st_mode):
                 skipped.append(f"{path} is no regular file and is not in the backup.")
             else:
-                files.append(Found(path, facts.st_size, int(facts.st_mtime), mode))
-    folders += [Folder(path, 0o700) for path in WAL_FOLDERS]
+                files.append(DataFile(path, facts.st_size, int(facts.st_mtime), mode))
+    folders += [DataSubdirectory(path, 0o700) for path in WAL_FOLDERS]
     by_path = {f.path: f for f in folders}
     return Tree(
         tuple(by_path[p] for p in sorted(by_path)), tuple(sorted(files, key=lambda f: f.path)), tuple(sorted(skipped))

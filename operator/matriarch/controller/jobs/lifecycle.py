@@ -21,7 +21,7 @@ from matriarch.errors import Refused
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Conflict, Forbidden, Invalid, NotFound
 from matriarch.resources import names
-from matriarch.resources.job import FINISHED_KEPT, JobWish, job
+from matriarch.resources.job import FINISHED_KEPT, JobTemplate, job
 
 log = logging.getLogger(__name__)
 
@@ -29,7 +29,7 @@ REFUSALS = (Forbidden, Invalid, Refused)
 """Errors that keep a Job from being created until the user acts: a quota, an admission policy, a missing image."""
 
 
-async def create_job(env: Env, template: JobWish, build: Callable[[JobWish], Object] = job) -> None:
+async def create_job(env: Env, template: JobTemplate, build: Callable[[JobTemplate], Object] = job) -> None:
     """Create the Job unless one of that name exists. Raises one of REFUSALS if it is rejected."""
     if template.account is not None and not await _is_our_account(env, template.namespace, template.account):
         # The Job must not run with someone else's permissions. Without an account it only cannot report progress.

@@ -9,21 +9,21 @@ from matriarch.api.quantities import quantity
 from matriarch.api.stores import BackupSettings
 from matriarch.backup import jobspec, storespec
 from matriarch.controller import backup_store, restore_access
-from matriarch.controller.backup_around import Around
-from matriarch.controller.backup_store import Place
+from matriarch.controller.backup_around import BackupContext
+from matriarch.controller.backup_store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.errors import Refused
 from matriarch.jobs.kinds import JobKind, kind_of
 from matriarch.kube.client import Object
 from matriarch.resources import names
-from matriarch.resources.job import JobWish, deadline
+from matriarch.resources.job import JobTemplate, deadline
 from matriarch.resources.storefiles import key_files
 
 
 def job_template(
     env: Env,
-    around: Around,
-    place: Place | None,
+    around: BackupContext,
+    place: StoreLocation | None,
     payload: object,
     *,
     name: str,
@@ -33,7 +33,7 @@ def job_template(
     max_rate: str | None = None,
     version: str | None = None,
     account: str | None = None,
-) -> JobWish:
+) -> JobTemplate:
     """Describe a Job that runs `payload` in the cluster's image, on its nodes and under its backup account.
 
     `place` is the store, and `source` the cluster whose backups it holds if that is another one. `max_rate` is a
@@ -55,7 +55,7 @@ def job_template(
     )
     tls, password = _credentials(kind, around)
     scheduling = cluster.spec.scheduling if cluster else None
-    return JobWish(
+    return JobTemplate(
         name=name,
         namespace=around.namespace,
         cluster=around.name,
@@ -84,14 +84,14 @@ def job_template(
     )
 
 
-def _report_target(owner: Object) -> jobspec.Report:
+def _report_target(owner: Object) -> jobspec.ProgressTarget:
     metadata = owner["metadata"]
-    return jobspec.Report(
+    return jobspec.ProgressTarget(
         kind=owner["kind"], namespace=metadata["namespace"], name=metadata["name"], uid=metadata["uid"]
     )
 
 
-def _credentials(kind: JobKind, around: Around) -> tuple[str | None, str | None]:
+def _credentials(kind: JobKind, around: BackupContext) -> tuple[str | None, str | None]:
     """Return the Secrets that hold the client certificate and the password."""
     if kind.certificate == "superuser":
         needs_password = around.defaults is not None and around.defaults.superuser_access
@@ -105,7 +105,7 @@ def memory_limit(needed: str, settings: BackupSettings | None) -> str:
     return max(needed, asked or needed, key=quantity)
 
 
-def identity(around: Around) -> storespec.ClusterIdentity:
+def identity(around: BackupContext) -> storespec.ClusterIdentity:
     """Whose backups these are."""
     cluster = around.cluster
     return storespec.ClusterIdentity(
