@@ -49,8 +49,8 @@ cluster-down: venv ## take it away with all that belongs to it
 	@$(PYTHON_ENV) -m dev.cluster down --name $(NAME)
 
 generate: venv ## write what is generated: CRDs, references
-	@$(PYTHON_ENV) -m matriarch.api.generate
-	@$(PYTHON_ENV) -m matriarch.web.openapi
+	@$(PYTHON_ENV) -m dev.generate.files
+	@$(PYTHON_ENV) -m dev.generate.openapi
 
 check: venv ## linters, types, import rules, generated files, test areas, unit tests, chart; no cluster, no root
 	@$(PYTHON_ENV) -m dev.testing check

@@ -42,7 +42,7 @@ from bench.peers import Bed, files_in, server
 from bench.timed import GB, HEAD, Run, middle
 from dev import s3
 from dev.host import DevError, need_linux_root
-from matriarch.errors import MatriarchError
+from matriarch.common.errors import MatriarchError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

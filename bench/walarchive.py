@@ -24,7 +24,7 @@ from pathlib import Path
 from bench.commandline import positive
 from dev import rootfs
 from dev import s3 as s3_server
-from matriarch.backup.storespec import StoreSpec
+from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import Postgres, install_tools, s3_spec
 from tests.postgres.pgbox import _ENTER

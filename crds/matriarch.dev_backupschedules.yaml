@@ -1,4 +1,4 @@
-# Generated from operator/matriarch/api/backup_schedule.py by `make generate`. Change it there.
+# Generated from operator/matriarch/api/backup/schedule.py by `make generate`. Change it there.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

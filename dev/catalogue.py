@@ -1,4 +1,5 @@
-"""Writes `operator/matriarch/postgres/catalogue_17.py`: the parameters that the postgres image's PostgreSQL knows.
+"""Writes `operator/matriarch/postgres/config/catalogue_17.py`: the parameters that the postgres image's PostgreSQL
+knows.
 
     python -m dev.catalogue [--check]
 
@@ -12,9 +13,9 @@ import sys
 
 from dev import rootfs
 from dev.host import PROJECT
-from matriarch.postgres.preload import LIBRARIES
+from matriarch.postgres.config.preload import LIBRARIES
 
-TARGET = PROJECT / "operator/matriarch/postgres/catalogue_17.py"
+TARGET = PROJECT / "operator/matriarch/postgres/config/catalogue_17.py"
 
 # basic_archive brings a parameter of its own only when it archives; plpgsql and the rest bring theirs when loaded.
 LOADED = (*LIBRARIES, "pg_trgm", "plpgsql", "postgres_fdw")

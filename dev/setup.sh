@@ -65,7 +65,7 @@ sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 13))' 2>/dev/null; then
 
 # The inner loops of backups (native.py says more), where there is a compiler: it works without.
 native() {
-    source=operator/matriarch/backup/native.c
+    source=operator/matriarch/engines/postgresql/logical/native.c
     made=.venv/lib/matriarch/native-$(sha256sum "$source" | cut -c1-12).so
     if [ ! -e "$made" ] && command -v cc >/dev/null; then
         mkdir -p .venv/lib/matriarch

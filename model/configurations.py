@@ -197,7 +197,7 @@ MUTANTS = (
     Mutant("door forgets renewals", "M_DOOR_WITHOUT_RENEWAL", "reads", "L3"),
     Mutant("deadline from the answer, not the beat", "M_DEADLINE_FROM_ANSWER", "reads", "T_fence"),
     Mutant("L as short as T_fence", "LEASE=2", "reads", "L > T_fence + kill"),
-    Mutant("door counts voters with a gap", "M_DOOR_COUNTS_GAPS", "halves", "decide/fork.py", quick=True),
+    Mutant("door counts voters with a gap", "M_DOOR_COUNTS_GAPS", "halves", "decide/ha/fork.py", quick=True),
     Mutant("commits count voters with a gap", "M_COMMITS_COUNT_GAPS", "halves", "names"),
     Mutant("votes count what follows a gap", "M_VOTES_COUNT_GAPS", "halves", "I4"),
     Mutant("heir stays in its segment", "M_STAYS_IN_SEGMENT", "halves", "pass_segment"),

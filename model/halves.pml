@@ -1,4 +1,4 @@
-/* Half records: a primary died in the middle of a record, and voters have only its first part (decide/fork.py).
+/* Half records: a primary died in the middle of a record, and voters have only its first part (decide/ha/fork.py).
  *
  * The record ran over the end of a segment. The heir's timeline begins where the record began, in that same segment; but
  * such a voter asks for the page that goes on, so for the new timeline from the next segment on. The heir sends that once

@@ -7,7 +7,7 @@
  * left to see, so nothing goes on. Rates of clocks are not modelled: what L is above T_fence + kill is the reserve for them.
  */
 #ifndef T_FENCE
-#define T_FENCE 2	/* decide/election.py: 1.6 s */
+#define T_FENCE 2	/* decide/ha/election.py: 1.6 s */
 #endif
 #ifndef KILL
 #define KILL 1

@@ -1,5 +1,5 @@
 /* A Restore in place: the Lease holds the cluster up, a Job puts other data beside the old, one instance exchanges the two
- * and begins a new epoch (decide/role.py, decide/leasechanges.py).
+ * and begins a new epoch (decide/ha/role.py, decide/ha/lease_changes.py).
  *
  * A leads epoch 1 with the voters B and C. One agent may be of an older version, which knows of no hold: it goes on, can be
  * elected, and lets clients in. WAL and promises are protocol.pml's matter, so here an election is one step, its winner has

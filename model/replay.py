@@ -19,7 +19,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from matriarch.decide.transitions import EVENTS, IllegalTransition, LeaseSnapshot, LoggedTransition, lease_event, parse
+from matriarch.decide.ha.transitions import (
+    EVENTS,
+    IllegalTransition,
+    LeaseSnapshot,
+    LoggedTransition,
+    lease_event,
+    parse,
+)
 
 MARK = "matriarch.transition: "
 FIRST = "member="  # the same logger says in words what an agent could not explain to itself

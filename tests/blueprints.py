@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from matriarch.api.database_cluster import DatabaseCluster
-from matriarch.api.defaults import fill
+from matriarch.api.cluster.defaults import fill
+from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.resources.blueprint import Blueprint
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from bench.history.scene import Place, send
 from bench.processes import Process
 from dev.host import say
-from matriarch.decide.transitions import LoggedTransition
+from matriarch.decide.ha.transitions import LoggedTransition
 from model.replay import entry_of
 
 TIME = len("2026-12-01 12:00:00,000")

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any
 
 from dev.host import DevError
 from dev.product import Database
-from matriarch.backup import fingerprint
-from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import FullManifest, OpenedManifest
-from matriarch.backup.manifestbody import Table as Wanted
-from matriarch.backup.server import Server
+from matriarch.engines.postgresql.logical import fingerprint
+from matriarch.engines.postgresql.server import Server
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import FullManifest, OpenedManifest
+from matriarch.repository.manifest_body import Table as Wanted
 
 if TYPE_CHECKING:
     from types_boto3_s3 import S3Client

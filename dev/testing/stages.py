@@ -78,7 +78,7 @@ def static_stages() -> list[Stage]:
         Stage("ruff format", (*PYTHON, "ruff", "format", "--check", *LINTED_FOLDERS)),
         Stage("area map", (*PYTHON, "dev.testing", "check-map")),
         Stage("imports", (str(Path(sys.executable).with_name("lint-imports")),)),
-        Stage("generated files", (*PYTHON, "matriarch.api.generate", "--check")),
+        Stage("generated files", (*PYTHON, "dev.generate.files", "--check")),
         Stage("mypy", (*PYTHON, "mypy", "-p", "matriarch", "-p", "dev", "-p", "bench", "-p", "model")),
     ]
 

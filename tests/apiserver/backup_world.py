@@ -16,14 +16,17 @@ import pytest
 
 from dev.apiserver import ApiServer
 from dev.kubectl import Kubectl
-from matriarch import pki
-from matriarch.backup import jobresult, jobspec, reasons
-from matriarch.controller import backup_reconcile, restore_reconcile, schedule_reconcile
-from matriarch.controller.agents import AgentClient
+from matriarch.common import pki, reasons
+from matriarch.controller.agent_client import AgentClient
+from matriarch.controller.backup import reconcile as backup_reconcile
 from matriarch.controller.env import Env
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.reconcile import RECONCILERS, run_one
+from matriarch.controller.restore import reconcile as restore_reconcile
+from matriarch.controller.schedule import reconcile as schedule_reconcile
 from matriarch.controller.settings import Settings
+from matriarch.jobs import result as jobresult
+from matriarch.jobs import spec as jobspec
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.events import Recorder
 

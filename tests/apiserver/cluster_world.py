@@ -16,10 +16,10 @@ import pytest
 from dev.apiserver import ApiServer
 from dev.host import PROJECT
 from dev.kubectl import Kubectl, KubectlError
-from matriarch.controller.agents import AgentClient
-from matriarch.controller.databasecluster import reconcile_cluster
+from matriarch.controller.agent_client import AgentClient
+from matriarch.controller.cluster.gather import LISTED
+from matriarch.controller.cluster.reconcile import reconcile_cluster
 from matriarch.controller.env import MANAGER, Env
-from matriarch.controller.gather import LISTED
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.settings import Settings
 from matriarch.kube.client import Kube, Object

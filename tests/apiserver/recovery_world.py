@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from matriarch.backup.jobresult import RecoverResult, Result
-from matriarch.backup.reasons import Reason
-from matriarch.decide import leasechanges, leasetext
-from matriarch.decide.lease import LeaseState
+from matriarch.common.reasons import Reason
+from matriarch.decide.ha import lease_changes, lease_codec
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.jobs.result import RecoverResult, Result
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from tests.apiserver.backup_world import KEY_TEXT, S3, SHA, SYSTEM, World, backup_result
@@ -55,8 +55,8 @@ def restore_of(source: Object, target: str = "again", **more: Any) -> Object:
 
 async def hold(world: World, name: str, uid: str, *, policy: str = "Delete") -> None:
     """What the controller of the new cluster does: the Lease, and the volume that it names."""
-    made = leasetext.to_manifest(
-        leasechanges.initial(f"{name}-1", uid),
+    made = lease_codec.to_manifest(
+        lease_changes.initial(f"{name}-1", uid),
         cluster=name,
         namespace=world.namespace,
         renew_time="2026-03-01T02:00:00.000000Z",
@@ -106,4 +106,4 @@ def checked(file: str) -> Result:
 async def lease_of(world: World, name: str) -> LeaseState:
     found = await world.kube.get("Lease", world.namespace, name)
     assert found is not None
-    return leasetext.from_manifest(found).state
+    return lease_codec.from_manifest(found).state

@@ -8,13 +8,13 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from matriarch.controller.agents import AgentClient, AgentCredentials
-from matriarch.controller.databasecluster import reconcile_cluster
+from matriarch.common.errors import Unavailable
+from matriarch.controller.agent_client import AgentClient, AgentCredentials
+from matriarch.controller.cluster.reconcile import reconcile_cluster
 from matriarch.controller.queue import Key
-from matriarch.decide import leasechanges, leasetext
-from matriarch.decide.lease import LeaseState
-from matriarch.decide.member import Member
-from matriarch.errors import Unavailable
+from matriarch.decide.ha import lease_changes, lease_codec
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.member import Member
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.config import KEY
@@ -89,14 +89,14 @@ class Orders:
         return found
 
     async def lease(self) -> LeaseState:
-        return leasetext.from_manifest(await self.lease_object()).state
+        return lease_codec.from_manifest(await self.lease_object()).state
 
     async def swap(self, derive: Callable[[LeaseState], LeaseState]) -> None:
         """What an agent does."""
         found = await self.lease_object()
-        before = leasetext.from_manifest(found).state
-        text = leasetext.encode(leasechanges.revised(before, derive(before)))
-        found["metadata"]["annotations"][leasetext.ANNOTATION] = text
+        before = lease_codec.from_manifest(found).state
+        text = lease_codec.encode(lease_changes.revised(before, derive(before)))
+        found["metadata"]["annotations"][lease_codec.ANNOTATION] = text
         await self.world.kube.replace(found)
 
     async def condition(self, kind: str) -> tuple[str, str, str] | None:
@@ -128,8 +128,8 @@ class Orders:
             Member(name, f"{self.restarted}-{name}")
             for name in sorted(INSTANCES, key=lambda i: (i != state.bootstrap, i))
         )
-        await self.swap(lambda s: leasechanges.bootstrapped(s, me, system, "n", promises=[s.epoch + 1]))
-        await self.swap(lambda s: leasechanges.voters_set(leasechanges.opened_set(s), "quorum", others, 1))
+        await self.swap(lambda s: lease_changes.bootstrapped(s, me, system, "n", promises=[s.epoch + 1]))
+        await self.swap(lambda s: lease_changes.voters_set(lease_changes.opened_set(s), "quorum", others, 1))
 
     async def answer(self, *, free: int = 10 * GIB, kept: tuple[str, ...] = ()) -> None:
         """As the agents of a cluster at work would."""

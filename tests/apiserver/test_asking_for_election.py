@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from matriarch.controller.elect import ask_for_election
+from matriarch.controller.cluster.election_trigger import ask_for_election
 from matriarch.controller.queue import Key
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import World

@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from matriarch.backup.jobresult import DatabaseResult, RestoreResult, Result
-from matriarch.backup.reasons import Reason
+from matriarch.common.reasons import Reason
+from matriarch.jobs.result import DatabaseResult, RestoreResult, Result
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import KEY_TEXT, S3, SYSTEM, Dying, World, backup_result, condition, failure
 from tests.apiserver.backup_world import task as task_of

@@ -6,10 +6,10 @@ from datetime import timedelta
 
 import pytest
 
-from matriarch.backup.jobresult import ExpiringBackup, Result
-from matriarch.backup.reasons import Reason
-from matriarch.controller.backup_status import parse_time
-from matriarch.controller.metrics import METRICS
+from matriarch.common.reasons import Reason
+from matriarch.controller.backup.status import parse_time
+from matriarch.controller.metrics.registry import METRICS
+from matriarch.jobs.result import ExpiringBackup, Result
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import S3, SYSTEM, World, backup_result, condition
 from tests.apiserver.backup_world import task as task_of

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from matriarch.controller.claims import delete_claim
+from matriarch.controller.cluster.claims import delete_claim
 from matriarch.kube.client import Object
 from matriarch.resources.job import labels
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world

@@ -8,10 +8,10 @@ import json
 import pytest
 
 from dev.kubectl import Kubectl
-from matriarch.controller import gather
-from matriarch.controller.databasecluster import MEANWHILE
+from matriarch.controller.cluster import gather
+from matriarch.controller.cluster.reconcile import MEANWHILE
 from matriarch.kube.errors import Invalid
-from matriarch.postgres.parameters import Finding
+from matriarch.postgres.config.parameters import Finding
 from matriarch.resources import names
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
 

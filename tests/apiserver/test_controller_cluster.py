@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from dev.kubectl import Kubectl, KubectlError
-from matriarch import pki
-from matriarch.controller.databasecluster import MEANWHILE
-from matriarch.decide.leasetext import from_manifest
+from matriarch.common import pki
+from matriarch.controller.cluster.reconcile import MEANWHILE
+from matriarch.decide.ha.lease_codec import from_manifest
 from matriarch.resources import names
 from tests.apiserver.cluster_world import EXPECTED, KEPT, KEPT_SECRETS, ClusterWorld, Dying, cluster_world
 

@@ -18,11 +18,11 @@ import pytest
 from dev.host import PROJECT
 from dev.kubectl import Kubectl
 from dev.ports import free_port
-from matriarch.controller.agents import AgentClient
+from matriarch.controller.agent_client import AgentClient
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.health import Health
 from matriarch.controller.main import LOCK, run
-from matriarch.controller.metrics import METRICS
+from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import WorkQueue
 from matriarch.kube.client import Kube
 from matriarch.kube.events import Recorder

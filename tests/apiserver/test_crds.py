@@ -11,9 +11,9 @@ import pytest
 
 from dev.host import PROJECT
 from dev.kubectl import Kubectl, KubectlError
-from matriarch.api.backup import Backup
-from matriarch.api.backup_schedule import BackupSchedule
-from matriarch.api.database_cluster import DatabaseCluster
+from matriarch.api.backup.schedule import BackupSchedule
+from matriarch.api.backup.spec import Backup
+from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.model import QUANTITY, Resource
 from matriarch.api.restore import Restore
 from tests.api_cases import BAD, GOOD

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup.drillspec import DrillResult
-from matriarch.backup.jobresult import Result
-from matriarch.backup.reasons import Reason
-from matriarch.controller.metrics import METRICS
+from matriarch.common.reasons import Reason
+from matriarch.controller.metrics.registry import METRICS
+from matriarch.jobs.drill_spec import DrillResult
+from matriarch.jobs.result import Result
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Invalid
 from tests.apiserver.backup_world import S3, SYSTEM, Dying, World, backup_result, condition, events, failure

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from matriarch.decide import leasechanges, leasetext
-from matriarch.decide.member import Member
+from matriarch.decide.ha import lease_changes, lease_codec
+from matriarch.decide.ha.member import Member
 from matriarch.resources import names
 from tests.apiserver.backup_world import SYSTEM
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
@@ -57,8 +57,8 @@ async def test_a_lifted_hold_starts_instances_and_keeps_their_data(cluster_world
     await world.reconcile(2)
     found = await world.get("Lease", "orders")
     assert found is not None
-    state = leasechanges.filled(leasetext.from_manifest(found).state, "u1")
-    found["metadata"]["annotations"][leasetext.ANNOTATION] = leasetext.encode(state)
+    state = lease_changes.filled(lease_codec.from_manifest(found).state, "u1")
+    found["metadata"]["annotations"][lease_codec.ANNOTATION] = lease_codec.encode(state)
     await world.kube.replace(found)
     await world.reconcile(2)
     objects = await world.objects()
@@ -79,16 +79,16 @@ async def test_a_restored_cluster_that_loses_its_lease_keeps_its_volumes(
     await world.reconcile(2)
     found = await world.get("Lease", "orders")
     assert found is not None
-    state = leasechanges.filled(leasetext.from_manifest(found).state, "u1")
-    state = leasechanges.bootstrapped(state, Member("orders-1", "abc"), SYSTEM, "n")
-    found["metadata"]["annotations"][leasetext.ANNOTATION] = leasetext.encode(state)
+    state = lease_changes.filled(lease_codec.from_manifest(found).state, "u1")
+    state = lease_changes.bootstrapped(state, Member("orders-1", "abc"), SYSTEM, "n")
+    found["metadata"]["annotations"][lease_codec.ANNOTATION] = lease_codec.encode(state)
     found["metadata"]["annotations"][names.DELETION_POLICY] = "Retain"
     await world.kube.replace(found)
     await world.reconcile(2)
     if lost == "deleted":
         await world.kube.delete("Lease", world.namespace, "orders")
     else:
-        merge = {"metadata": {"annotations": {leasetext.ANNOTATION: "{"}}}
+        merge = {"metadata": {"annotations": {lease_codec.ANNOTATION: "{"}}}
         await world.kube.patch("Lease", world.namespace, "orders", merge)
     await world.reconcile(2)
     claim = await world.get("PersistentVolumeClaim", "orders-1")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
-from tests.unit.test_cli import matriarch
+from tests.unit.cli.test_main import matriarch
 
 __all__ = ["cluster_world"]
 

@@ -20,13 +20,13 @@ import yaml
 from dev import programs
 from dev.host import PROJECT
 from dev.kubectl import Kubectl, KubectlError, kubectl_command
-from matriarch.api.database_cluster import DatabaseCluster
-from matriarch.api.defaults import fill
-from matriarch.controller.feed import OWNED
+from matriarch.api.cluster.defaults import fill
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.controller.event_handlers import OWNED
 from matriarch.kube.kinds import KINDS
-from matriarch.resources.access import access
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.job import labels
+from matriarch.resources.rbac import access
 from tests.api_manifests import manifest
 
 CHART = PROJECT / "helm/matriarch"
@@ -256,7 +256,7 @@ def _calls() -> set[tuple[str, str]]:
     """(method, kind) of every call of the API in the controller's sources whose kind stands there as a word."""
     found = set()
     source = PROJECT / "operator/matriarch"
-    for path in [*source.glob("controller/*.py"), source / "kube/events.py", source / "kube/lease.py"]:
+    for path in [*source.glob("controller/**/*.py"), source / "kube/events.py", source / "kube/lease.py"]:
         for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
             if not (isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.args):
                 continue

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from dev.kubectl import Kubectl
-from matriarch import pki
-from matriarch.errors import Unavailable
+from matriarch.common import pki
+from matriarch.common.errors import Unavailable
 from tests.apiserver.cluster_world import (
     EXPECTED,
     KEPT,

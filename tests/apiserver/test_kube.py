@@ -11,7 +11,7 @@ from contextlib import aclosing
 import pytest
 
 from dev.apiserver import ApiServer
-from matriarch.errors import Refused, Unavailable
+from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.config import connection
 from matriarch.kube.errors import Conflict, Forbidden, Invalid, NotFound

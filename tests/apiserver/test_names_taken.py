@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from matriarch import pki
-from matriarch.controller import ownership
-from matriarch.controller.gather import gather
+from matriarch.common import pki
+from matriarch.controller.cluster import ownership
+from matriarch.controller.cluster.gather import gather
 from matriarch.kube.client import Kube, Object
 from matriarch.resources import names
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world

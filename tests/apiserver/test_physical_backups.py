@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from matriarch.backup.jobresult import PhysicalResult
+from matriarch.jobs.result import PhysicalResult
 from tests.apiserver.backup_world import World, backup_result, begun, condition
 from tests.apiserver.backup_world import task as task_of
 

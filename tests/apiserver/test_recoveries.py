@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from matriarch.backup.jobspec import RecoveryTarget
-from matriarch.backup.reasons import Reason
-from matriarch.decide.lease import RestoreHold
+from matriarch.common.reasons import Reason
+from matriarch.decide.ha.lease import RestoreHold
+from matriarch.jobs.spec import RecoveryTarget
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from tests.apiserver.backup_world import IMAGE, S3, SHA, Dying, World, condition, failure

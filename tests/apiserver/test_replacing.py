@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from matriarch.backup.jobspec import RecoveryTarget
-from matriarch.backup.reasons import Reason
-from matriarch.backup.storespec import ClusterIdentity
-from matriarch.controller.databasecluster import reconcile_cluster
-from matriarch.controller.elect import ask_for_election
-from matriarch.controller.metrics import METRICS
+from matriarch.common.reasons import Reason
+from matriarch.controller.cluster.election_trigger import ask_for_election
+from matriarch.controller.cluster.reconcile import reconcile_cluster
+from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
-from matriarch.decide import leasechanges
-from matriarch.decide.doomed import FORGET_REPLACED
-from matriarch.decide.lease import LeaseState, RestoreHold
+from matriarch.decide.cluster.terminating_pvcs import FORGET_REPLACED
+from matriarch.decide.ha import lease_changes
+from matriarch.decide.ha.lease import LeaseState, RestoreHold
+from matriarch.jobs.spec import RecoveryTarget
 from matriarch.kube.client import Object
+from matriarch.repository.spec import ClusterIdentity
 from matriarch.resources import names
 from matriarch.resources.config import KEY
 from tests.apiserver.backup_world import S3, SYSTEM, Dying, World, condition, failure
@@ -141,7 +141,7 @@ async def test_step_by_step(world: World) -> None:
     restore = await safe(world, restore)
     held = await orders.lease()
     assert (held.filling, held.bootstrap) == (RestoreHold(uid, epoch=held.epoch), "orders-1")
-    assert same_but_later(leasechanges.resumed(held, uid), before), "what goes on with the old data has to know it"
+    assert same_but_later(lease_changes.resumed(held, uid), before), "what goes on with the old data has to know it"
     assert condition(restore, "Ready") == ("False", "Stopping")
     await orders.reconcile()
     assert orders.gone == ["orders-1"], "the voters are to be there while the primary stops"
@@ -235,7 +235,7 @@ async def test_a_job_that_fails_leaves_the_cluster_as_it_was(world: World) -> No
     orders = await suspended(world)
     held = await orders.lease()
     assert held.filling is not None
-    before = leasechanges.resumed(held, held.filling.restore)
+    before = lease_changes.resumed(held, held.filling.restore)
     (job,) = await world.jobs("restore")
     await world.refuse(job, failure("recover", Reason.OBJECT_CORRUPT, "Pack 3 is not what it was."))
     restore = await world.look("Restore", "back")
@@ -259,7 +259,7 @@ async def test_a_restore_that_is_deleted_lets_the_cluster_go_on(world: World) ->
     assert held.filling is not None
     await world.kube.delete("Restore", world.namespace, "back")
     await orders.reconcile(2)
-    assert same_but_later(await orders.lease(), leasechanges.resumed(held, held.filling.restore))
+    assert same_but_later(await orders.lease(), lease_changes.resumed(held, held.filling.restore))
     assert await orders.pods() == list(INSTANCES)
     assert await orders.policies() == KEEP
 
@@ -412,7 +412,7 @@ async def test_a_cluster_that_is_deleted_while_it_is_held_up(world: World, polic
     spec = {"version": "17", "instances": 3, "storage": {"size": "20Gi"}, "backup": {"stores": [S3]}}
     await world.make("DatabaseCluster", "orders", spec)
     await orders.reconcile(3)
-    assert same_but_later(await orders.lease(), leasechanges.resumed(held, held.filling.restore))
+    assert same_but_later(await orders.lease(), lease_changes.resumed(held, held.filling.restore))
     assert await orders.pods() == list(INSTANCES)
 
 

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup.reasons import Reason
-from matriarch.controller import application
-from matriarch.controller.backup_task import SCHEDULE_LABEL
+from matriarch.common.reasons import Reason
+from matriarch.controller.backup.job import SCHEDULE_LABEL
 from matriarch.controller.queue import Key
+from matriarch.controller.restore import application
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden
 from matriarch.resources import names

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from matriarch.backup.jobspec import WalPoint
+from matriarch.jobs.spec import WalPoint
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import S3, World, condition
 from tests.apiserver.backup_world import task as task_of

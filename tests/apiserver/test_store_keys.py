@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from matriarch.backup.jobresult import MaintenanceResult, Result
-from matriarch.backup.reasons import Reason
+from matriarch.common.reasons import Reason
+from matriarch.jobs.result import MaintenanceResult, Result
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import KEY_TEXT, S3, World, backup_result, condition, task
 
@@ -150,6 +150,6 @@ async def test_a_key_that_only_writes_for_one_store(world: World) -> None:
 
 
 def backup_key_id(text: str) -> str:
-    from matriarch.backup.keys import Kek
+    from matriarch.repository.crypto.keys import Kek
 
     return Kek.parse(text.encode(), origin="").id

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup.jobresult import GapResult, MaintenanceResult, Result, WalResult
-from matriarch.backup.reasons import Reason
-from matriarch.backup.storespec import KnownManifest
-from matriarch.controller.backup_status import parse_time
+from matriarch.common.reasons import Reason
+from matriarch.controller.backup.status import parse_time
+from matriarch.jobs.result import GapResult, MaintenanceResult, Result, WalResult
 from matriarch.kube.client import Object
+from matriarch.repository.spec import KnownManifest
 from tests.apiserver.backup_world import S3, SHA, Dying, World, backup_result, condition, task
 
 HOUR, DAY = 3600.0, 86_400.0

@@ -7,8 +7,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from matriarch.common.errors import Unavailable
 from matriarch.controller.settings import Settings
-from matriarch.errors import Unavailable
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import Clocked, World
 from tests.apiserver.replacing_world import INSTANCES, Orders, orders_of

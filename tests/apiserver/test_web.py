@@ -22,7 +22,7 @@ from dev.apiserver import ApiServer
 from dev.host import PROJECT
 from dev.kubectl import Kubectl, kubectl_command, wait
 from dev.ports import free_port
-from matriarch.errors import Refused
+from matriarch.common.errors import Refused
 from matriarch.kube.client import Object
 from matriarch.kube.config import connection
 from tests.apiserver.backup_world import World

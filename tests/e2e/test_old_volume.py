@@ -11,7 +11,7 @@ from bench.faults import FAULTS, Nodes, Victim
 from dev.cluster import Ground
 from dev.kubectl import wait
 from dev.product import Cluster
-from matriarch.decide.leasetext import from_manifest
+from matriarch.decide.ha.lease_codec import from_manifest
 from matriarch.postgres.lsn import parse_lsn
 from tests.e2e.inside import Inside
 

@@ -13,10 +13,10 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from matriarch.agent.beatcodec import state_of
-from matriarch.agent.heartbeat_client import HeartbeatClient
-from matriarch.agent.supervisor_client import SupervisorClient
-from matriarch.errors import MatriarchError
+from matriarch.agent.heartbeat.client import HeartbeatClient
+from matriarch.agent.heartbeat.messages import state_of
+from matriarch.agent.supervisor.client import SupervisorClient
+from matriarch.common.errors import MatriarchError
 
 
 async def main(run: Path) -> None:

@@ -11,12 +11,12 @@ import sys
 import time
 from pathlib import Path
 
-from matriarch.agent import fuse
 from matriarch.agent.clock import boottime
+from matriarch.agent.supervisor import watchdog_message
 
 
 def main(wanted: Path) -> None:
-    line = socket.socket(fileno=int(os.environ[fuse.ENVIRONMENT]))
+    line = socket.socket(fileno=int(os.environ[watchdog_message.ENVIRONMENT]))
     told = ""
     while True:
         text = wanted.read_text() if wanted.exists() else ""
@@ -26,9 +26,9 @@ def main(wanted: Path) -> None:
         if text and text != told:
             told = text
             deadline = boottime() + int(text)
-            line.send(fuse.pack(1, deadline))
+            line.send(watchdog_message.pack(1, deadline))
             (wanted.parent / "deadline.sent").write_text(str(deadline))
-        line.send(fuse.pack(1, None))
+        line.send(watchdog_message.pack(1, None))
         time.sleep(0.02)
 
 

@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
-from matriarch.agent.beat import HeartbeatState
 from matriarch.agent.clock import SECOND, boottime
-from matriarch.decide.election import T_FENCE
-from matriarch.decide.member import Member
+from matriarch.agent.heartbeat.messages import HeartbeatState
+from matriarch.decide.ha.election import T_FENCE
+from matriarch.decide.ha.member import Member
 from tests.faults.namespaces import Network, Pod, alive, wait_for
 
 MEMBERS = [Member(f"orders-{n}", f"{n}{n}") for n in range(1, 4)]

@@ -21,26 +21,27 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from matriarch.archive import listing as wal_listing
-from matriarch.archive import objects, rotation
-from matriarch.archive.keyring import Keyring
-from matriarch.archive.names import parse as wal_name
-from matriarch.archive.vault import WalRepository
-from matriarch.backup import catalog, loading, manifest, names, opening
-from matriarch.backup.directory import objects as members
-from matriarch.backup.format import Header, Opener, canonical
-from matriarch.backup.jsonclass import decode
-from matriarch.backup.keys import Dek, Kek, open_slots
-from matriarch.backup.manifest import FullManifest
-from matriarch.backup.manifestbody import Details
-from matriarch.backup.physical import restore as physical
-from matriarch.backup.physical import unpacking
-from matriarch.backup.physical.contents import FileMap
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.stop import StopFlag
-from matriarch.backup.storespec import ClusterIdentity
-from matriarch.errors import Corrupt, Refused
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.jsonclass import decode
+from matriarch.common.progress import ProgressTracker
+from matriarch.engines.postgresql.basebackup.file_map import FileMap
+from matriarch.engines.postgresql.dump import directory_objects as members
+from matriarch.engines.postgresql.load import loader
+from matriarch.engines.postgresql.recovery import restore as physical
+from matriarch.engines.postgresql.recovery import unpacking
+from matriarch.engines.postgresql.wal_archive import key_rotation, objects
+from matriarch.engines.postgresql.wal_archive import listing as wal_listing
+from matriarch.engines.postgresql.wal_archive.keyring import Keyring
+from matriarch.engines.postgresql.wal_archive.names import parse as wal_name
+from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.postgres.timeline import parse_history
+from matriarch.repository import catalog, manifest, manifest_reader, names
+from matriarch.repository.crypto.format import Header, Opener, canonical
+from matriarch.repository.crypto.keys import Dek, Kek, open_slots
+from matriarch.repository.manifest import FullManifest
+from matriarch.repository.manifest_body import Details
+from matriarch.repository.spec import ClusterIdentity
 from tests.fuzz import world
 from tests.fuzz.edits import edited
 from tests.fuzz.world import KEK, PAIR, SYSTEM, Memory
@@ -173,7 +174,7 @@ def body(data: bytes) -> None:
         if opened.body.kind == "physical":
             unpacking.verify(store, opened, ProgressTracker(), StopFlag(), workers=1)
         else:
-            loading.check_object(store, opened, ProgressTracker(), StopFlag())
+            loader.check_object(store, opened, ProgressTracker(), StopFlag())
     with contextlib.suppress(*DECLARED):
         catalog.find(store, "latest")
     bounded()
@@ -246,16 +247,16 @@ def read_logical(data: bytes) -> None:
     ):
         store = Memory(edited(content, data), piece=8192)
         with contextlib.suppress(*DECLARED):
-            opened = opening.find_trusted(store, backup, keys, False)
-            must(b"".join(loading.read_text(store, opened)) == made().texts[backup], "another text was restored")
+            opened = manifest_reader.find_trusted(store, backup, keys, False)
+            must(b"".join(loader.read_text(store, opened)) == made().texts[backup], "another text was restored")
     bounded()
 
 
 def read_directory(data: bytes) -> None:
     store = Memory(edited(made().spread, data), piece=8192)
     with contextlib.suppress(*DECLARED):
-        opened = opening.find_trusted(store, "dlogicalaa", (KEK,), False)
-        loading.check_object(store, opened, ProgressTracker(), StopFlag())
+        opened = manifest_reader.find_trusted(store, "dlogicalaa", (KEK,), False)
+        loader.check_object(store, opened, ProgressTracker(), StopFlag())
         all_of_it = [opened.body.object, *(part.object for part in opened.details.parts)]
         text = b"".join(piece for one in all_of_it for piece in members.read(store, opened, one))
         must(text == made().texts["dlogicalaa"], "another text was restored")
@@ -274,8 +275,8 @@ def looks(data: bytes) -> None:
     for look in (
         lambda: catalog.read_catalog(store),
         lambda: catalog.find(store, "latest"),
-        lambda: list(rotation.holders(store)),
-        lambda: rotation.rotate(store, [KEK], Kek.of(bytes(32))),
+        lambda: list(key_rotation.holders(store)),
+        lambda: key_rotation.rotate(store, [KEK], Kek.of(bytes(32))),
         lambda: wal_listing.histories(store, wal_listing.read_listing(store), (KEK,)),
         lambda: catalog.sweep(store),
     ):

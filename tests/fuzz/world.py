@@ -21,23 +21,23 @@ from unittest import mock
 
 import zstandard
 
-from matriarch.archive import objects
-from matriarch.archive import segment as wal_segment
-from matriarch.archive.names import WalName, parse
-from matriarch.backup import manifest, names, ownership
-from matriarch.backup.directory import objects as members
-from matriarch.backup.format import CHUNK_LOG2, SUITE, Header, Sealer, canonical
-from matriarch.backup.keys import Dek, Kek, PrivateKey
-from matriarch.backup.manifest import FullManifest
-from matriarch.backup.manifestbody import Body, DataObject, Details, Encryption, Origin, Part, Physical
-from matriarch.backup.names import BackupName
-from matriarch.backup.physical.contents import VERSION, Directory, File, FileMap, Pack, Piece
-from matriarch.backup.physical.objects import ObjectWriter, Sealing
-from matriarch.backup.pipeline import Packer
-from matriarch.backup.reasons import Reason
-from matriarch.backup.store import Entry, ObjectExists, UnfinishedUpload
-from matriarch.errors import Corrupt
+from matriarch.common.errors import Corrupt
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.basebackup.file_map import VERSION, Directory, File, FileMap, Pack, Piece
+from matriarch.engines.postgresql.basebackup.objects import ObjectWriter, Sealing
+from matriarch.engines.postgresql.dump import directory_objects as members
+from matriarch.engines.postgresql.wal_archive import objects
+from matriarch.engines.postgresql.wal_archive import segment as wal_segment
+from matriarch.engines.postgresql.wal_archive.names import WalName, parse
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE
+from matriarch.repository import manifest, names, ownership
+from matriarch.repository.crypto.format import CHUNK_LOG2, SUITE, Header, Sealer, canonical
+from matriarch.repository.crypto.keys import Dek, Kek, PrivateKey
+from matriarch.repository.manifest import FullManifest
+from matriarch.repository.manifest_body import Body, DataObject, Details, Encryption, Origin, Part, Physical
+from matriarch.repository.names import BackupName
+from matriarch.repository.pipeline import Packer
+from matriarch.repository.stores.base import Entry, ObjectExists, UnfinishedUpload
 
 KEK = Kek.of(bytes(range(32)))
 PAIR = PrivateKey(bytes(range(1, 33)))

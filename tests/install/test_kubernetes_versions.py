@@ -14,7 +14,7 @@ from dev.apiserver import ApiServer
 from dev.host import PROJECT
 from dev.install import CHART, Helm
 from dev.kubectl import Kubectl
-from matriarch.api.database_cluster import DatabaseCluster
+from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.model import refusals
 from tests.api_cases import BAD, GOOD
 from tests.api_manifests import manifest

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from matriarch.decide.transitions import EVENTS, table
+from matriarch.decide.ha.transitions import EVENTS, table
 from model.check import HERE, ModelError, Run, check, runs
 
 

@@ -13,15 +13,18 @@ import yaml
 
 from dev.host import PROJECT
 from dev.ports import free_port
-from matriarch.api.database_cluster import DatabaseCluster
-from matriarch.api.defaults import fill
-from matriarch.controller import backup_figures, cluster_figures, drill_status, objectives
-from matriarch.controller.backup_around import BackupContext
-from matriarch.controller.backup_status import rfc3339
-from matriarch.controller.feed import EventHandlers
+from matriarch.api.cluster.defaults import fill
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.controller.backup import objectives
+from matriarch.controller.backup.context import BackupContext
+from matriarch.controller.backup.status import rfc3339
+from matriarch.controller.event_handlers import EventHandlers
 from matriarch.controller.health import Health
-from matriarch.controller.metrics import FORMAT, HELP, METRICS
+from matriarch.controller.metrics import backup as metrics_backup
+from matriarch.controller.metrics import cluster as metrics_cluster
+from matriarch.controller.metrics.registry import FORMAT, HELP, METRICS
 from matriarch.controller.queue import Key, WorkQueue
+from matriarch.controller.schedule import drill_status
 from tests.monitoring.cases import RESOURCE
 from tests.monitoring.engine import Engine, Object, expect, fires, rules, series
 
@@ -141,7 +144,7 @@ def test_every_alert_fires_for_the_cluster_that_is_ill_and_for_no_other(engine: 
 
 
 def test_a_cluster_of_which_nothing_is_known_raises_no_alert(engine: Engine) -> None:
-    nothing = {**backup_figures.figures({}, {}, []), **cluster_figures.figures({}).gauges}
+    nothing = {**metrics_backup.figures({}, {}, []), **metrics_cluster.figures({}).gauges}
     assert drill_status.figures({}, asked=True, overdue=False) == {}
     given = [series(n, {"namespace": "prod", "cluster": "new"}, f"{value}+0x90") for n, value in nothing.items()]
     given.append(series("matriarch_controller_active", {}, "1+0x90"))
@@ -197,7 +200,7 @@ def _of_cluster(name: str, *, well: bool) -> dict[str, float]:
         "status": {"phase": "Complete", "startedAt": rfc3339(ended), "finishedAt": rfc3339(ended), **where},
     }
     healthy = ("True", "BackedUp") if well else ("False", "Overdue")
-    found = backup_figures.figures(status, summary, [backup], healthy, NOW, key_gone=not well)
+    found = metrics_backup.figures(status, summary, [backup], healthy, NOW, key_gone=not well)
     return {**found, **objectives.look(_around(name, status, backup, well=well)).figures}
 
 

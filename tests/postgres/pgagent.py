@@ -11,8 +11,8 @@ import sys
 from pathlib import Path
 
 from matriarch.agent.postgres.server import Identity, Paths, Server
+from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import Upstream
-from matriarch.postgres.settings import ServerSettings
 from tests.postgres.pgbox import Spawner
 
 

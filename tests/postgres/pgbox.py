@@ -31,8 +31,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from matriarch.agent.postgres import processes
 from matriarch.agent.postgres.server import Identity, Paths, Server
+from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import Upstream, application_name, slot_name
-from matriarch.postgres.settings import ServerSettings
 
 PROGRAMS = {"pgbouncer": "/usr/sbin/pgbouncer"}
 TOOLS = (

@@ -16,7 +16,7 @@ import pytest
 from matriarch.agent.pooler.console import Console
 from matriarch.agent.pooler.gate import Gate
 from matriarch.agent.pooler.primary import meet
-from matriarch.postgres.pgbouncer import POOLER_ROLE, Pool, render
+from matriarch.postgres.config.pgbouncer import POOLER_ROLE, Pool, render
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
 

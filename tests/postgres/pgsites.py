@@ -17,26 +17,29 @@ from typing import Any
 import asyncpg
 import pytest
 
-from matriarch.agent import follow, lead, settings
-from matriarch.agent import sites as sites_of_agents
+from matriarch.agent import settings
 from matriarch.agent.api import Api as AgentApi
-from matriarch.agent.archiving import ArchiverProcess
-from matriarch.agent.beat import HeartbeatState, HeartbeatView
 from matriarch.agent.config import ArchiveSettings, ClusterConfig, Environment, ReplicaConfig
+from matriarch.agent.election.leases import Leases
+from matriarch.agent.election.renewals import keep_renewing
+from matriarch.agent.heartbeat.messages import HeartbeatState, HeartbeatView
 from matriarch.agent.instance import Instance
-from matriarch.agent.leases import Leases
 from matriarch.agent.loop import Loop
-from matriarch.agent.memberfiles import MemberFiles
-from matriarch.agent.renewals import keep_renewing
+from matriarch.agent.member_files import MemberFiles
+from matriarch.agent.primary import leadership
+from matriarch.agent.replica_cluster import role_changes as sites_of_agents
+from matriarch.agent.standby import follow
 from matriarch.agent.status import instance_status
-from matriarch.decide import designation, following, leasetext
-from matriarch.decide.lease import LeaseState
-from matriarch.decide.member import Member as Named
-from matriarch.errors import Unavailable
+from matriarch.agent.volume.archiving import ArchiverProcess
+from matriarch.common.errors import Unavailable
+from matriarch.decide.ha import lease_codec
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.member import Member as Named
+from matriarch.decide.replica_cluster import designation, following
 from matriarch.kube.errors import Conflict
+from matriarch.postgres.config.preload import Door
+from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import Upstream
-from matriarch.postgres.preload import Door
-from matriarch.postgres.settings import ServerSettings
 from tests.postgres.pgbox import Box, Member, eventually
 from tests.postgres.test_pg_replica_cluster import mount
 
@@ -49,13 +52,13 @@ class Api:
         self.lose = 0
         self.away = False
         self.seen: Leases | None = None
-        self.object = leasetext.to_manifest(
+        self.object = lease_codec.to_manifest(
             state, cluster="c", namespace="n", renew_time="t", labels={}, resource_version="1"
         )
 
     @property
     def state(self) -> LeaseState:
-        return leasetext.from_manifest(self.object).state
+        return lease_codec.from_manifest(self.object).state
 
     async def get(self, *_: object, **__: object) -> dict[str, Any]:
         self._answers()
@@ -174,7 +177,7 @@ class Site:
         self.instance.me = Named(member.instance, known.id) if known else None
         self.instance.fenced, self.instance.promised = self.files.fenced(), self.files.promise()
         if (kept := self.files.lease()) is not None:
-            leases.state = leasetext.decode(kept["state"])
+            leases.state = lease_codec.decode(kept["state"])
         if member.server.postmaster() is not None:
             self.instance.server_role = "starting"
         self.task = asyncio.create_task(self._run())
@@ -203,7 +206,7 @@ class Site:
             await asyncio.sleep(0.1)
 
     def _keep(self, state: LeaseState) -> None:
-        self.files.write_lease({"state": leasetext.encode(state)})
+        self.files.write_lease({"state": lease_codec.encode(state)})
 
     async def crash(self) -> None:
         """Agent and server."""
@@ -246,7 +249,7 @@ class Site:
 @asynccontextmanager
 async def two_sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[Site, Site]]:
     """`home` has data and a table `t`, `away` nothing; neither was started. They stream from each other."""
-    monkeypatch.setattr(lead, "_secret", lambda name: "secret" if name == "app" else None)
+    monkeypatch.setattr(leadership, "_secret", lambda name: "secret" if name == "app" else None)
     real = settings.server_settings
 
     def here(instance: Instance, names: str, *, door: Door) -> ServerSettings:

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dev import catalogue as generator
-from matriarch.postgres import catalogue_17
-from matriarch.postgres.catalogue import Parameter, catalogue
-from matriarch.postgres.owned import OWNED
-from matriarch.postgres.parameters import validate
+from matriarch.postgres.config import catalogue_17
+from matriarch.postgres.config.catalogue import Parameter, catalogue
+from matriarch.postgres.config.parameters import validate
+from matriarch.postgres.config.reserved_parameters import OWNED
 
 if TYPE_CHECKING:
     from dev.rootfs import Rootfs

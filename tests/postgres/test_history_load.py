@@ -17,7 +17,7 @@ from bench.history.checks import Final, check
 from bench.history.load import Load, final
 from bench.history.ops import Op
 from dev.product import Database
-from matriarch.postgres.standbynames import render_names
+from matriarch.postgres.standby_names import render_names
 from tests.postgres.pgbox import Box, Member
 
 pytestmark = pytest.mark.timeout(120)

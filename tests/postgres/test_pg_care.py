@@ -16,12 +16,12 @@ from typing import Any
 import asyncpg
 import pytest
 
-from matriarch.agent import ranwith
 from matriarch.agent.clock import boottime
-from matriarch.agent.frozen import ConnectionProbe
-from matriarch.agent.memberfiles import MemberFiles
-from matriarch.agent.reserve import Ballast
-from matriarch.errors import Unavailable
+from matriarch.agent.member_files import MemberFiles
+from matriarch.agent.standby.connection_probe import ConnectionProbe
+from matriarch.agent.volume import last_good_config
+from matriarch.agent.volume.ballast import Ballast
+from matriarch.common.errors import Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
@@ -144,18 +144,18 @@ async def test_settings_that_keep_a_standby_down_are_named(box: Box) -> None:
     two = await box.standby(2, one)
     files = MemberFiles(two.paths.volume / "member")
     agent: Any = SimpleNamespace(server=two.server, files=files, ran_with=None)
-    ranwith.note(agent)
+    last_good_config.note(agent)
     assert await two.server.stop("fast")
     await two.server.configure(replace(two.settings, preload=("nowhere",)))
     with pytest.raises(Unavailable, match="ended while it started"):
         await two.server.start_standby(two.upstream(one))
-    assert await ranwith.changed(agent) == ("shared_preload_libraries",)
+    assert await last_good_config.changed(agent) == ("shared_preload_libraries",)
     await eventually(files.settings, "it is on the volume")
     after_a_restart: Any = SimpleNamespace(server=two.server, files=files, ran_with=None)
-    assert await ranwith.changed(after_a_restart) == ("shared_preload_libraries",)
+    assert await last_good_config.changed(after_a_restart) == ("shared_preload_libraries",)
     await two.server.configure(two.settings)
     await two.server.start_standby(two.upstream(one))
-    assert await ranwith.changed(agent) == ()
+    assert await last_good_config.changed(agent) == ()
 
 
 async def _replayed(member: Member, lsn: int) -> bool:

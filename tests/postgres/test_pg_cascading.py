@@ -13,22 +13,25 @@ from typing import Any
 import asyncpg
 import pytest
 
-from matriarch.agent import follow, lead, settings
-from matriarch.agent.beat import HeartbeatView
+from matriarch.agent import settings
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.config import Environment, ReplicaConfig
+from matriarch.agent.election.leases import new_nonce
+from matriarch.agent.election.takeover import take_over
+from matriarch.agent.heartbeat.messages import HeartbeatView
 from matriarch.agent.instance import Instance
-from matriarch.agent.leases import new_nonce
-from matriarch.agent.memberfiles import MemberFiles
-from matriarch.agent.streams import ReplicaAddresses
-from matriarch.agent.takeover import take_over
-from matriarch.decide import doctor, leasechanges, relay, takeover
-from matriarch.decide.lease import LeaseState
-from matriarch.decide.member import Member as Named
-from matriarch.errors import Refused
+from matriarch.agent.member_files import MemberFiles
+from matriarch.agent.primary import leadership
+from matriarch.agent.primary.streams import ReplicaAddresses
+from matriarch.agent.standby import follow
+from matriarch.common.errors import Refused
+from matriarch.decide.ha import lease_changes, takeover
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.member import Member as Named
+from matriarch.decide.instance import relay, replica_repair
+from matriarch.postgres.config.preload import Door
+from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import Upstream
-from matriarch.postgres.preload import Door
-from matriarch.postgres.settings import ServerSettings
 from tests.postgres import pgsites
 from tests.postgres.pgbox import Box, eventually
 from tests.postgres.pgsites import Api, Site, StandIn
@@ -55,7 +58,7 @@ class Unfenced(StandIn):
 async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> AsyncIterator[list[Site]]:
     """Three instances or more: the first leads, and the third is to stream from the second."""
     monkeypatch.setattr(pgsites, "StandIn", Unfenced)
-    monkeypatch.setattr(lead, "_secret", lambda name: "secret" if name == "app" else None)
+    monkeypatch.setattr(leadership, "_secret", lambda name: "secret" if name == "app" else None)
     monkeypatch.setattr(relay, "WELL_FOR", 3 * relay.SECOND)
     monkeypatch.setattr(relay, "PATIENCE", 2 * relay.SECOND)
     monkeypatch.setattr(takeover, "SILENCE", takeover.SECOND)
@@ -78,7 +81,7 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
 
     async def reachable(address: str) -> None: ...
 
-    monkeypatch.setattr(lead, "ReplicaAddresses", from_here)
+    monkeypatch.setattr(leadership, "ReplicaAddresses", from_here)
     monkeypatch.setattr(settings, "server_settings", here)
     monkeypatch.setattr(follow.Follower, "upstream", of_this_box)
     monkeypatch.setattr(follow, "_reachable", reachable)
@@ -250,7 +253,7 @@ async def test_what_the_new_primary_lacks_goes_from_relay_and_replica(sites: lis
         winner, position = less.instance.me, await less.instance.position()
         assert winner is not None
         await less.instance.leases.change(
-            lambda s: leasechanges.forced_over(s, winner, s.epoch + 1, position, new_nonce())
+            lambda s: lease_changes.forced_over(s, winner, s.epoch + 1, position, new_nonce())
         )
     await less.leads()
     await write(less, 2)
@@ -305,7 +308,7 @@ async def test_a_delayed_replica_that_somebody_paused_stays_so_over_a_failover(
     sites: list[Site], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It has the last copy of what a mistake destroyed. One without a delay is resumed: others read there."""
-    monkeypatch.setattr(doctor, "PAUSED_FOR", 3 * doctor.SECOND)
+    monkeypatch.setattr(replica_repair, "PAUSED_FOR", 3 * replica_repair.SECOND)
     one, two, three = sites
     await write(one, 10)
     await three.counts(10)

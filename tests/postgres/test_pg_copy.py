@@ -16,7 +16,7 @@ import pytest
 
 from matriarch.agent.postgres import datadir, processes
 from matriarch.agent.postgres.facts import CloneProgress
-from matriarch.errors import Corrupt, Refused, Unavailable
+from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.conninfo import Upstream
 from matriarch.postgres.timeline import follows
 from tests.postgres.pgbox import Box, Member, eventually, streaming

@@ -9,7 +9,7 @@ from dataclasses import replace
 import asyncpg
 import pytest
 
-from matriarch.postgres.preload import CLOSED, DOOR
+from matriarch.postgres.config.preload import CLOSED, DOOR
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
 pytestmark = pytest.mark.timeout(240)

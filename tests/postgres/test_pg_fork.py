@@ -9,7 +9,7 @@ import signal
 import pytest
 
 from matriarch.postgres.lsn import SEGMENT_SIZE
-from matriarch.postgres.standbynames import render_names
+from matriarch.postgres.standby_names import render_names
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
 pytestmark = pytest.mark.timeout(240)

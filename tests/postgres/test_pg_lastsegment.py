@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from matriarch.agent import lastsegment
-from matriarch.decide.lease import LeaseState
-from matriarch.decide.newsegment import SPARED
+from matriarch.agent.primary import last_segment
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.switchover_segment import SPARED
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from tests.postgres.pgbox import Box, Member
 
@@ -45,4 +45,4 @@ async def _prepare(one: Member, heir: Member) -> None:
         config=SimpleNamespace(archive="a store"),
     )  # fmt: skip
     named: Any = heir.name
-    await lastsegment.prepare(instance, LeaseState(epoch=1, holder=None, bootstrap=""), named)
+    await last_segment.prepare(instance, LeaseState(epoch=1, holder=None, bootstrap=""), named)

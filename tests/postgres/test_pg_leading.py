@@ -7,11 +7,11 @@ from dataclasses import replace
 
 import pytest
 
-from matriarch.agent import lead
-from matriarch.agent.takeover import take_over
-from matriarch.decide import takeover
-from matriarch.decide.member import Member as Named
-from matriarch.errors import Refused
+from matriarch.agent.election.takeover import take_over
+from matriarch.agent.primary import leadership
+from matriarch.common.errors import Refused
+from matriarch.decide.ha import takeover
+from matriarch.decide.ha.member import Member as Named
 from matriarch.postgres.scram import matches
 from tests.postgres.pgbox import Box, eventually
 from tests.postgres.pgsites import two_sites
@@ -48,8 +48,8 @@ async def test_the_volume_of_a_lost_primary_leads_under_a_new_claim_when_somebod
 async def test_passwords_that_change_reach_a_primary_that_runs(box: Box, monkeypatch: pytest.MonkeyPatch) -> None:
     async with two_sites(box, monkeypatch) as (home, _):
         mounted: dict[str, str] = {"app": "one"}
-        monkeypatch.setattr(lead, "_secret", mounted.get)
-        monkeypatch.setattr(lead, "PASSWORDS_EVERY", 0.2)
+        monkeypatch.setattr(leadership, "_secret", mounted.get)
+        monkeypatch.setattr(leadership, "PASSWORDS_EVERY", 0.2)
         await home.start()
         await home.leads()
 
@@ -76,7 +76,7 @@ async def test_our_roles_are_let_into_databases_that_were_closed_to_all(
     box: Box, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with two_sites(box, monkeypatch) as (home, _):
-        monkeypatch.setattr(lead, "LOWERED_EVERY", 0.5)
+        monkeypatch.setattr(leadership, "LOWERED_EVERY", 0.5)
         await home.start()
         await home.leads()
         lets_in = "SELECT has_database_privilege('{}', '{}', 'CONNECT')"
@@ -98,7 +98,7 @@ async def test_databases_that_want_a_vacuum_or_new_indexes_are_told_of(
     box: Box, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with two_sites(box, monkeypatch) as (home, _):
-        monkeypatch.setattr(lead, "LOWERED_EVERY", 0.5)
+        monkeypatch.setattr(leadership, "LOWERED_EVERY", 0.5)
         await home.start()
         await home.leads()
         assert home.instance.ageing == ()

@@ -15,10 +15,10 @@ import pytest
 
 from matriarch.agent.postgres import processes
 from matriarch.agent.postgres.facts import PendingRestart
-from matriarch.errors import Refused, Unavailable
-from matriarch.postgres import settings as server_settings
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.postgres.config import settings as server_settings
 from matriarch.postgres.conninfo import REWIND_ROLE, STREAM_ROLE
-from matriarch.postgres.standbynames import NOBODY
+from matriarch.postgres.standby_names import NOBODY
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
 pytestmark = pytest.mark.timeout(240)

@@ -12,8 +12,8 @@ from contextlib import suppress
 import pytest
 
 from matriarch.agent.postgres import processes
-from matriarch.errors import Unavailable
-from matriarch.postgres.standbynames import render_names
+from matriarch.common.errors import Unavailable
+from matriarch.postgres.standby_names import render_names
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
 pytestmark = pytest.mark.timeout(240)

@@ -13,10 +13,10 @@ import asyncpg
 import pytest
 
 from dev.rootfs import Rootfs
-from matriarch.agent import poolers
+from matriarch.agent.primary import poolers
 from matriarch.agent.tls import Tls
-from matriarch.errors import Refused, Unavailable
-from matriarch.postgres.pgbouncer import POOLER_ROLE, Pool, render
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.postgres.config.pgbouncer import POOLER_ROLE, Pool, render
 from tests.postgres.pgbox import Box, Member, eventually
 from tests.postgres.pgpooler import Pooler, Service, pair, pooler, service
 

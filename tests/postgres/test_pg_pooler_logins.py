@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncpg
 import pytest
 
-from matriarch.postgres.pgbouncer import _NOTHING, POOLER_ROLE
+from matriarch.postgres.config.pgbouncer import _NOTHING, POOLER_ROLE
 from tests.postgres.pgbox import Member
 from tests.postgres.pgpooler import Pooler, pair, pooler, service
 

@@ -11,12 +11,12 @@ from typing import Any, cast
 
 import pytest
 
-from matriarch.agent.formerwal import OldTimelineCleanup
 from matriarch.agent.postgres.facts import Promotion
-from matriarch.decide.space import Space
-from matriarch.errors import Refused
+from matriarch.agent.volume.old_timeline_cleanup import OldTimelineCleanup
+from matriarch.common.errors import Refused
+from matriarch.decide.instance.disk_space import Space
 from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn, segment_start
-from matriarch.postgres.standbynames import NOBODY, render_names
+from matriarch.postgres.standby_names import NOBODY, render_names
 from matriarch.postgres.timeline import Switch, WalPosition, follows, history_file
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 

@@ -14,9 +14,9 @@ import asyncpg
 import pytest
 
 from matriarch.agent.postgres.facts import WalSender
-from matriarch.decide.lowered import SyncCommitOverride, warnings
-from matriarch.errors import Refused, Unavailable
-from matriarch.postgres.standbynames import NOBODY, render_names
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.decide.instance.sync_commit_overrides import SyncCommitOverride, warnings
+from matriarch.postgres.standby_names import NOBODY, render_names
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
 LOCAL = "127.0.0.1"  # from where the kernel lets connections to any loopback address come

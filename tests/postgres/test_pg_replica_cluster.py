@@ -8,11 +8,11 @@ from dataclasses import replace
 import asyncpg
 import pytest
 
-from matriarch.decide.lease import LeaseState
-from matriarch.decide.source import SourceStatus, verdict
-from matriarch.errors import Unavailable
+from matriarch.common.errors import Unavailable
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.replica_cluster.source import SourceStatus, verdict
 from matriarch.postgres.conninfo import Upstream
-from matriarch.postgres.outside import SOURCE_ROLE
+from matriarch.postgres.source_conninfo import SOURCE_ROLE
 from matriarch.postgres.timeline import WalPosition
 from tests.postgres.pgbox import Authority, Box, Member, eventually, streaming
 

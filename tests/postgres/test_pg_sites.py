@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from matriarch.agent import follow
-from matriarch.agent import sites as sites_of_agents
-from matriarch.decide import doctor
+from matriarch.agent.replica_cluster import role_changes as sites_of_agents
+from matriarch.agent.standby import follow
+from matriarch.decide.instance import replica_repair
 from tests.postgres.pgbox import Box, eventually
 from tests.postgres.pgsites import Site, two_sites
 from tests.postgres.test_pg_replica_cluster import mount
@@ -240,7 +240,7 @@ async def test_a_source_that_has_more_connections_now_is_followed_on(
     sites: tuple[Site, Site], box: Box, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Replay pauses at a standby that has less than its primary, and goes on after a restart alone."""
-    monkeypatch.setattr(doctor, "PAUSED_FOR", 3 * doctor.SECOND)
+    monkeypatch.setattr(replica_repair, "PAUSED_FOR", 3 * replica_repair.SECOND)
     home, two = sites
     three = await _third(two, box)
     await eventually(lambda: _streams_from(two, three), "the third follows the second", within=30)

@@ -16,13 +16,14 @@ import pytest
 
 from dev.host import PROJECT
 from dev.s3 import S3Server
-from matriarch.agent import archiving, sourcearchive
 from matriarch.agent.config import ArchiveSettings, ReplicaConfig
-from matriarch.backup import ownership
-from matriarch.backup.physical import backup
-from matriarch.backup.server import Server
-from matriarch.backup.store import Store, open_store
-from matriarch.backup.storespec import ClusterIdentity, StoreSpec
+from matriarch.agent.replica_cluster import source_archive
+from matriarch.agent.volume import archiving
+from matriarch.engines.postgresql.basebackup import backup
+from matriarch.engines.postgresql.server import Server
+from matriarch.repository import ownership
+from matriarch.repository.spec import ClusterIdentity, StoreSpec
+from matriarch.repository.stores.base import Store, open_store
 from tests.postgres.backup.bed import KEY, s3_spec
 from tests.postgres.backup.conftest import s3server, short_folder, tools
 from tests.postgres.pgbox import Box, Member, eventually
@@ -112,7 +113,7 @@ async def far_sites(box: Box, monkeypatch: pytest.MonkeyPatch, server: S3Server,
         return replace(made, key_folder=str(folder / "keys" / "home"), store=StoreSpec(s3=s3))
 
     monkeypatch.setattr(archiving, "config_for", here)
-    assert sourcearchive.config_for is real, "which has folders of its own"
+    assert source_archive.config_for is real, "which has folders of its own"
     async with two_sites(box, monkeypatch) as (home, away):
         s3 = bucket.s3
         assert s3 is not None

@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
-from matriarch.agent import stepdown
 from matriarch.agent.postgres import processes
-from matriarch.decide import member as decided
-from matriarch.errors import Refused, Unavailable
+from matriarch.agent.primary import demotion
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.decide.ha import member as decided
 from matriarch.postgres.timeline import WalPosition
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
@@ -87,17 +87,17 @@ async def test_a_primary_sees_whether_its_heir_replays(box: Box, monkeypatch: py
     holder: Any = SimpleNamespace(server=one.server)
     assert heir is not None
     await one.sql("CREATE TABLE t (i int)")
-    monkeypatch.setattr(stepdown, "REPLAY_WAIT", 30.0)
+    monkeypatch.setattr(demotion, "REPLAY_WAIT", 30.0)
     async with asyncio.timeout(5):  # and not only when the standby tells its status, every 10 s
-        await stepdown.await_replay(holder, heir)
-    monkeypatch.setattr(stepdown, "REPLAY_WAIT", 1.0)
+        await demotion.await_replay(holder, heir)
+    monkeypatch.setattr(demotion, "REPLAY_WAIT", 1.0)
     await eventually(lambda: _exists(two, "t"), "the table on the standby")
     reader = await two.connect()
     await reader.execute("BEGIN; SELECT count(*) FROM t")
     await one.sql("DROP TABLE t")
     with pytest.raises(Refused, match="orders-2 replays WAL late"):
-        await stepdown.await_replay(holder, heir)
-    waits = asyncio.create_task(stepdown.await_replay(holder, heir))
+        await demotion.await_replay(holder, heir)
+    waits = asyncio.create_task(demotion.await_replay(holder, heir))
     await asyncio.sleep(0.2)
     await reader.execute("COMMIT")
     await waits

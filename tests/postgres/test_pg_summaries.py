@@ -15,14 +15,15 @@ import aiohttp
 import pytest
 
 from dev.ports import free_port
-from matriarch.agent import api, summarizer
+from matriarch.agent import api
 from matriarch.agent.config import Environment
+from matriarch.agent.election.leases import Leases
 from matriarch.agent.instance import Instance
-from matriarch.agent.leases import Leases
-from matriarch.agent.memberfiles import MemberFiles
-from matriarch.agent.summarizer import quiet, set_aside
+from matriarch.agent.member_files import MemberFiles
 from matriarch.agent.tls import Tls
-from matriarch.errors import Unavailable
+from matriarch.agent.volume import summarizer
+from matriarch.agent.volume.summarizer import quiet, set_aside
+from matriarch.common.errors import Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from tests.postgres.pgbox import Box, Member, eventually
 

@@ -8,8 +8,8 @@ import subprocess
 import asyncpg
 import pytest
 
-from matriarch.postgres.preload import SYNC_WAIT
-from matriarch.postgres.standbynames import NOBODY, render_names
+from matriarch.postgres.config.preload import SYNC_WAIT
+from matriarch.postgres.standby_names import NOBODY, render_names
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
 pytestmark = pytest.mark.timeout(240)

@@ -13,12 +13,12 @@ from typing import Any
 
 import pytest
 
-from matriarch.agent.follow import Follower
 from matriarch.agent.instance import Instance
-from matriarch.decide.lease import LeaseState
-from matriarch.decide.member import Member as Name
-from matriarch.errors import Unavailable
-from matriarch.postgres.standbynames import render_names
+from matriarch.agent.standby.follow import Follower
+from matriarch.common.errors import Unavailable
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.member import Member as Name
+from matriarch.postgres.standby_names import render_names
 from matriarch.postgres.timeline import Switch, WalPosition
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 from tests.postgres.test_pg_fork import dies_in_the_middle_of_a_record

@@ -12,7 +12,7 @@ from bench.history import coordinator
 from bench.history.coordinator import Hunt
 from bench.history.scene import Place
 from bench.processes import Process
-from matriarch.decide.transitions import LoggedTransition, render
+from matriarch.decide.ha.transitions import LoggedTransition, render
 from model.replay import MARK
 
 LINE = LoggedTransition(

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from bench.history.lawful import replayed
-from matriarch.decide.transitions import LoggedTransition, render
+from matriarch.decide.ha.transitions import LoggedTransition, render
 from model.replay import MARK
 
 BEGAN = datetime(2026, 12, 1, 12, 0, 10, tzinfo=UTC)

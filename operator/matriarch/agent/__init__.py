@@ -1,1 +1,1 @@
-"""What runs inside a database pod: supervisor, heartbeat, agent."""
+"""The processes of a database Pod: the supervisor, the heartbeat and the agent."""

@@ -13,18 +13,19 @@ from typing import Any
 
 from aiohttp import web
 
-from matriarch.agent import ahead, candidate, upstream, voting
+from matriarch.agent.election import candidate, voting
+from matriarch.agent.election.takeover import take_over
 from matriarch.agent.instance import Instance
 from matriarch.agent.peers import PORT
+from matriarch.agent.primary import switchover_routing, upstream
+from matriarch.agent.primary.demotion import check_heir
 from matriarch.agent.probes import PORT as PROBES
 from matriarch.agent.probes import Probes
 from matriarch.agent.status import instance_status, is_counted, is_ready
-from matriarch.agent.stepdown import check_heir
-from matriarch.agent.summaries import SummarizerLag
-from matriarch.agent.takeover import take_over
 from matriarch.agent.tls import Tls, common_name
-from matriarch.decide.member import Member
-from matriarch.errors import MatriarchError, Refused, Unavailable
+from matriarch.agent.volume.summarizer_lag import SummarizerLag
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.decide.ha.member import Member
 from matriarch.kube.errors import Forbidden
 from matriarch.postgres.conninfo import slot_name
 from matriarch.postgres.lsn import format_lsn
@@ -139,7 +140,7 @@ class Api:
         return {"epoch": won.epoch}
 
     async def expect(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:
-        return await ahead.expect_clients(self._instance, int(body["epoch"]), ends=bool(body.get("ends")))
+        return await switchover_routing.expect_clients(self._instance, int(body["epoch"]), ends=bool(body.get("ends")))
 
     async def ping(self, _: web.Request, __: dict[str, Any]) -> dict[str, Any]:
         return {}

@@ -8,11 +8,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from matriarch.decide import promotion
-from matriarch.decide.voters import DesiredQuorum
-from matriarch.errors import Refused
+from matriarch.common.errors import Refused
+from matriarch.decide.ha.voters import DesiredQuorum
+from matriarch.decide.replica_cluster import promotion
 from matriarch.postgres.conninfo import Upstream
-from matriarch.postgres.outside import SOURCE_ROLE
+from matriarch.postgres.source_conninfo import SOURCE_ROLE
 
 CONFIG_KEY = "cluster.json"
 

@@ -14,25 +14,25 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any, Literal
 
-from matriarch.agent.beat import HeartbeatState, HeartbeatView, PeerView, Role
 from matriarch.agent.clock import boottime
 from matriarch.agent.config import ClusterConfig, Environment
-from matriarch.agent.heartbeat_client import HeartbeatClient
-from matriarch.agent.leases import Leases
-from matriarch.agent.memberfiles import MemberFiles
+from matriarch.agent.election.leases import Leases
+from matriarch.agent.heartbeat.client import HeartbeatClient
+from matriarch.agent.heartbeat.messages import HeartbeatState, HeartbeatView, PeerView, Role
+from matriarch.agent.member_files import MemberFiles
 from matriarch.agent.peers import Peers
 from matriarch.agent.postgres.facts import ServerStatus
 from matriarch.agent.postgres.server import Server
-from matriarch.agent.routing import Routing
-from matriarch.agent.supervisor_client import SupervisorClient
-from matriarch.decide.election import LeaderLiveness, Voter
-from matriarch.decide.frozen import BELIEVED_FOR
-from matriarch.decide.guard import Guard, gives_way, guard_of
-from matriarch.decide.lease import LeaseState, plain
-from matriarch.decide.member import Member
-from matriarch.decide.space import Space
-from matriarch.decide.transitions import Role as NotedRole
-from matriarch.errors import Unavailable
+from matriarch.agent.primary.routing import Routing
+from matriarch.agent.supervisor.client import SupervisorClient
+from matriarch.common.errors import Unavailable
+from matriarch.decide.ha.election import LeaderLiveness, Voter
+from matriarch.decide.ha.guard import Guard, gives_way, guard_of
+from matriarch.decide.ha.lease import LeaseState, plain
+from matriarch.decide.ha.member import Member
+from matriarch.decide.ha.transitions import Role as NotedRole
+from matriarch.decide.instance.disk_space import Space
+from matriarch.decide.instance.frozen import BELIEVED_FOR
 from matriarch.kube.client import Kube
 from matriarch.postgres.timeline import WalPosition
 
@@ -91,20 +91,24 @@ class Instance:
     follows_line: bool = False  # standby: since its start it was seen to follow a primary
     clients_expected_until: int = 0  # heir: clients are kept at the door (boot-time ns)
     holder_ends: int = 0  # heir: the epoch whose holder said that its Pod ends
-    ran_with: str | None = None  # PostgreSQL's settings, once it took connections with them (`ranwith.py`)
+    ran_with: str | None = (
+        None  # PostgreSQL's settings, once it took connections with them (`agent/volume/last_good_config.py`)
+    )
     summarizes: bool = True  # PostgreSQL's WAL summarizer may run
     applied: tuple[object, ...] | None = None  # what PostgreSQL's settings were last made from
     space: Space = field(default_factory=Space)  # the volume, as last seen
     read_only: bool = False  # the volume, after errors of the disk, and PostgreSQL does not run
     ends: list[tuple[int, bool]] = field(default_factory=list)  # when PostgreSQL ended unasked, and whether it led
     illness: dict[str, Any] | None = None  # what the replica doctor says, for the status
-    starved_since: datetime | None = None  # standby: it gets no WAL although the holder serves (`decide/starved.py`)
+    starved_since: datetime | None = (
+        None  # standby: it gets no WAL although the holder serves (`decide/instance/replication_stall.py`)
+    )
     kept_data: tuple[str, ...] = ()  # uids of the Restores whose replaced data is still on this volume
     archive: dict[str, Any] | None = None  # what the archiver said last, for the status; None: nothing is archived
     permits: dict[str, int] = field(default_factory=dict)  # holder: who may be cloned anew now, until when
     armed: bool = False  # the heartbeat moves the deadline
     guarded: bool = False  # and the supervisor ends everything past it
-    outdated: str = ""  # holder: why it must not lead on the data here (`decide/outdated.py`)
+    outdated: str = ""  # holder: why it must not lead on the data here (`decide/ha/stale_volume.py`)
     mute: bool = False  # a fence that could not be carried out: no beats, so that the voters elect
     warnings: dict[str, str] = field(default_factory=dict)
     stuck: str = ""  # holder: why nothing is committed, where another primary would not help or cannot be elected
@@ -112,7 +116,7 @@ class Instance:
     lowered: tuple[str, ...] = ()  # holder: whose commits do not wait for replicas, for the status
     advice: tuple[str, ...] = ()  # holder: what was made and may not be meant, for the status
     ageing: tuple[str, ...] = ()  # holder: databases that want a vacuum or new indexes, for the status
-    frozen_since: int = 0  # standby: PostgreSQL takes no connections (`decide/frozen.py`; boot-time ns)
+    frozen_since: int = 0  # standby: PostgreSQL takes no connections (`decide/instance/frozen.py`; boot-time ns)
     frozen: dict[str, int] = field(default_factory=dict)  # holder: replicas that said so of themselves, and when
     following: tuple[Member, str] | None = None  # the holder, and the address that its WAL is streamed from
     relayed: dict[str, int] = field(default_factory=dict)  # holder: cascading replicas, and the LSN that each has

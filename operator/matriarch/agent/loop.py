@@ -7,25 +7,26 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Callable
 
-from matriarch.agent import ranwith, stepdown
-from matriarch.agent.ahead import door_of_standby
 from matriarch.agent.clock import SECOND, boottime
-from matriarch.agent.follow import Follower
+from matriarch.agent.election.leases import new_nonce
+from matriarch.agent.election.transitions import note
+from matriarch.agent.election.voting import keep_promise
 from matriarch.agent.instance import Instance
-from matriarch.agent.leases import new_nonce
-from matriarch.agent.rhythm import TURN, until_turn
+from matriarch.agent.primary import demotion
+from matriarch.agent.primary.promotion import START_WAIT, Holder
+from matriarch.agent.primary.switchover_routing import door_of_standby
+from matriarch.agent.replica_cluster.role_changes import take_place
+from matriarch.agent.replica_cluster.source_archive import SourceArchive
+from matriarch.agent.replica_cluster.source_follower import SourceFollower
 from matriarch.agent.settings import apply_anew
-from matriarch.agent.sites import take_place
-from matriarch.agent.source import SourceFollower
-from matriarch.agent.sourcearchive import SourceArchive
-from matriarch.agent.stepup import START_WAIT, Holder
-from matriarch.agent.transitions import note
-from matriarch.agent.voting import keep_promise
-from matriarch.decide import leasechanges, outdated, role
-from matriarch.decide.member import Member
-from matriarch.errors import Corrupt, MatriarchError
+from matriarch.agent.standby.follow import Follower
+from matriarch.agent.ticks import TURN, until_turn
+from matriarch.agent.volume import last_good_config
+from matriarch.common.errors import Corrupt, MatriarchError
+from matriarch.decide.ha import lease_changes, role, stale_volume
+from matriarch.decide.ha.member import Member
 from matriarch.postgres.controldata import ControlData
-from matriarch.postgres.standbynames import NOBODY
+from matriarch.postgres.standby_names import NOBODY
 
 log = logging.getLogger(__name__)
 
@@ -96,11 +97,11 @@ class Loop:
         if not instance.is_holder:
             self.holder.won = None
         if instance.server_role != "stopped" and instance.server.postmaster() is None:
-            await stepdown.postgres_ended(instance, None)
+            await demotion.postgres_ended(instance, None)
             return 0.0
         facts = await self._facts()
         if instance.server_role in ("primary", "standby"):
-            ranwith.note(instance)
+            last_good_config.note(instance)
         step = role.next_step(facts)
         if (said := f"{step.kind} {step.why}") != self._last:
             self._last = said
@@ -180,14 +181,14 @@ class Loop:
         instance, lease = self._instance, self._instance.lease
         found, role_now = "", instance.server_role
         rests = role_now in ("stopped", "standby") and data in ("primary", "standby")
-        if lease is not None and instance.is_holder and outdated.matters(lease) and rests:
+        if lease is not None and instance.is_holder and stale_volume.matters(lease) and rests:
             control = self._control if role_now == "stopped" else await instance.server.control_data()
             assert control is not None
             timeline = max(control.timeline, control.minimum_recovery_timeline)
             # WAL before the last checkpoint may be gone in order.
             past = lease.wal is None or lease.wal.lsn <= control.checkpoint
             reaches = past or (lease.wal is not None and await instance.server.reaches(lease.wal.lsn))
-            found = outdated.why(outdated.VolumeFacts(lease, timeline, reaches))
+            found = stale_volume.why(stale_volume.VolumeFacts(lease, timeline, reaches))
         if found != instance.outdated:
             instance.outdated = found
             log.warning("%s", found or "the volume's age does not matter any more")
@@ -237,7 +238,7 @@ class Loop:
         heard = [instance.promised, instance.promise_heard]
         async with instance.control:
             state = await instance.leases.change(
-                lambda s: leasechanges.bootstrapped(s, me, identifier, new_nonce(), line, heard)
+                lambda s: lease_changes.bootstrapped(s, me, identifier, new_nonce(), line, heard)
             )
             if state.epoch > 1:
                 await keep_promise(instance, state.epoch)
@@ -252,7 +253,7 @@ class Loop:
                 await instance.routing.write(instance.lease.epoch, {"rw": [], "ro": [], "r": []}, timeout=1.0)
         async with instance.control:
             with instance.wanted_stop():
-                await stepdown.stop(instance, "a Restore replaces the data", timeout=HALT_WAIT)
+                await demotion.stop(instance, "a Restore replaces the data", timeout=HALT_WAIT)
         self.holder.leadership = None
         return 0.0
 

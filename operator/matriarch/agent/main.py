@@ -11,40 +11,43 @@ import sys
 from asyncio import sslproto
 from collections.abc import Coroutine
 
-from matriarch.agent import candidate, departure, sites, stepdown, unheard
 from matriarch.agent.api import Api
-from matriarch.agent.archiving import ArchiverProcess
-from matriarch.agent.canary import Canary
 from matriarch.agent.clock import SECOND, boottime
-from matriarch.agent.clockjump import watch_clock
 from matriarch.agent.config import ClusterConfig, Environment
+from matriarch.agent.election import candidate
+from matriarch.agent.election.leases import Leases
+from matriarch.agent.election.renewals import keep_renewing
+from matriarch.agent.election.transitions import note, note_lease
 from matriarch.agent.events import EventReporter
-from matriarch.agent.formerwal import OldTimelineCleanup
-from matriarch.agent.heartbeat_client import HeartbeatClient
+from matriarch.agent.heartbeat import heartbeat_loss
+from matriarch.agent.heartbeat.client import HeartbeatClient
+from matriarch.agent.heartbeat.clock_jump import watch_clock
+from matriarch.agent.heartbeat.failure_detector import MISSED
 from matriarch.agent.instance import Instance
-from matriarch.agent.leases import Leases
 from matriarch.agent.loop import Loop
-from matriarch.agent.memberfiles import MemberFiles
+from matriarch.agent.member_files import MemberFiles
 from matriarch.agent.peers import Peers
 from matriarch.agent.postgres import files as postgres_files
 from matriarch.agent.postgres.facts import Identity, Paths
 from matriarch.agent.postgres.server import Server
-from matriarch.agent.pulse import MISSED
-from matriarch.agent.renewals import keep_renewing
-from matriarch.agent.replaced import ReplacedData
-from matriarch.agent.reserve import Ballast
-from matriarch.agent.rhythm import TURN, rest
-from matriarch.agent.routing import Routing
-from matriarch.agent.space import DiskSpaceMonitor
-from matriarch.agent.summarizer import Summarizer
-from matriarch.agent.supervisor_client import ProcessExit, SupervisorClient, TerminationRequested
+from matriarch.agent.primary import demotion, shutdown
+from matriarch.agent.primary.canary import Canary
+from matriarch.agent.primary.routing import Routing
+from matriarch.agent.replica_cluster import role_changes
+from matriarch.agent.supervisor.client import ProcessExit, SupervisorClient, TerminationRequested
+from matriarch.agent.ticks import TURN, rest
 from matriarch.agent.tls import Tls
-from matriarch.agent.transitions import note, note_lease
+from matriarch.agent.volume.archiving import ArchiverProcess
+from matriarch.agent.volume.ballast import Ballast
+from matriarch.agent.volume.disk_space import DiskSpaceMonitor
+from matriarch.agent.volume.old_timeline_cleanup import OldTimelineCleanup
+from matriarch.agent.volume.replaced_data import ReplacedData
+from matriarch.agent.volume.summarizer import Summarizer
 from matriarch.agent.watches import read_lease_sometimes, restarting, watch_config, watch_lease, watch_slices
-from matriarch.decide import leasetext
-from matriarch.decide.lease import LeaseState
-from matriarch.decide.member import Member
-from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.decide.ha import lease_codec
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.member import Member
 from matriarch.kube.client import Kube
 
 log = logging.getLogger("matriarch.agent")
@@ -108,7 +111,7 @@ class Agent:
             "guard": self._guard,
             "canary": lambda: Canary(instance).watch(),
             "certificates": self._certificates,
-            "designated primary": lambda: sites.keep_designated(instance),
+            "designated primary": lambda: role_changes.keep_designated(instance),
             "archive of the source": self.loop.source_archive.keep,
             "archive": archiving.keep,
             "room of the volume": DiskSpaceMonitor(instance, Ballast(), EventReporter(instance)).keep,
@@ -124,10 +127,10 @@ class Agent:
             loop.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await loop
-            others = departure.heirs(instance)  # now: of the successor's Lease this instance is no holder
+            others = shutdown.heirs(instance)  # now: of the successor's Lease this instance is no holder
             with contextlib.suppress(MatriarchError):
-                await departure.step_down(instance)
-            await departure.see_clients_off(instance, others)
+                await shutdown.step_down(instance)
+            await shutdown.see_clients_off(instance, others)
             for task in (*tasks, *self.work):
                 task.cancel()
             await archiving.close()
@@ -145,7 +148,7 @@ class Agent:
                     return
                 case ProcessExit() if self.instance.server.postmaster() is None:
                     try:
-                        await stepdown.postgres_ended(self.instance, event.status)
+                        await demotion.postgres_ended(self.instance, event.status)
                     except MatriarchError as e:
                         log.error("after PostgreSQL's end: %s", e)
                         self.instance.reason = str(e)
@@ -164,7 +167,7 @@ class Agent:
             if lease is not None and not instance.is_holder and runs and lease.epoch:
                 log.warning("%s holds epoch %d: this instance is deposed", lease.holder, lease.epoch)
                 with contextlib.suppress(MatriarchError):
-                    await stepdown.depose(instance)
+                    await demotion.depose(instance)
             await instance.sync_beats()
             instance.nudge()
 
@@ -186,8 +189,8 @@ class Agent:
                 continue
             pause = 0.0
             try:
-                if await unheard.only_beats_are_lost(instance):
-                    instance.warnings["heartbeats"] = unheard.message(instance)
+                if await heartbeat_loss.only_beats_are_lost(instance):
+                    instance.warnings["heartbeats"] = heartbeat_loss.message(instance)
                     raise candidate.ElectionDeferred(instance.warnings["heartbeats"], 1.0)
                 won = await candidate.run_election(instance)
                 if won is not None:
@@ -224,7 +227,7 @@ class Agent:
         try:
             lease = self.instance.lease
             follows = lease is not None and lease.mode == "follow"
-            await (sites.hand_on if follows else stepdown.switchover)(self.instance, heir)
+            await (role_changes.hand_on if follows else demotion.switchover)(self.instance, heir)
         except MatriarchError as e:
             log.warning("switchover to %s: %s", heir.instance, e)
 
@@ -234,14 +237,14 @@ class Agent:
         if instance.server_role == "primary":  # most of the last checkpoint's work, while clients still get in
             instance.restarts = True
             with contextlib.suppress(MatriarchError):
-                await instance.server.checkpoint(timeout=stepdown.CHECKPOINT_WAIT)
+                await instance.server.checkpoint(timeout=demotion.CHECKPOINT_WAIT)
             instance.restarts = False
         instance.busy = "restarting"
         stopping = contextlib.ExitStack()
         try:
             async with instance.control:
                 stopping.enter_context(instance.wanted_stop())
-                await stepdown.stop(instance, "restarting", timeout=60.0)
+                await demotion.stop(instance, "restarting", timeout=60.0)
         except MatriarchError as e:
             log.warning("restart: %s", e)
         finally:
@@ -261,7 +264,7 @@ async def connect(env: Environment) -> tuple[Instance, Tls]:
     tls = Tls()
 
     def keep(state: LeaseState) -> None:
-        files.keep_lease({"state": leasetext.encode(state)})
+        files.keep_lease({"state": lease_codec.encode(state)})
 
     leases = Leases(kube, env.cluster, env.namespace, env.labels, keep=keep)
     addresses: dict[str, str] = {}
@@ -310,7 +313,7 @@ def _recall(instance: Instance) -> None:
     kept = instance.files.lease()
     if kept is not None:
         with contextlib.suppress(ValueError, KeyError):
-            state: LeaseState = leasetext.decode(kept["state"])
+            state: LeaseState = lease_codec.decode(kept["state"])
             instance.leases.state = state
     config = instance.files.config()
     if config is not None:

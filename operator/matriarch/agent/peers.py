@@ -9,7 +9,7 @@ from typing import Any
 import aiohttp
 
 from matriarch.agent.tls import Tls
-from matriarch.errors import Refused, Unavailable
+from matriarch.common.errors import Refused, Unavailable
 
 PORT = 7443
 

@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import get_args
 
 from matriarch.agent.instance import Instance
-from matriarch.decide.logical import waited_for
-from matriarch.errors import Unavailable
+from matriarch.common.errors import Unavailable
+from matriarch.decide.ha.logical_slots import waited_for
+from matriarch.postgres.config.preload import DOOR, SYNC_WAIT, Door, split_by_presence
+from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import slot_name
-from matriarch.postgres.preload import DOOR, SYNC_WAIT, Door, split_by_presence
-from matriarch.postgres.settings import ServerSettings
 
 log = logging.getLogger(__name__)
 

@@ -6,9 +6,9 @@ from typing import Any
 
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import WalSender
-from matriarch.decide.leasetext import encode
-from matriarch.decide.member import Member
-from matriarch.errors import MatriarchError
+from matriarch.common.errors import MatriarchError
+from matriarch.decide.ha.lease_codec import encode
+from matriarch.decide.ha.member import Member
 from matriarch.postgres.conninfo import STREAM_ROLE
 from matriarch.postgres.lsn import format_lsn
 

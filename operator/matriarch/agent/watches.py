@@ -7,12 +7,12 @@ import logging
 from collections.abc import Callable
 from functools import partial
 
-from matriarch.agent import configread
+from matriarch.agent import config_reader
 from matriarch.agent.clock import SECOND, boottime
+from matriarch.agent.election.leases import LeaseChanged
 from matriarch.agent.instance import Instance
-from matriarch.agent.leases import LeaseChanged
-from matriarch.agent.rhythm import next_turn
-from matriarch.errors import MatriarchError
+from matriarch.agent.ticks import next_turn
+from matriarch.common.errors import MatriarchError
 
 log = logging.getLogger(__name__)
 
@@ -37,7 +37,7 @@ async def watch_config(instance: Instance) -> None:
     env = instance.env
     async for kind, obj in instance.kube.watch("ConfigMap", env.namespace, name=f"{env.cluster}-config"):
         if kind != "DELETED":
-            configread.take(instance, obj)
+            config_reader.take(instance, obj)
 
 
 async def watch_slices(instance: Instance) -> None:

@@ -1,1 +1,1 @@
-"""The custom resources as pydantic models, one file a kind, and the generator of their CRDs."""
+"""The custom resources as pydantic models. `dev.generate` builds the CRDs from them."""

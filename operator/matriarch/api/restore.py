@@ -11,8 +11,10 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
-from matriarch.api.database_cluster import Annotations, Bootstrap, ParameterValue, Resources, Scheduling, SecretName
-from matriarch.api.max_rate import MAX_RATE
+from matriarch.api.backup.options import MAX_RATE
+from matriarch.api.backup.stores import ONE_KIND, BackupSettings, EncryptionKeyRef, GcsStore, LocalStore, S3Store
+from matriarch.api.cluster.rules import PARAMETERS, not_backup, not_pooler
+from matriarch.api.cluster.spec import Annotations, Bootstrap, ParameterValue, Resources, Scheduling, SecretName
 from matriarch.api.model import (
     LIST_ATOMIC,
     ClusterName,
@@ -28,9 +30,7 @@ from matriarch.api.model import (
     list_map,
 )
 from matriarch.api.quantities import SIZE
-from matriarch.api.rules import PARAMETERS, not_backup, not_pooler
 from matriarch.api.status import AGE, MESSAGE, Failure, OneShot, Progress, Status, Step
-from matriarch.api.stores import ONE_KIND, BackupSettings, EncryptionKeyRef, GcsStore, LocalStore, S3Store
 
 
 class BackupRef(Model):

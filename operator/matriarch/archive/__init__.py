@@ -1,1 +1,1 @@
-"""The continuous WAL archive: a process beside the agent that stores what PostgreSQL has finished writing."""
+"""`python -m` entry points under their released names. Pods may run images of another release."""

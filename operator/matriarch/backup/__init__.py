@@ -1,1 +1,1 @@
-"""The backup engine: format, catalogue, sources, stores, pipeline, restore."""
+"""`python -m` entry points under their released names. Pods may run images of another release."""

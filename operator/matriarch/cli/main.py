@@ -11,11 +11,11 @@ from typing import Annotated
 import typer
 
 from matriarch import __version__
-from matriarch.cli import backing, importing, restoring
-from matriarch.cli.keys import keys_app
+from matriarch.cli.commands import backup, import_settings, restore
+from matriarch.cli.commands.keys import keys_app
 from matriarch.cli.options import Json, Namespace, wants_json
 from matriarch.cli.terminal import fail, usage
-from matriarch.errors import MatriarchError
+from matriarch.common.errors import MatriarchError
 
 app = typer.Typer(
     name="matriarch",
@@ -29,15 +29,15 @@ app = typer.Typer(
 
 app.add_typer(keys_app, name="keys")
 for _command in (
-    backing.backup,
-    backing.backups,
-    backing.verify,
-    backing.delete_backup,
-    backing.expire,
-    restoring.restore,
-    restoring.drill,
-    restoring.wal,
-    importing.import_settings,
+    backup.backup,
+    backup.backups,
+    backup.verify,
+    backup.delete_backup,
+    backup.expire,
+    restore.restore,
+    restore.drill,
+    restore.wal,
+    import_settings.import_settings,
 ):
     app.command()(_command)
 
@@ -47,7 +47,7 @@ def status(
     name: Annotated[str, typer.Argument(help="a DatabaseCluster")], namespace: Namespace = None, output: Json = "text"
 ) -> None:
     """Is it well, who leads, when was it backed up. Exit code 0 well, 1 not."""
-    from matriarch.cli import cluster
+    from matriarch.cli.kubernetes import cluster
 
     cluster.status(name, namespace, as_json=wants_json(output))
 
@@ -59,7 +59,7 @@ def list_(
     output: Json = "text",
 ) -> None:
     """All clusters of a namespace, or of all."""
-    from matriarch.cli import cluster
+    from matriarch.cli.kubernetes import cluster
 
     cluster.list_clusters(namespace, all_namespaces=all_namespaces, as_json=wants_json(output))
 
@@ -76,11 +76,11 @@ def promote(
 ) -> None:
     """Make this instance the primary, by a switchover that loses nothing. Exit code 1: it was refused or given up."""
     if force:
-        from matriarch.cli import force as forced
+        from matriarch.cli.commands import force_promote as forced
 
         forced.promote(name, instance, namespace, yes=yes)
         return
-    from matriarch.cli import switchover as switching
+    from matriarch.cli.commands import switchover as switching
 
     switching.switchover(name, instance, namespace)
 
@@ -88,7 +88,7 @@ def promote(
 @app.command()
 def switchover(name: Annotated[str, typer.Argument(help="a DatabaseCluster")], namespace: Namespace = None) -> None:
     """Make the best replica the primary. Exit code 1: it was refused or given up."""
-    from matriarch.cli import switchover as switching
+    from matriarch.cli.commands import switchover as switching
 
     switching.switchover(name, None, namespace)
 
@@ -96,9 +96,9 @@ def switchover(name: Annotated[str, typer.Argument(help="a DatabaseCluster")], n
 @app.command()
 def restart(name: Annotated[str, typer.Argument(help="a DatabaseCluster")], namespace: Namespace = None) -> None:
     """Replace every instance's Pod, one after the other, the primary last by a switchover. Does not wait."""
-    from matriarch.cli import restarting
+    from matriarch.cli.kubernetes import cluster as kubernetes_cluster
 
-    restarting.restart(name, namespace)
+    kubernetes_cluster.restart(name, namespace)
 
 
 @app.command()

@@ -20,7 +20,7 @@ from typing import Any, NoReturn, TypeVar
 
 import typer
 
-from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 
 T = TypeVar("T")
 

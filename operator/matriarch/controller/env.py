@@ -5,13 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from matriarch.controller.agents import AgentClient
-from matriarch.controller.places import WorkerSlots
+from matriarch.controller.agent_client import AgentClient
+from matriarch.controller.cluster.mutated_objects import MutatedObjects
+from matriarch.controller.cluster.upgrades import ImageCanary, Upgrades
+from matriarch.controller.concurrency import WorkerSlots
 from matriarch.controller.queue import Key, WorkQueue
-from matriarch.controller.rewritten import MutatedObjects
 from matriarch.controller.settings import Settings
-from matriarch.controller.trials import ImageCanary
-from matriarch.controller.upgrades import Upgrades
 from matriarch.kube.client import Kube
 from matriarch.kube.events import Recorder
 

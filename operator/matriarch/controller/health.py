@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from aiohttp import web
 
-from matriarch.controller.metrics import FORMAT, METRICS
+from matriarch.controller.metrics.registry import FORMAT, METRICS
 from matriarch.controller.queue import WorkQueue
 from matriarch.controller.reconcile import DEADLINE
 

@@ -15,26 +15,26 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-import matriarch.controller.backup_reconcile
-import matriarch.controller.databasecluster
-import matriarch.controller.elect
-import matriarch.controller.restore_reconcile
-import matriarch.controller.schedule_reconcile  # noqa: F401 - these register the reconcilers
+import matriarch.controller.backup.reconcile
+import matriarch.controller.cluster.election_trigger
+import matriarch.controller.cluster.reconcile
+import matriarch.controller.restore.reconcile
+import matriarch.controller.schedule.reconcile  # noqa: F401 - these register the reconcilers
+from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.logs import configure_logging
 from matriarch.controller import settings as operator_settings
-from matriarch.controller.agents import AgentClient
+from matriarch.controller.agent_client import AgentClient
 from matriarch.controller.env import MANAGER, Env
-from matriarch.controller.feed import EventHandlers, LeaseWatchState
+from matriarch.controller.event_handlers import EventHandlers, LeaseWatchState
 from matriarch.controller.health import Health
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.reconcile import RECONCILERS, resync, work
 from matriarch.controller.settings import Settings
 from matriarch.controller.watching import watch
-from matriarch.errors import MatriarchError, Refused
 from matriarch.kube.client import Kube
 from matriarch.kube.events import Recorder
 from matriarch.kube.kinds import KINDS
 from matriarch.kube.lease import Leadership
-from matriarch.logs import configure_logging
 
 LOCK = "matriarch-controller"
 LOCK_SECONDS = 12.0  # how long a controller that died is waited for; one that hangs starts again after two thirds

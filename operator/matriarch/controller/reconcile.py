@@ -13,11 +13,12 @@ import logging
 import random
 from collections.abc import Awaitable, Callable
 
-from matriarch.controller import application, backup_around
+from matriarch.common.errors import Unavailable
+from matriarch.controller.backup import context as backup_context
 from matriarch.controller.env import Env
-from matriarch.controller.metrics import METRICS
+from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
-from matriarch.errors import Unavailable
+from matriarch.controller.restore import application
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, Conflict
 from matriarch.kube.kinds import KINDS
@@ -112,6 +113,6 @@ def _place(obj: Object) -> Object:
 
 def _open_place(backup: Object) -> Object | None:
     """Nothing changes one that is over any more, and each would have all of its cluster looked at."""
-    if backup_around.over(backup) and not backup["metadata"].get("deletionTimestamp"):
+    if backup_context.over(backup) and not backup["metadata"].get("deletionTimestamp"):
         return None
     return _place(backup)

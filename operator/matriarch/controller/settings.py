@@ -8,7 +8,7 @@ import socket
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from matriarch.errors import Refused
+from matriarch.common.errors import Refused
 
 _UPDATES_AT_ONCE = 5
 
@@ -25,8 +25,9 @@ class Settings:
     """Where the operator itself runs."""
     pod_name: str = field(default_factory=socket.gethostname)
     workers: int = 8
-    """How many objects are reconciled at once, without those that wait for a silent agent (`places.py`). Each run is
-    mostly waiting for the API server."""
+    """How many objects are reconciled at once, without those that wait for a silent agent (`concurrency.py`). Each run
+    is mostly waiting for the API server.
+    """
     resync: float = 300.0
     """Seconds after which every resource is looked at again even if nothing happened."""
     updates_at_once: int = _UPDATES_AT_ONCE

@@ -14,10 +14,10 @@ from dataclasses import fields
 
 import kopf
 
+from matriarch.common.errors import Unavailable
 from matriarch.controller.env import Env
-from matriarch.controller.feed import EventHandlers
+from matriarch.controller.event_handlers import EventHandlers
 from matriarch.controller.settings import Settings
-from matriarch.errors import Unavailable
 from matriarch.kube.config import lenient
 from matriarch.kube.errors import ApiError
 from matriarch.kube.kinds import GROUP, KINDS, VERSION

@@ -12,10 +12,17 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal
 
-from matriarch.decide import doomed
-from matriarch.decide.assessment import fine, not_committing, poolers_short, room, without_stream, writes_stopped
-from matriarch.decide.facts import ClusterSnapshot
-from matriarch.decide.lease import UNKNOWN, LeaseState
+from matriarch.decide.cluster import terminating_pvcs
+from matriarch.decide.cluster.assessment import (
+    fine,
+    not_committing,
+    poolers_short,
+    room,
+    without_stream,
+    writes_stopped,
+)
+from matriarch.decide.cluster.facts import ClusterSnapshot
+from matriarch.decide.ha.lease import UNKNOWN, LeaseState
 from matriarch.decide.verdict import Readiness, Verdict
 
 LOSS_SEEN = "matriarch.dev/loss-seen"
@@ -48,7 +55,7 @@ def of_cluster(facts: ClusterSnapshot, verdict: Verdict, now: datetime) -> list[
     """All conditions of a DatabaseCluster but those of other writers (BackupHealthy)."""
     found = standing(verdict)
     if facts.follows:
-        pass  # `decide/replica_cluster.py` says it
+        pass  # `decide/replica_cluster/status.py` says it
     elif facts.serving and (full := writes_stopped(facts)) is not None:
         told = verdict if verdict.reason in ("VolumeFull", "VolumeGrowing") else full
         found.append(Condition("Available", "False", told.reason, told.message))
@@ -127,7 +134,7 @@ def _kept(facts: ClusterSnapshot) -> Condition | None:
     where = ", ".join(f"{name}: that of before Restore {uid}" for name, uid in kept)
     uids = ",".join(dict.fromkeys(uid for _, uid in kept))
     message = (
-        f"Replaced data is kept and takes room ({where}). Annotate the cluster with {doomed.FORGET_REPLACED}={uids} "
+        f"Replaced data is kept and takes room ({where}). Annotate the cluster with {terminating_pvcs.FORGET_REPLACED}={uids} "
         "when nobody needs it any more."
     )
     return Condition("ReplacedDataKept", "True", "NotConfirmed", message[:1024])

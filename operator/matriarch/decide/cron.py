@@ -1,7 +1,7 @@
 """Decide when work on a cron schedule is due. Backups and drills both use this planner.
 
 After downtime only the newest missed run is made up for, and only while it is recent enough. Pure:
-`controller/schedule_cron.py` parses the cron line.
+`controller/schedule/cron.py` parses the cron line.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Restore drills: a backup is brought back into a throwaway instance, replayed, checked, timed and thrown away."""
+"""`python -m` entry points under their released names. Pods may run images of another release."""

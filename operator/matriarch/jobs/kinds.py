@@ -10,9 +10,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from matriarch.backup.drillspec import DrillTask
-from matriarch.backup.jobspec import BackupTask, MaintenanceTask, RecoverTask, RestoreTask, Task, VerifyTask
-from matriarch.backup.storespec import Retention
+from matriarch.jobs.drill_spec import DrillTask
+from matriarch.jobs.spec import BackupTask, MaintenanceTask, RecoverTask, RestoreTask, Task, VerifyTask
+from matriarch.repository.spec import Retention
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,7 +51,7 @@ KINDS = (
     JobKind(
         task="backup",
         payload=BackupTask,
-        handler="matriarch.backup.job_handlers:run_backup",
+        handler="matriarch.engines.postgresql.job_handlers:run_backup",
         entry_point="matriarch.backup.job",
         label="backup",
         certificate="backup",
@@ -61,7 +61,7 @@ KINDS = (
         task="verify",
         payload=VerifyTask,
         matches=lambda task: task.moment is not None,
-        handler="matriarch.recovery.job_handlers:check_recovery",
+        handler="matriarch.engines.postgresql.recovery.job_handlers:check_recovery",
         entry_point="matriarch.recovery.job",
         label="verify",
         reports_progress=True,
@@ -69,7 +69,7 @@ KINDS = (
     JobKind(
         task="verify",
         payload=VerifyTask,
-        handler="matriarch.backup.job_handlers:verify_backup",
+        handler="matriarch.engines.postgresql.job_handlers:verify_backup",
         entry_point="matriarch.backup.job",
         label="verify",
         reports_progress=True,
@@ -77,7 +77,7 @@ KINDS = (
     JobKind(
         task="restore",
         payload=RestoreTask,
-        handler="matriarch.backup.job_handlers:run_restore",
+        handler="matriarch.engines.postgresql.job_handlers:run_restore",
         entry_point="matriarch.backup.job",
         label="restore",
         certificate="superuser",
@@ -87,7 +87,7 @@ KINDS = (
     JobKind(
         task="recover",
         payload=RecoverTask,
-        handler="matriarch.recovery.job_handlers:run_recovery",
+        handler="matriarch.engines.postgresql.recovery.job_handlers:run_recovery",
         entry_point="matriarch.recovery.job",
         label="restore",
         memory="1Gi",  # the engine's 256 MiB, four WAL segments in the archive reader, and PostgreSQL's replay
@@ -96,7 +96,7 @@ KINDS = (
     JobKind(
         task="retain",
         payload=Retention,
-        handler="matriarch.backup.job_handlers:apply_retention",
+        handler="matriarch.engines.postgresql.job_handlers:apply_retention",
         entry_point="matriarch.backup.job",
         label="retain",
         store="delete",
@@ -104,14 +104,14 @@ KINDS = (
     JobKind(
         task="drill",
         payload=DrillTask,
-        handler="matriarch.drill.job_handlers:run_drill",
+        handler="matriarch.engines.postgresql.drill.job_handlers:run_drill",
         entry_point="matriarch.drill.job",
         label="drill",
     ),
     JobKind(
         task="tend",
         payload=MaintenanceTask,
-        handler="matriarch.archive.maintenance:run_maintenance",
+        handler="matriarch.engines.postgresql.wal_archive.maintenance:run_maintenance",
         entry_point="matriarch.archive.tend",
         label="tend",
         store="delete",

@@ -14,11 +14,12 @@ import sys
 from pathlib import Path
 from typing import NoReturn
 
-from matriarch.backup import jobresult, jobspec
-from matriarch.backup.jobresult import Result, exit_code
-from matriarch.backup.jobspec import JobSpec
-from matriarch.backup.reasons import Reason
+from matriarch.common.reasons import Reason
+from matriarch.jobs import result as jobresult
+from matriarch.jobs import spec as jobspec
+from matriarch.jobs.result import Result, exit_code
 from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import JobSpec
 
 TO_END = 50  # seconds from SIGTERM to the result, whatever hangs: a Job's Pod is killed after 60
 

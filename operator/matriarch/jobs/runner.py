@@ -19,20 +19,20 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from matriarch.backup import jobspec
-from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import JobSpec
-from matriarch.backup.keys import Kek
-from matriarch.backup.names import timestamp
-from matriarch.backup.ownership import only_cluster
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.reasons import Reason
-from matriarch.backup.said import safe_error_text
-from matriarch.backup.stop import StopFlag
-from matriarch.backup.store import Store, open_store
-from matriarch.backup.throttle import Throttle
-from matriarch.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.error_text import safe_error_text
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.common.throttle import Throttle
+from matriarch.jobs import spec as jobspec
 from matriarch.jobs.kinds import kind_of
+from matriarch.jobs.result import Result
+from matriarch.jobs.spec import JobSpec
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.names import timestamp
+from matriarch.repository.ownership import only_cluster
+from matriarch.repository.stores.base import Store, open_store
 
 log = logging.getLogger(__name__)
 

@@ -16,7 +16,7 @@ from typing import Any
 
 import aiohttp
 
-from matriarch.errors import Unavailable
+from matriarch.common.errors import Unavailable
 from matriarch.kube.config import Connection, connection
 from matriarch.kube.errors import ApiError, Gone, NotFound, WebhookUnavailable, from_answer
 from matriarch.kube.kinds import Kind, kind_named

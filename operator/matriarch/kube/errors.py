@@ -7,9 +7,9 @@ ApiError (a MatriarchError: the server understood the request and said no)
 ├── Invalid     400, 422: the object itself is wrong
 └── Gone        410: the resource version is too old (only watches and paged lists see it)
 
-Everything after which the outcome is unknown (no connection, time-out, 429, 5xx) is `matriarch.errors.Unavailable`;
-Initializing is one that a list without a selection does not meet. WebhookAway is both: nothing was written, and it is
-nobody's fault who asked.
+Everything after which the outcome is unknown (no connection, time-out, 429, 5xx) is
+`matriarch.common.errors.Unavailable`; Initializing is one that a list without a selection does not meet. WebhookAway is
+both: nothing was written, and it is nobody's fault who asked.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from matriarch.errors import MatriarchError, Unavailable
+from matriarch.common.errors import MatriarchError, Unavailable
 
 __all__ = [
     "ApiError",

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Literal
 
-from matriarch.errors import Unavailable
+from matriarch.common.errors import Unavailable
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import ApiError, Conflict, NotFound
 

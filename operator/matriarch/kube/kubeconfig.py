@@ -26,7 +26,7 @@ from kubernetes.config import ConfigException
 from kubernetes.config.exec_provider import ExecProvider
 from kubernetes.config.kube_config import ConfigNode, KubeConfigLoader, KubeConfigMerger
 
-from matriarch.errors import Refused, Unavailable
+from matriarch.common.errors import Refused, Unavailable
 
 _PLUGIN_TIMEOUT = 30.0  # seconds
 _INTERACTIVE_PLUGIN_TIMEOUT = 300.0  # on a terminal, the user may have to log in with a browser

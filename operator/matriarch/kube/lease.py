@@ -21,7 +21,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 
-from matriarch.errors import Unavailable
+from matriarch.common.errors import Unavailable
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import ApiError, Conflict
 

@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any
 
-from matriarch.errors import Refused, Unavailable
+from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube.errors import ApiError, Gone, from_answer
 
 if TYPE_CHECKING:

@@ -40,8 +40,9 @@ class Upstream:
     `slot` and `application_name` are this member's own on that server. `role` is a streaming member's; clone() and
     rewind() use theirs, whatever stands here. `copies_slots`: it is a primary, whose logical slots are copied.
 
-    With `outside` it is no member (`matriarch.postgres.outside`): `hostname` is looked up, `address` and `slot` may be
-    empty, and `role` does everything. `restore_command` gets what that server can't send; without a `hostname`, all.
+    With `outside` it is no member (`matriarch.postgres.source_conninfo`): `hostname` is looked up, `address` and `slot`
+    may be empty, and `role` does everything. `restore_command` gets what that server can't send; without a `hostname`,
+    all.
     """
 
     instance: str

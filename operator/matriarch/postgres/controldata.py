@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from matriarch.errors import Corrupt
+from matriarch.common.errors import Corrupt
 from matriarch.postgres.lsn import parse_lsn
 
 # A standby with less than the primary had when it wrote a WAL record pauses its replay (hot standby's rule).

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from matriarch.errors import Refused
+from matriarch.common.errors import Refused
 
 # Until the releases of 8 May 2025 a commit could be acknowledged without its standbys right after a start, before
 # the checkpointer had read synchronous_standby_names (pgsql-hackers, April 2025, fix by M. Paquier). The agent

@@ -1,1 +1,1 @@
-"""A physical backup and a WAL archive become the first data of a cluster, or take the place of what it has."""
+"""`python -m` entry points under their released names. Pods may run images of another release."""

@@ -6,10 +6,10 @@ The files are optional in the Pod: a Secret that is missing must stop the archiv
 
 from __future__ import annotations
 
-from matriarch.api.defaults import S3_REGION
-from matriarch.api.stores import BackupStore, EncryptionKeyRef
+from matriarch.api.backup.stores import BackupStore, EncryptionKeyRef
+from matriarch.api.cluster.defaults import S3_REGION
 from matriarch.resources.blueprint import Blueprint, Object
-from matriarch.resources.storefiles import KEY_FILE, SecretFiles, files_of, key_files
+from matriarch.resources.store_secrets import KEY_FILE, SecretFiles, files_of, key_files
 
 STORE_PATH = "/etc/matriarch/archive-store"
 KEY_PATH = "/etc/matriarch/archive-key"

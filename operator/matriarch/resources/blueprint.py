@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from matriarch.api.database_cluster import DatabaseCluster
-from matriarch.api.defaults import ClusterDefaults
+from matriarch.api.cluster.defaults import ClusterDefaults
+from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.resources import names
 
 Object = dict[str, Any]

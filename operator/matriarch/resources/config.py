@@ -6,9 +6,9 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from matriarch.api.defaults import PoolerDefaults
-from matriarch.decide.doomed import FORGET_REPLACED
-from matriarch.postgres.preload import DOOR, SYNC_WAIT
+from matriarch.api.cluster.defaults import PoolerDefaults
+from matriarch.decide.cluster.terminating_pvcs import FORGET_REPLACED
+from matriarch.postgres.config.preload import DOOR, SYNC_WAIT
 from matriarch.resources import archive, names
 from matriarch.resources.blueprint import Blueprint, Object
 

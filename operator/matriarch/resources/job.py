@@ -2,7 +2,7 @@
 
 A pod that was killed or found a store away is replaced a few times; what a person has to mend ends the Job at once
 (the engine's exit codes 20 and 30). A pod starts only after the one before it is gone, so that two never work on the
-same thing. The task holds no secret; secrets are files, mounted where `backup/jobspec.py` says.
+same thing. The task holds no secret; secrets are files, mounted where `jobs/spec.py` says.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any
 
 from matriarch.resources import names
 from matriarch.resources.pod import USER
-from matriarch.resources.storefiles import SecretFiles
+from matriarch.resources.store_secrets import SecretFiles
 
 Object = dict[str, Any]
 
@@ -51,7 +51,7 @@ _PARTS = 7000
 _NOT_MOVED = {"cluster-autoscaler.kubernetes.io/safe-to-evict": "false", "karpenter.sh/do-not-disrupt": "true"}
 """Annotations for whoever removes nodes to save money: a Job that is moved begins anew, perhaps after hours."""
 FINAL_EXIT_CODES = (20, 30)
-"""Refused, corrupt: `backup/jobspec.py`."""
+"""Refused, corrupt: `jobs/spec.py`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

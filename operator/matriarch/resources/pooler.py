@@ -9,8 +9,8 @@ from __future__ import annotations
 import hashlib
 import json
 
-from matriarch.api.defaults import PoolerDefaults
-from matriarch.postgres.pgbouncer import Pool, render
+from matriarch.api.cluster.defaults import PoolerDefaults
+from matriarch.postgres.config.pgbouncer import Pool, render
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint, Object
 from matriarch.resources.pod import USER

@@ -34,7 +34,7 @@ def credentials(b: Blueprint, name: str, *, user: str, database: str, password: 
 
     `uri-libpq`, `jdbc-uri` and `service` add what lets a client notice a failover early. None asks for a server that
     writes: one whose volume is full would let nobody in, not even to read or to make room, and a standby turns away by
-    itself who came for the primary (`decide/standby_door.py`).
+    itself who came for the primary (`decide/instance/routing.py`).
 
     The fields that begin with `pooler` lead through the pooler, which lets no superuser in.
     """

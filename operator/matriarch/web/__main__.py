@@ -15,10 +15,10 @@ from pathlib import Path
 
 from aiohttp import web
 
-from matriarch.errors import MatriarchError
+from matriarch.common.errors import MatriarchError
+from matriarch.common.logs import configure_logging
 from matriarch.kube.client import Kube
 from matriarch.kube.config import connection
-from matriarch.logs import configure_logging
 from matriarch.web.api import MANAGER, WHOLE, Api
 from matriarch.web.certificate import Tls, follow, given, own
 

@@ -14,14 +14,14 @@ from typing import Any
 
 from aiohttp import web
 
-from matriarch.backup import records
-from matriarch.errors import MatriarchError, Refused
+from matriarch.common.errors import MatriarchError, Refused
 from matriarch.kube.client import Kube, Object
+from matriarch.kube.cluster_backups import backups_of
 from matriarch.kube.config import Connection
 from matriarch.kube.errors import ApiError, Conflict, WebhookUnavailable
-from matriarch.kube.of_cluster import backups_of
+from matriarch.repository import records
 from matriarch.resources import names
-from matriarch.web import answers, orders
+from matriarch.web import requests, responses
 from matriarch.web.callers import bearer, home
 
 MANAGER = "matriarch-web"
@@ -58,28 +58,28 @@ class Api:
     def application(self) -> web.Application:
         app = web.Application(client_max_size=BODY, middlewares=[answered])
         app.router.add_get("/healthz", _alive)
-        app.router.add_post(answers.BACKUPS, self.order)
-        app.router.add_get(answers.BACKUPS, self.look)
-        app.router.add_get(f"{answers.BACKUPS}/{{name}}", self.watch("Backup", answers.backup))
-        app.router.add_get(f"{answers.RESTORES}/{{name}}", self.watch("Restore", answers.restore))
+        app.router.add_post(responses.BACKUPS, self.order)
+        app.router.add_get(responses.BACKUPS, self.look)
+        app.router.add_get(f"{responses.BACKUPS}/{{name}}", self.watch("Backup", responses.backup))
+        app.router.add_get(f"{responses.RESTORES}/{{name}}", self.watch("Restore", responses.restore))
         return app
 
     async def order(self, request: web.Request) -> web.Response:
         """`POST`: makes a Backup or a Restore."""
         token = _token(request)
-        asked = orders.read_order(await request.read(), request.query, request.headers.get("Idempotency-Key"))
+        asked = requests.read_order(await request.read(), request.query, request.headers.get("Idempotency-Key"))
         async with self._as(token) as kube:
             # First: what it made may be why the namespace has two clusters now.
             made = await earlier(kube, asked, self._namespace(token, asked.given))
             if made is None:
                 made = await submit(kube, asked, await self._place(kube, token, asked.given))
-        answer = answers.backup(made) if made["kind"] == "Backup" else answers.restore(made)
-        return _json(answer, 202, {"Location": answers.address(made)})
+        answer = responses.backup(made) if made["kind"] == "Backup" else responses.restore(made)
+        return _json(answer, 202, {"Location": responses.address(made)})
 
     async def look(self, request: web.Request) -> web.Response:
         """`GET`: `action=list`, or `action=health`, which is 503 when something is wrong."""
         token = _token(request)
-        asked = orders.place_in(request.query, (*orders.WHERE, "action", "limit"))
+        asked = requests.place_in(request.query, (*requests.WHERE, "action", "limit"))
         action, most = asked.get("action", "list"), _limit(asked.get("limit", "100"))
         if action not in ("list", "health"):
             raise Refused("action is list or health.", reason="BadRequest")
@@ -88,11 +88,11 @@ class Api:
             schedules = await _schedules(kube, place)
             if action == "health":
                 cluster = await _cluster(kube, place)
-                found = answers.health(cluster, schedules, datetime.now(UTC))
+                found = responses.health(cluster, schedules, datetime.now(UTC))
                 return _json(found, 200 if found["healthy"] else 503)
             backups = await backups_of(kube, place.namespace, place.cluster)
             restores = await kube.list("Restore", place.namespace)
-        return _json(answers.backups(backups, restores, schedules, most))
+        return _json(responses.backups(backups, restores, schedules, most))
 
     def watch(
         self, kind: str, told: Callable[[Object], dict[str, Any]]
@@ -101,7 +101,7 @@ class Api:
 
         async def handler(request: web.Request) -> web.Response:
             token = _token(request)
-            asked = orders.place_in(request.query, ("namespace",))
+            asked = requests.place_in(request.query, ("namespace",))
             name, namespace = request.match_info["name"], self._namespace(token, asked)
             if not names.NAME.fullmatch(name):
                 raise Refused(f"{name[:80]} is no name of a {kind}.", reason="NotFound")
@@ -152,24 +152,24 @@ def only(clusters: list[str], namespace: str) -> str:
     return clusters[0]
 
 
-async def earlier(kube: Kube, asked: orders.ResourceRequest, namespace: str) -> Object | None:
+async def earlier(kube: Kube, asked: requests.ResourceRequest, namespace: str) -> Object | None:
     """What the same request has made already, by its Idempotency-Key."""
     if asked.kept_name is None:
         return None
     found = await kube.get(asked.kind, namespace, asked.kept_name)
-    return orders.same(found, asked) if found is not None else None
+    return requests.same(found, asked) if found is not None else None
 
 
-async def submit(kube: Kube, asked: orders.ResourceRequest, place: RequestScope) -> Object:
+async def submit(kube: Kube, asked: requests.ResourceRequest, place: RequestScope) -> Object:
     """Make the resource."""
     name = asked.kept_name or asked.new_name(place.cluster, datetime.now(UTC))
     if asked.action == "create":
         await _cluster(kube, place)
-        spec = orders.backup_for(asked, place.cluster)
+        spec = requests.backup_for(asked, place.cluster)
     else:
         spec = await _restore(kube, asked, place)
     try:
-        return await kube.create(orders.resource(asked, place.namespace, name, spec), strict=True)
+        return await kube.create(requests.resource(asked, place.namespace, name, spec), strict=True)
     except Conflict as error:
         found = await earlier(kube, asked, place.namespace) if error.exists else None
         if found is None:
@@ -177,7 +177,7 @@ async def submit(kube: Kube, asked: orders.ResourceRequest, place: RequestScope)
         return found  # the same request at the same time
 
 
-async def _restore(kube: Kube, asked: orders.ResourceRequest, place: RequestScope) -> Object:
+async def _restore(kube: Kube, asked: requests.ResourceRequest, place: RequestScope) -> Object:
     target = asked.given.get("target")
     if target is None:
         await _cluster(kube, place)
@@ -188,7 +188,7 @@ async def _restore(kube: Kube, asked: orders.ResourceRequest, place: RequestScop
             reason="TargetExists",
         )
     backup = records.named(asked.given["backupId"], await backups_of(kube, place.namespace, place.cluster))
-    return orders.restore_for(asked, place.cluster, backup["metadata"]["name"])
+    return requests.restore_for(asked, place.cluster, backup["metadata"]["name"])
 
 
 async def _cluster(kube: Kube, place: RequestScope) -> Object:

@@ -15,8 +15,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 
-from matriarch import pki
-from matriarch.errors import MatriarchError, Refused
+from matriarch.common import pki
+from matriarch.common.errors import MatriarchError, Refused
 from matriarch.kube.client import Kube
 from matriarch.kube.errors import Conflict
 

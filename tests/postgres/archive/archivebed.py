@@ -14,13 +14,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from matriarch.archive.config import ENVIRONMENT, ArchiveConfig
-from matriarch.archive.keyring import Keyring
-from matriarch.archive.vault import WalRepository
-from matriarch.archive.walfolder import WalDirectory
-from matriarch.backup.keys import Kek
-from matriarch.backup.store import Store, open_store
-from matriarch.backup.storespec import ClusterIdentity, StoreSpec
+from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
+from matriarch.engines.postgresql.wal_archive.keyring import Keyring
+from matriarch.engines.postgresql.wal_archive.wal_directory import WalDirectory
+from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.spec import ClusterIdentity, StoreSpec
+from matriarch.repository.stores.base import Store, open_store
 from tests.postgres.backup.bed import Postgres
 
 KEY = Kek.of(bytes(range(32)))

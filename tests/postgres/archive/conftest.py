@@ -10,7 +10,7 @@ import pytest
 
 from dev.rootfs import Rootfs
 from dev.s3 import S3Server
-from matriarch.backup.storespec import LocalStore, StoreSpec
+from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.archive.archivebed import CLIENT
 from tests.postgres.backup.bed import s3_spec
 from tests.postgres.backup.conftest import gcsserver, s3server, short_folder, tools

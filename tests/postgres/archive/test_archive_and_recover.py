@@ -6,8 +6,8 @@ import signal
 import time
 from pathlib import Path
 
-from matriarch.archive.names import parse
-from matriarch.backup.storespec import StoreSpec
+from matriarch.engines.postgresql.wal_archive.names import parse
+from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.archivebed import (
     Archiver,
     archiving,

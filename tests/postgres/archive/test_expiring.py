@@ -8,15 +8,15 @@ from typing import Any
 
 import pytest
 
-from matriarch.archive import expire
-from matriarch.archive.listing import read_listing
-from matriarch.archive.restorable import restorable
-from matriarch.backup import catalog
-from matriarch.backup.store import Store
-from matriarch.backup.storespec import StoreSpec
-from matriarch.decide import wal_retention
-from matriarch.decide.wal_retention import Step
+from matriarch.decide.backup import wal_retention
+from matriarch.decide.backup.wal_retention import Step
+from matriarch.engines.postgresql.wal_archive import expire
+from matriarch.engines.postgresql.wal_archive.listing import read_listing
+from matriarch.engines.postgresql.wal_archive.restorable import restorable
 from matriarch.postgres.lsn import format_lsn, segment_name
+from matriarch.repository import catalog
+from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.base import Store
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup, physical_restore

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.backup.storespec import StoreSpec
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
+from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, base_backup, ready, recover, wait
 from tests.postgres.backup.bed import Postgres
-from tests.unit.archive_world import DataFolder, named, wal
+from tests.unit.support.archive_world import DataFolder, named, wal
 
 NAMES = [named(segment_name(1, n * SEGMENT_SIZE)) for n in range(1, 9)]
 HISTORY = named("00000002.history")

@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.archive.archiver import Archiver
-from matriarch.archive.keyring import Keyring
-from matriarch.archive.vault import WalRepository
-from matriarch.archive.walfolder import WalDirectory
+from matriarch.engines.postgresql.wal_archive.archiver import Archiver
+from matriarch.engines.postgresql.wal_archive.keyring import Keyring
+from matriarch.engines.postgresql.wal_archive.wal_directory import WalDirectory
+from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.postgres.lsn import parse_lsn, segment_name
 from matriarch.postgres.timeline import Switch
 from tests.postgres.backup.bed import CLUSTER, KEY, local
@@ -159,7 +159,7 @@ async def test_the_time_limit_switches_what_was_written_and_nothing_else(box: Bo
     assert await one.value("SHOW archive_timeout") == "45s"
     pid = one.server.postmaster()
     assert pid is not None
-    os.kill(pid, signal.SIGHUP)  # as the agent does after each start, see agent/archiving.py
+    os.kill(pid, signal.SIGHUP)  # as the agent does after each start, see agent/volume/archiving.py
     await one.sql("CREATE TABLE t (i int)")
     before = await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())")
     async with asyncio.timeout(60):

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.archive.restorable import look_for, read_archive, restorable
-from matriarch.backup.storespec import StoreSpec
-from matriarch.decide.pitr import Target
-from matriarch.errors import MatriarchError
+from matriarch.common.errors import MatriarchError
+from matriarch.decide.restore.pitr import Target
+from matriarch.engines.postgresql.wal_archive.restorable import look_for, read_archive, restorable
+from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup

@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 
 from dev.gcs import GcsServer
-from matriarch.cli.bare import parse_store
-from matriarch.cli.physical import wal_socket
+from matriarch.cli.standalone.context import parse_store
+from matriarch.cli.standalone.physical import wal_socket
 from tests.postgres.archive.archivebed import CLIENT, KEY, Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup, started

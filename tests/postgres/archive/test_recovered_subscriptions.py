@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.backup import catalog
-from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import JobSpec, RecoverTask
-from matriarch.backup.store import open_store
-from matriarch.backup.storespec import ClusterIdentity, LocalStore, StoreSpec
+from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import JobSpec, RecoverTask
+from matriarch.repository import catalog
+from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
+from matriarch.repository.stores.base import open_store
 from tests.postgres.archive.archivebed import CLUSTER
 from tests.postgres.backup.bed import KEY, Postgres
 from tests.postgres.backup.physbed import physical_backup

@@ -20,15 +20,15 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup.jobresult import Result, exit_code
-from matriarch.backup.jobspec import Exit, JobSpec, RecoverTask, RecoveryTarget, VerifyTask, WalPoint
-from matriarch.backup.manifest import OpenedManifest
-from matriarch.backup.ownership import OWNER
-from matriarch.backup.reasons import Reason
-from matriarch.backup.storespec import LocalStore, StoreSpec
+from matriarch.common.reasons import Reason
+from matriarch.jobs.result import Result, exit_code
 from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import Exit, JobSpec, RecoverTask, RecoveryTarget, VerifyTask, WalPoint
 from matriarch.postgres.lsn import parse_lsn
-from matriarch.postgres.restored import MARK, restored_by
+from matriarch.postgres.restore_marker import MARK, restored_by
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.ownership import OWNER
+from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.archive.archivebed import CLUSTER, Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import amcheck, building_unlogged_index, physical_backup

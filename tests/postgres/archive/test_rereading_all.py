@@ -15,12 +15,13 @@ import pytest
 from typer.testing import CliRunner, Result
 
 from dev.s3 import S3Server
-from matriarch.archive import rotation
-from matriarch.backup import bigtables, lineage, ownership
-from matriarch.backup.keys import Kek
-from matriarch.backup.store import open_store
-from matriarch.backup.storespec import LocalStore, StoreSpec
 from matriarch.cli.main import app
+from matriarch.engines.postgresql.dump import large_tables
+from matriarch.engines.postgresql.wal_archive import key_rotation
+from matriarch.repository import lineage, ownership
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.spec import LocalStore, StoreSpec
+from matriarch.repository.stores.base import open_store
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import Postgres, local, make_backup, s3
 from tests.postgres.backup.incrbed import incremental, summarizing
@@ -69,7 +70,7 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
         gone = make_backup(store, server, servers=[server.server()])
         plain = make_backup(store, server, servers=[server.server()])
         with pytest.MonkeyPatch.context() as patched:
-            patched.setattr(bigtables, "LEAST", 0)
+            patched.setattr(large_tables, "LEAST", 0)
             task = {"form": "directory", "jobs": 2}
             apart = make_backup(store, server, servers=[server.server()], task=task)
         lineage.delete(store, gone.manifest)
@@ -82,7 +83,7 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
         time.sleep(0.5)
         server.sql("INSERT INTO t VALUES (0, 'z')", "SELECT pg_switch_wal()")
         wait(lambda: not ready(server), "all is archived")
-        rotation.rotate(store, [KEY], OTHER)
+        key_rotation.rotate(store, [KEY], OTHER)
         beside = open_store(StoreSpec(local=LocalStore(path=str(root), prefix="prod/other")))
         make_backup(beside, server, servers=[server.server()])
     finally:

@@ -12,17 +12,17 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.archive.keyring import Keyring
-from matriarch.archive.names import WalName
-from matriarch.archive.vault import WalRepository
-from matriarch.backup.s3 import S3
-from matriarch.backup.store import Store
-from matriarch.errors import Refused, Unavailable
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.engines.postgresql.wal_archive.keyring import Keyring
+from matriarch.engines.postgresql.wal_archive.names import WalName
+from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.s3 import S3
 from tests.postgres.archive.archivebed import CLUSTER, KEY
 from tests.postgres.backup.faultbed import Place, count, proxy, rounds
 from tests.postgres.backup.faultproxy import PASSING, Fault, FaultProxy
-from tests.unit.archive_world import SYSTEM, named, wal
+from tests.unit.support.archive_world import SYSTEM, named, wal
 
 __all__ = ["proxy"]
 

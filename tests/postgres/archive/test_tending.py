@@ -10,15 +10,16 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.archive import maintenance as tending
-from matriarch.archive.listing import read_listing
-from matriarch.archive.restorable import restorable
-from matriarch.backup import catalog, expire
-from matriarch.backup.jobresult import MaintenanceResult
-from matriarch.backup.jobspec import MaintenanceTask
-from matriarch.backup.store import Store, open_store
-from matriarch.backup.storespec import ExpectedStore, KnownManifest, ObjectLock, Retention, StoreSpec
-from matriarch.decide import holes, sharing, wal_retention
+from matriarch.decide.backup import sharing, wal_retention
+from matriarch.decide.restore import wal_gaps
+from matriarch.engines.postgresql.wal_archive import maintenance as tending
+from matriarch.engines.postgresql.wal_archive.listing import read_listing
+from matriarch.engines.postgresql.wal_archive.restorable import restorable
+from matriarch.jobs.result import MaintenanceResult
+from matriarch.jobs.spec import MaintenanceTask
+from matriarch.repository import catalog, expire
+from matriarch.repository.spec import ExpectedStore, KnownManifest, ObjectLock, Retention, StoreSpec
+from matriarch.repository.stores.base import Store, open_store
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
 from tests.postgres.archive.test_expiring import Killed, Mortal
 from tests.postgres.backup.bed import Postgres, s3_spec
@@ -157,7 +158,7 @@ def test_two_clusters_in_one_folder_delete_nothing_until_one_is_gone(
 def test_a_segment_that_is_gone_is_missed_until_there_is_a_backup_from_after_it(
     place: Path, store: StoreSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(holes, "SETTLED", timedelta(minutes=-1))
+    monkeypatch.setattr(wal_gaps, "SETTLED", timedelta(minutes=-1))
     _, archiver, made = filled(place, store)
     where = archiver.store
 

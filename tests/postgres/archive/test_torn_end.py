@@ -7,11 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.backup.jobspec import RecoveryTarget, WalPoint
-from matriarch.backup.reasons import Reason
-from matriarch.backup.storespec import LocalStore, StoreSpec
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.recovery import job_handlers
+from matriarch.engines.postgresql.recovery import plan as recovery_plan
+from matriarch.jobs.spec import RecoveryTarget, WalPoint
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_start
-from matriarch.recovery import job_handlers, way
+from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
 from tests.postgres.archive.test_recovery import World, looked_at, volume_in
 from tests.postgres.backup.bed import Postgres
@@ -54,7 +55,7 @@ def test_what_lies_before_the_hole_is_restored(place: Path, tmp_path: Path, monk
     assert (checked.ok, checked.warnings) == (True, ()), checked.message
     store.delete(victim)
 
-    monkeypatch.setattr(way, "HOLE_WAIT", 0.0)
+    monkeypatch.setattr(recovery_plan, "HOLE_WAIT", 0.0)
     assert world.run(RecoveryTarget(kind="latest"), None, written=world.ended).reason is Reason.WAL_MISSING, (
         "its source lives"
     )

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import JobSpec, RecoverTask, RecoveryTarget, VerifyTask
-from matriarch.backup.keys import Kek
-from matriarch.backup.storespec import LocalStore, StoreSpec
+from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import JobSpec, RecoverTask, RecoveryTarget, VerifyTask
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.archive.archivebed import CLUSTER, Archiver, archiving, ready, wait
 from tests.postgres.archive.test_recovery import UID, looked_at, volume_in
 from tests.postgres.backup import test_physical_cli

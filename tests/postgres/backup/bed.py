@@ -22,17 +22,19 @@ from typing import Any, ClassVar, TypeVar
 
 import asyncpg
 
-from matriarch.backup import backup, jobspec, restore
-from matriarch.backup.jobresult import RestoreResult
-from matriarch.backup.jobspec import BackupTask, RestoreTask
-from matriarch.backup.keys import Kek, LocalKey
-from matriarch.backup.local import LocalDirectory
-from matriarch.backup.manifest import OpenedManifest
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.s3 import S3
-from matriarch.backup.server import Server
-from matriarch.backup.store import Store
-from matriarch.backup.storespec import ClusterIdentity, LocalStore, S3Store
+from matriarch.common.progress import ProgressTracker
+from matriarch.engines.postgresql.dump import backup
+from matriarch.engines.postgresql.load import restore
+from matriarch.engines.postgresql.server import Server
+from matriarch.jobs import spec as jobspec
+from matriarch.jobs.result import RestoreResult
+from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.repository.crypto.keys import Kek, LocalKey
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.spec import ClusterIdentity, LocalStore, S3Store
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.local import LocalDirectory
+from matriarch.repository.stores.s3 import S3
 from tests.postgres.pgbox import _ENTER
 
 T = TypeVar("T")

@@ -12,8 +12,8 @@ import pytest
 from dev import gcs as gcs_server
 from dev import s3 as s3_server
 from dev.rootfs import Rootfs
-from matriarch.backup import bigtables
-from matriarch.backup.local import LocalDirectory
+from matriarch.engines.postgresql.dump import large_tables
+from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup.bed import Postgres, fill, install_tools, local, make_backup
 
 
@@ -59,7 +59,7 @@ def target_server(tools: Path, short_folder: Path) -> Iterator[Postgres]:
 @pytest.fixture
 def every_table_apart(monkeypatch: pytest.MonkeyPatch) -> None:
     """As if every table were big: its rows are not pg_dump's to read."""
-    monkeypatch.setattr(bigtables, "LEAST", 0)
+    monkeypatch.setattr(large_tables, "LEAST", 0)
 
 
 @pytest.fixture

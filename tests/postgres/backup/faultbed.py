@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.backup import s3 as s3_module
-from matriarch.backup.s3 import S3
-from matriarch.backup.stop import StopFlag
+from matriarch.common.cancellation import StopFlag
+from matriarch.repository.stores import s3 as s3_module
+from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import s3, s3_spec
 from tests.postgres.backup.faultproxy import Fault, FaultProxy

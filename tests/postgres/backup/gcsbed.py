@@ -25,8 +25,8 @@ from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
 from dev.gcs import GcsServer
 from dev.s3 import S3Server
-from matriarch.backup.gcs import Gcs
-from matriarch.backup.storespec import GcsStore
+from matriarch.repository.spec import GcsStore
+from matriarch.repository.stores.gcs import Gcs
 from tests.postgres.backup.faultproxy import FaultProxy
 
 

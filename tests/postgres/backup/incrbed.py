@@ -7,9 +7,9 @@ import re
 import subprocess
 from pathlib import Path
 
-from matriarch.backup.manifest import OpenedManifest
-from matriarch.backup.manifestbody import Lineage
-from matriarch.backup.store import Store
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_body import Lineage
+from matriarch.repository.stores.base import Store
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup
 

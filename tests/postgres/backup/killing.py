@@ -33,16 +33,17 @@ from dev import rootfs
 from dev import s3 as s3_server
 from dev.host import PROJECT
 from dev.s3 import S3Server
-from matriarch.archive.names import parse
-from matriarch.backup import catalog, loading, names, opening
-from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import BackupTask, JobSpec, ServerSpec
-from matriarch.backup.names import BackupName
-from matriarch.backup.physical import unpacking
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.stop import StopFlag
-from matriarch.backup.store import Store, open_store
-from matriarch.backup.storespec import StoreSpec
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.progress import ProgressTracker
+from matriarch.engines.postgresql.load import loader
+from matriarch.engines.postgresql.recovery import unpacking
+from matriarch.engines.postgresql.wal_archive.names import parse
+from matriarch.jobs.result import Result
+from matriarch.jobs.spec import BackupTask, JobSpec, ServerSpec
+from matriarch.repository import catalog, manifest_reader, names
+from matriarch.repository.names import BackupName
+from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.base import Store, open_store
 from tests.postgres.archive.archivebed import Archiver, archiving, done, wait
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, do_restore, install_tools, job_environment, s3_spec
 from tests.postgres.backup.physbed import physical_restore, started
@@ -120,9 +121,9 @@ def check(bed: Bed) -> None:
     for manifest in known.manifests:
         assert catalog.is_complete(store, manifest), f"{manifest.body.name} passes for a backup and is not whole"
         if manifest.sha256 not in bed.verified:
-            opened = opening.find_trusted(store, manifest.body.id, (KEY,), False, manifest.body.kind)
+            opened = manifest_reader.find_trusted(store, manifest.body.id, (KEY,), False, manifest.body.kind)
             if manifest.body.kind == "logical":
-                loading.check_object(store, opened, ProgressTracker(), StopFlag())
+                loader.check_object(store, opened, ProgressTracker(), StopFlag())
             else:
                 unpacking.verify(store, opened, ProgressTracker(), StopFlag())
             bed.verified.add(manifest.sha256)

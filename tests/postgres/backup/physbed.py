@@ -14,11 +14,12 @@ from typing import Any
 
 import asyncpg
 
-from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import OpenedManifest
-from matriarch.backup.physical import backup, restore
-from matriarch.backup.store import Store
-from matriarch.decide.pitr import Target
+from matriarch.decide.restore.pitr import Target
+from matriarch.engines.postgresql.basebackup import backup
+from matriarch.engines.postgresql.recovery import restore
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.stores.base import Store
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop
 
 

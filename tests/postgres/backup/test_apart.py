@@ -13,12 +13,12 @@ from typing import Any
 import asyncpg
 import pytest
 
-from matriarch.backup import bigtables, copyout, dumptext, turns
-from matriarch.backup import server as server_module
-from matriarch.backup.native import NATIVE
-from matriarch.backup.rowsum import RowChecksum
-from matriarch.backup.stop import StopFlag
-from matriarch.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.engines.postgresql import server as server_module
+from matriarch.engines.postgresql.dump import copy_interleave, copy_reader, large_tables, sql_dump
+from matriarch.engines.postgresql.logical.native import NATIVE
+from matriarch.engines.postgresql.logical.row_checksum import RowChecksum
 from tests.postgres.backup.bed import ODD, Postgres, do_restore, in_loop, keys_in, local, make_backup
 
 pytestmark = [
@@ -69,7 +69,7 @@ def test_the_text_is_what_pg_dump_would_have_written(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     here = parts(text_of(tmp_path / "apart", source, name))
-    monkeypatch.setattr(bigtables, "LEAST", 1 << 60)
+    monkeypatch.setattr(large_tables, "LEAST", 1 << 60)
     there = parts(text_of(tmp_path / "alone", source, name))
     assert here == there
     assert here[0]
@@ -87,16 +87,16 @@ def test_a_restored_server_is_the_backed_up_one(source: Postgres, target: Postgr
 
 
 @pytest.fixture
-def texts(monkeypatch: pytest.MonkeyPatch) -> list[dumptext.SqlDump]:
+def texts(monkeypatch: pytest.MonkeyPatch) -> list[sql_dump.SqlDump]:
     """Those that were written."""
-    found: list[dumptext.SqlDump] = []
-    original = dumptext.SqlDump.write
+    found: list[sql_dump.SqlDump] = []
+    original = sql_dump.SqlDump.write
 
-    def write(text: dumptext.SqlDump) -> None:
+    def write(text: sql_dump.SqlDump) -> None:
         original(text)
         found.append(text)
 
-    monkeypatch.setattr(dumptext.SqlDump, "write", write)
+    monkeypatch.setattr(sql_dump.SqlDump, "write", write)
     return found
 
 
@@ -104,7 +104,7 @@ def test_tables_that_take_turns_are_whole(
     source: Postgres, target: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
     """Also where one has a row that is larger than a turn."""
-    monkeypatch.setattr(turns, "PIECE", 0)  # whoever has rows takes the turn over
+    monkeypatch.setattr(copy_interleave, "PIECE", 0)  # whoever has rows takes the turn over
     heads = [head for head, _ in _ROWS.findall(text_of(tmp_path / "text", source, big))]
     assert heads.count('"public"."a" ("i", "w")') > 1
     assert len(set(heads)) == 2
@@ -114,7 +114,7 @@ def test_tables_that_take_turns_are_whole(
     assert target.dump(big) == source.dump(big)
 
 
-def test_every_table_was_read_apart(source: Postgres, tmp_path: Path, big: str, texts: list[dumptext.SqlDump]) -> None:
+def test_every_table_was_read_apart(source: Postgres, tmp_path: Path, big: str, texts: list[sql_dump.SqlDump]) -> None:
     opened = make_backup(local(tmp_path / "store"), source, task={"databases": (big,)})
     assert {key: rows.rows for key, rows in texts[0].sums.items()} == {("public", "a"): 20000, ("public", "b"): 2}
     tables = {t.name: t for t in opened.details.databases[0].tables}
@@ -125,19 +125,19 @@ def test_every_table_was_read_apart(source: Postgres, tmp_path: Path, big: str, 
 def test_rows_that_get_lost_on_the_way_fail_the_backup(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
-    original = copyout._Reader.__init__
+    original = copy_reader._Reader.__init__
 
     def lossy(reader: Any, rows: RowChecksum, take: Callable[[memoryview], None]) -> None:
         original(reader, rows, lambda text: take(text[:-910]))  # a row
 
-    monkeypatch.setattr(copyout._Reader, "__init__", lossy)
+    monkeypatch.setattr(copy_reader._Reader, "__init__", lossy)
     error = fails(source, tmp_path / "store", big)
     assert error.reason == "DumpFailed"
     assert re.search(r"Of (\d+) bytes of SQL that big has (?!\1)\d+ came to be stored", str(error))
 
 
 def test_a_function_that_holds_a_line_like_copys(
-    source: Postgres, target: Postgres, tmp_path: Path, big: str, texts: list[dumptext.SqlDump]
+    source: Postgres, target: Postgres, tmp_path: Path, big: str, texts: list[sql_dump.SqlDump]
 ) -> None:
     """What follows it is taken for the rows of another table; then the server's own count decides, and its hash."""
     body = "BEGIN RETURN '\nCOPY public.b (i, w, last) FROM stdin;\n'; END"
@@ -149,7 +149,7 @@ def test_a_function_that_holds_a_line_like_copys(
 
 
 def test_a_table_that_a_restore_fills_by_way_of_its_root(
-    source: Postgres, target: Postgres, tmp_path: Path, big: str, texts: list[dumptext.SqlDump]
+    source: Postgres, target: Postgres, tmp_path: Path, big: str, texts: list[sql_dump.SqlDump]
 ) -> None:
     """Hashes of enums depend on OIDs: pg_dump loads through the root, and rows end in other leaves than before."""
     source.sql(
@@ -171,7 +171,7 @@ def test_a_table_that_a_restore_fills_by_way_of_its_root(
 
 
 def test_a_check_that_reads_another_table_gets_pg_dumps_order(
-    source: Postgres, target: Postgres, tmp_path: Path, big: str, texts: list[dumptext.SqlDump],
+    source: Postgres, target: Postgres, tmp_path: Path, big: str, texts: list[sql_dump.SqlDump],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:  # fmt: skip
     source.sql(
@@ -181,7 +181,7 @@ def test_a_check_that_reads_another_table_gets_pg_dumps_order(
         database=big,
     )
     store = local(tmp_path / "store")
-    monkeypatch.setattr(bigtables, "LEAST", 1 << 20)  # z is not big
+    monkeypatch.setattr(large_tables, "LEAST", 1 << 20)  # z is not big
     make_backup(store, source, task={"databases": (big,)})
     assert texts[0].sums == {}
     assert do_restore(store, target).rows == 20003
@@ -205,12 +205,12 @@ def test_what_is_not_dumped_may_be_held_by_somebody(
 
 
 def test_the_table_of_locks_stays_the_applications(
-    source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str, texts: list[dumptext.SqlDump]
+    source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str, texts: list[sql_dump.SqlDump]
 ) -> None:
     room = """SELECT current_setting('max_locks_per_transaction')::int
               * (current_setting('max_connections')::int + current_setting('max_prepared_transactions')::int)"""
     ((all_of_them,),) = source.sql(room)
-    monkeypatch.setattr(bigtables, "_LOCKS", all_of_them // 2 + 1)  # two tables
+    monkeypatch.setattr(large_tables, "_LOCKS", all_of_them // 2 + 1)  # two tables
     make_backup(local(tmp_path / "store"), source, task={"databases": (big,)})
     assert texts[0].sums == {}
 
@@ -235,7 +235,7 @@ def test_rows_that_mean_ill_command_nothing(
 
 def at_first_rows(monkeypatch: pytest.MonkeyPatch, act: Callable[[], object]) -> None:
     """Have something happen when the first rows of a table came."""
-    original = copyout._Reader._messages
+    original = copy_reader._Reader._messages
     done: list[bool] = []
 
     def messages(reader: Any) -> None:
@@ -245,7 +245,7 @@ def at_first_rows(monkeypatch: pytest.MonkeyPatch, act: Callable[[], object]) ->
                 elsewhere.submit(act).result()
         original(reader)
 
-    monkeypatch.setattr(copyout._Reader, "_messages", messages)
+    monkeypatch.setattr(copy_reader._Reader, "_messages", messages)
 
 
 def fails(source: Postgres, folder: Path, name: str, **more: Any) -> Refused | Unavailable:
@@ -288,9 +288,9 @@ def test_one_of_its_sessions_is_ended_in_the_middle(
 def test_a_dump_that_fails_is_not_found_out_at_the_end(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
-    original = dumptext._shares
-    monkeypatch.setattr(dumptext, "_shares", lambda tables: [original(tables)[0], ["--section=nonsense"]])
-    monkeypatch.setattr(copyout, "_LOOK", 0.0)
+    original = sql_dump._shares
+    monkeypatch.setattr(sql_dump, "_shares", lambda tables: [original(tables)[0], ["--section=nonsense"]])
+    monkeypatch.setattr(copy_reader, "_LOOK", 0.0)
     taken: list[int] = []
     at_first_rows(monkeypatch, lambda: taken.append(1))
     error = fails(source, tmp_path / "store", big)
@@ -317,7 +317,7 @@ def test_told_to_stop_while_somebody_holds_a_table(
         stop.set()
         await asyncio.sleep(60)
 
-    monkeypatch.setattr(copyout.CopyReader, "_begin", held)
+    monkeypatch.setattr(copy_reader.CopyReader, "_begin", held)
     error = fails(source, tmp_path / "store", big, stop=stop)
     assert error.reason == "Cancelled"
 

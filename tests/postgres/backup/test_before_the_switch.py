@@ -9,13 +9,16 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup import children, loading, opening, restore, room
-from matriarch.backup.local import LocalDirectory
-from matriarch.backup.manifestbody import Sequence
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.server import Server
-from matriarch.backup.stop import StopFlag
-from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.engines.postgresql import subprocesses
+from matriarch.engines.postgresql.load import disk_space, restore
+from matriarch.engines.postgresql.load import loader as loading
+from matriarch.engines.postgresql.server import Server
+from matriarch.repository import manifest_reader
+from matriarch.repository.manifest_body import Sequence
+from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup.bed import KEY, Postgres, do_restore, in_loop, make_backup, rows
 
 
@@ -112,7 +115,7 @@ def slow(target: Postgres, store: LocalDirectory) -> Postgres:
 def test_a_statement_takes_as_long_as_it_takes(
     store: LocalDirectory, slow: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(children, "STALL", 0.2)
+    monkeypatch.setattr(subprocesses, "STALL", 0.2)
     assert do_restore(store, slow, mode="in-place", amcheck=False).rows == 1
 
 
@@ -171,7 +174,7 @@ def test_a_volume_that_runs_full_is_left_as_it_was(
                 do_restore(store, shop, mode="in-place", amcheck=False)
         assert shop.state() == before
         assert error.value.reason == "NoRoom"
-        monkeypatch.setattr(room, "_AGAIN", 1.0)
+        monkeypatch.setattr(disk_space, "_AGAIN", 1.0)
         with pytest.raises(Refused, match="Writes are stopped"):
             do_restore(store, shop, mode="in-place", amcheck=False)
         assert shop.state() == before
@@ -182,7 +185,7 @@ def test_a_volume_that_runs_full_is_left_as_it_was(
 
 
 def test_a_live_server_is_compared_with_a_backup(store: LocalDirectory, shop: Postgres) -> None:
-    opened = opening.find_trusted(store, "latest", (KEY,), False)
+    opened = manifest_reader.find_trusted(store, "latest", (KEY,), False)
 
     async def differences() -> list[str]:
         session = await shop.server().connect("shop")
@@ -199,7 +202,7 @@ def test_a_live_server_is_compared_with_a_backup(store: LocalDirectory, shop: Po
 
 
 def test_sequences_between_two_readings() -> None:
-    from matriarch.backup.fingerprint import _compare_sequences
+    from matriarch.engines.postgresql.logical.fingerprint import _compare_sequences
 
     def sequence(increment: int, first: tuple[int, bool], last: tuple[int, bool]) -> Sequence:
         return Sequence(schema="a", name="s", increment=increment, first=first[0], first_called=first[1],

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup.local import LocalDirectory
-from matriarch.backup.reasons import Reason
-from matriarch.backup.storespec import LocalStore
-from matriarch.errors import Refused
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.repository.spec import LocalStore
+from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup.bed import Postgres, make_backup
 from tests.postgres.backup.physbed import physical_backup
 

@@ -11,16 +11,17 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.archive.rotation import rotate
-from matriarch.backup import catalog, loading, opening
-from matriarch.backup.format import canonical
-from matriarch.backup.keys import Kek
-from matriarch.backup.local import LocalDirectory
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.stop import StopFlag
-from matriarch.backup.store import Store
-from matriarch.backup.storespec import ClusterIdentity
-from matriarch.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.progress import ProgressTracker
+from matriarch.engines.postgresql.load import loader
+from matriarch.engines.postgresql.wal_archive.key_rotation import rotate
+from matriarch.repository import catalog, manifest_reader
+from matriarch.repository.crypto.format import canonical
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.spec import ClusterIdentity
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup.bed import KEY, Postgres, copy_of, do_restore, keys_in, local, make_backup, root
 
 
@@ -48,8 +49,11 @@ def refused(store: Store, target: Postgres, reason: str, *, backup: str = "lates
     if "manifest_sha256" not in how:  # which only a restore is told
         keys: tuple[Kek, ...] = how.get("keys", (KEY,))  # type: ignore[assignment]
         with pytest.raises((Corrupt, Refused)) as found:
-            loading.check_object(
-                store, opening.find_trusted(store, backup, keys, allow_unencrypted=False), ProgressTracker(), StopFlag()
+            loader.check_object(
+                store,
+                manifest_reader.find_trusted(store, backup, keys, allow_unencrypted=False),
+                ProgressTracker(),
+                StopFlag(),
             )
         assert str(found.value) == str(error.value)
     return error.value

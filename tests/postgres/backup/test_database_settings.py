@@ -9,11 +9,12 @@ from typing import Any
 import asyncpg
 import pytest
 
-from matriarch.backup import bigtables, restore
-from matriarch.backup.fingerprint import Difference
-from matriarch.backup.local import LocalDirectory
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.server import Session
+from matriarch.common.progress import ProgressTracker
+from matriarch.engines.postgresql.dump import large_tables
+from matriarch.engines.postgresql.load import restore
+from matriarch.engines.postgresql.logical.fingerprint import Difference
+from matriarch.engines.postgresql.server import Session
+from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup.bed import Postgres, do_restore, local, make_backup, rows
 
 
@@ -49,7 +50,7 @@ def test_a_databases_own_settings_and_triggers_do_not_stop_its_restore(
 def test_rows_are_judged_in_the_time_zone_of_their_database(
     target: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, form: str
 ) -> None:
-    monkeypatch.setattr(bigtables, "LEAST", 0)
+    monkeypatch.setattr(large_tables, "LEAST", 0)
     target.sql("CREATE DATABASE shop")
     target.sql("ALTER DATABASE shop SET timezone = 'Asia/Tokyo'")
     target.sql(
@@ -91,7 +92,7 @@ def test_functions_that_rows_need_find_what_they_call(
     target: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, form: str, least: int
 ) -> None:
     """As at the source, by the search path of whoever writes; a dump's own is empty."""
-    monkeypatch.setattr(bigtables, "LEAST", least)
+    monkeypatch.setattr(large_tables, "LEAST", least)
     target.sql("CREATE ROLE keeper", "CREATE DATABASE shop OWNER keeper", "CREATE DATABASE odd")
     target.sql('ALTER DATABASE odd SET search_path = "a, b", public')
     for name, schema in (("shop", "keeper"), ("odd", '"a, b"')):
@@ -153,7 +154,7 @@ def test_definitions_call_what_they_called(
 ) -> None:
     """PostgreSQL prefers a function of exactly these types, wherever it stands in the path, and a dump names its own
     functions alone."""
-    monkeypatch.setattr(bigtables, "LEAST", least)
+    monkeypatch.setattr(large_tables, "LEAST", least)
     target.sql("CREATE DATABASE shop")
     checked = "CHECK (num_nonnulls(i, j) = 1)"
     target.sql(

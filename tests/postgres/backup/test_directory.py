@@ -15,21 +15,22 @@ from typing import Any
 import pytest
 from asyncpg.types import ServerVersion
 
-from matriarch.backup import catalog, copyout, loading, names, opening, restore
-from matriarch.backup.directory import dump, objects
-from matriarch.backup.jobspec import BackupTask, JobSpec, ServerSpec
-from matriarch.backup.local import LocalDirectory
-from matriarch.backup.manifest import OpenedManifest
-from matriarch.backup.manifestbody import Part
-from matriarch.backup.names import BackupName
-from matriarch.backup.native import NATIVE
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.rowsum import RowChecksum
-from matriarch.backup.server import Session
-from matriarch.backup.stop import StopFlag
-from matriarch.backup.store import Store
-from matriarch.backup.storespec import LocalStore, StoreSpec
-from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.engines.postgresql.dump import copy_reader, directory_objects, parallel
+from matriarch.engines.postgresql.load import loader, restore
+from matriarch.engines.postgresql.logical.native import NATIVE
+from matriarch.engines.postgresql.logical.row_checksum import RowChecksum
+from matriarch.engines.postgresql.server import Session
+from matriarch.jobs.spec import BackupTask, JobSpec, ServerSpec
+from matriarch.repository import catalog, manifest_reader, names
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_body import Part
+from matriarch.repository.names import BackupName
+from matriarch.repository.spec import LocalStore, StoreSpec
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup.bed import (
     CLUSTER,
     KEY,
@@ -69,7 +70,7 @@ BIG = (
 @pytest.fixture
 def small_stretches(monkeypatch: pytest.MonkeyPatch) -> None:
     """As if tables were as big as those that are cut."""
-    monkeypatch.setattr(dump, "STRETCH", 2 << 20)
+    monkeypatch.setattr(parallel, "STRETCH", 2 << 20)
 
 
 @pytest.fixture(scope="module")
@@ -110,7 +111,7 @@ def test_a_restored_server_is_the_backed_up_one(source: Postgres, target: Postgr
 def test_one_session_for_a_large_database_is_told(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
-    monkeypatch.setattr(objects, "LARGE", 0)
+    monkeypatch.setattr(directory_objects, "LARGE", 0)
     warnings = spread(local(tmp_path / "store"), source, ODD, big).body.warnings
     assert [w for w in warnings if "one session" in w] == [
         f"All rows of {ODD} were read by one session; docs/backup.md, Large databases, says when that is so."
@@ -142,8 +143,8 @@ def made(source: Postgres, big: str, tmp_path_factory: pytest.TempPathFactory) -
     """A store with one backup of `big`."""
     folder = tmp_path_factory.mktemp("directory") / "store"
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(dump, "STRETCH", 2 << 20)
-        patch.setattr("matriarch.backup.bigtables.LEAST", 0)
+        patch.setattr(parallel, "STRETCH", 2 << 20)
+        patch.setattr("matriarch.engines.postgresql.dump.large_tables.LEAST", 0)
         spread(local(folder), source, big)
     return folder
 
@@ -155,7 +156,7 @@ def store(made: Path, tmp_path: Path) -> LocalDirectory:
 
 
 def parts(store: LocalDirectory, kind: str) -> list[Path]:
-    found: tuple[Part, ...] = opening.open_manifest(store, catalog.find(store, "latest"), [KEY]).details.parts
+    found: tuple[Part, ...] = manifest_reader.open_manifest(store, catalog.find(store, "latest"), [KEY]).details.parts
     return [Path(store.address) / p.object.path for p in found if p.kind == kind]
 
 
@@ -186,9 +187,9 @@ def test_a_part_that_is_not_the_one(
         do_restore(store, target)
     assert error.value.reason == reason
     assert target.state() == before
-    opened = opening.find_trusted(store, "latest", (KEY,), allow_unencrypted=False)
+    opened = manifest_reader.find_trusted(store, "latest", (KEY,), allow_unencrypted=False)
     with pytest.raises(Corrupt, match=path.name):
-        loading.check_object(store, opened, ProgressTracker(), StopFlag())
+        loader.check_object(store, opened, ProgressTracker(), StopFlag())
     assert catalog.is_complete(store, opened.manifest) == (damage is flip)
 
 
@@ -220,13 +221,13 @@ def test_into_a_server_that_pg_restore_is_too_new_for(
     store: LocalDirectory, target: Postgres, source: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """PostgreSQL 14 to 16: psql does it all."""
-    original = loading.ParallelLoad._pg_restore
+    original = loader.ParallelLoad._pg_restore
 
     def refused(load: Any, part: Part, archive: int, *options: str, **more: Any) -> bytes:
         assert "--dbname" not in options, 'unrecognized configuration parameter "transaction_timeout"'
         return original(load, part, archive, *options, **more)
 
-    monkeypatch.setattr(loading.ParallelLoad, "_pg_restore", refused)
+    monkeypatch.setattr(loader.ParallelLoad, "_pg_restore", refused)
     monkeypatch.setattr(Session, "get_server_version", lambda _: ServerVersion(14, 0, 0, "final", 0))
     do_restore(store, target)
     assert lines(target, "big") == lines(source, "big")
@@ -236,13 +237,13 @@ def test_an_index_that_can_not_be_built(
     store: LocalDirectory, target: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """pg_restore's words are told, and the target is as it was."""
-    original = loading.ParallelLoad._after
+    original = loader.ParallelLoad._after
 
     def spoilt(load: Any, part: Part, place: str) -> None:
         target.sql("INSERT INTO b VALUES (-1, 'of no a')", database=place)
         original(load, part, place)
 
-    monkeypatch.setattr(loading.ParallelLoad, "_after", spoilt)
+    monkeypatch.setattr(loader.ParallelLoad, "_after", spoilt)
     before = target.state()
     with pytest.raises(Corrupt, match="violates foreign key") as error:
         do_restore(store, target)
@@ -289,12 +290,12 @@ def test_told_to_stop_among_the_rows(
 def test_rows_that_get_lost_on_the_way_fail_the_backup(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
-    original = copyout._Reader.__init__
+    original = copy_reader._Reader.__init__
 
     def lossy(reader: Any, rows: RowChecksum, take: Callable[[memoryview], None]) -> None:
         original(reader, rows, lambda text: take(text[:-910]))  # a row
 
-    monkeypatch.setattr(copyout._Reader, "__init__", lossy)
+    monkeypatch.setattr(copy_reader._Reader, "__init__", lossy)
     assert "came to be stored" in str(fails(source, tmp_path / "store", big))
 
 

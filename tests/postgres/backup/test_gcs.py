@@ -16,12 +16,12 @@ import pytest
 
 from dev import gcs as gcs_server
 from dev.gcs import GcsServer
-from matriarch.backup import gcs as gcs_module
-from matriarch.backup import gcsupload
-from matriarch.backup.gcs import Gcs
-from matriarch.backup.stop import StopFlag
-from matriarch.backup.storespec import GcsStore
-from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.repository.spec import GcsStore
+from matriarch.repository.stores import gcs as gcs_module
+from matriarch.repository.stores import gcs as stores_gcs
+from matriarch.repository.stores.gcs import Gcs
 from tests.postgres.backup.gcsbed import Tokens, gcs, gcs_spec, tokens
 
 
@@ -154,7 +154,7 @@ def test_an_upload_that_the_store_forgot_is_begun_anew_by_another_try(
     own_server: GcsServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The emulator forgets all of them when it ends. Nothing is left, and it is said that another try can help."""
-    monkeypatch.setattr(gcsupload, "PART", 5 << 20)
+    monkeypatch.setattr(stores_gcs, "PART", 5 << 20)
     store = gcs(own_server, "backups")
     upload = store.upload("big", estimate=0)
     upload.write(bytes(12 << 20))
@@ -172,7 +172,7 @@ def test_an_upload_that_the_store_forgot_is_begun_anew_by_another_try(
 
 
 def test_the_server_stays_away(own_server: GcsServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gcsupload, "PART", 5 << 20)
+    monkeypatch.setattr(stores_gcs, "PART", 5 << 20)
     monkeypatch.setattr(gcs_module, "OUTAGE", 3.0)
     store = gcs(own_server, "backups")
     upload = store.upload("big", estimate=0)
@@ -206,11 +206,11 @@ def test_other_stores_pay_no_memory_for_it() -> None:
     program = """
 import sys
 from matriarch.backup import job, job_handlers
-from matriarch.backup.storespec import LocalStore, S3Store, StoreSpec
-from matriarch.backup.store import open_store
+from matriarch.repository.spec import LocalStore, S3Store, StoreSpec
+from matriarch.repository.stores.base import open_store
 open_store(StoreSpec(s3=S3Store(bucket="b", endpoint="http://127.0.0.1:1", credentials=""))).client
 open_store(StoreSpec(local=LocalStore(path="/x")))
-print([m for m in sys.modules if m.startswith(("google", "requests", "matriarch.backup.gcs"))])
+print([m for m in sys.modules if m.startswith(("google", "requests", "matriarch.repository.stores.gcs"))])
 """
     done = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=True,

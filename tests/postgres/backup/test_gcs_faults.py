@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 from dev.gcs import GcsServer
-from matriarch.backup import gcs as gcs_module
-from matriarch.backup import gcsupload
-from matriarch.backup.gcs import Gcs
-from matriarch.errors import Refused, Unavailable
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.repository.stores import gcs as gcs_module
+from matriarch.repository.stores import gcs as stores_gcs
+from matriarch.repository.stores.gcs import Gcs
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.faultbed import Hasty, rounds
 from tests.postgres.backup.faultproxy import PASSING, Fault, Request
@@ -32,7 +32,7 @@ CUT_SHORT = {"delete"}
 @pytest.fixture
 def google(gcsserver: GcsServer, monkeypatch: pytest.MonkeyPatch) -> Iterator[Google]:
     monkeypatch.setattr(gcs_module, "READ_TIMEOUT", READ_TIMEOUT)
-    monkeypatch.setattr(gcsupload, "PART", 5 << 20)
+    monkeypatch.setattr(stores_gcs, "PART", 5 << 20)
     with faultproxy.before(gcsserver, Google) as found:
         assert isinstance(found, Google)
         yield found

@@ -14,16 +14,17 @@ from typing import Any
 import asyncpg
 import pytest
 
-from matriarch.backup import backup, restore
-from matriarch.backup import target as places
-from matriarch.backup.databases import DatabaseInfo
-from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import JobSpec, RestoreTask, ServerSpec
-from matriarch.backup.local import LocalDirectory
-from matriarch.backup.server import Session
-from matriarch.backup.storespec import LocalStore, StoreSpec
-from matriarch.errors import Refused, Unavailable
-from matriarch.postgres.preload import CLOSED
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.engines.postgresql.databases import DatabaseInfo
+from matriarch.engines.postgresql.dump import backup
+from matriarch.engines.postgresql.load import restore
+from matriarch.engines.postgresql.load import target as places
+from matriarch.engines.postgresql.server import Session
+from matriarch.jobs.result import Result
+from matriarch.jobs.spec import JobSpec, RestoreTask, ServerSpec
+from matriarch.postgres.config.preload import CLOSED
+from matriarch.repository.spec import LocalStore, StoreSpec
+from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup.bed import (
     CLUSTER,
     KEY,

@@ -12,21 +12,22 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.archive import expire as wal_expire
-from matriarch.backup import catalog, expire, lineage
-from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import JobSpec, RecoveryTarget, VerifyTask
-from matriarch.backup.keys import Kek
-from matriarch.backup.manifest import OpenedManifest
-from matriarch.backup.physical import summaries, unpacking
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import StopFlag
-from matriarch.backup.store import Store
-from matriarch.backup.storespec import LocalStore, Retention, StoreSpec
-from matriarch.errors import Corrupt, Refused
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.basebackup import wal_summaries
+from matriarch.engines.postgresql.recovery import unpacking
+from matriarch.engines.postgresql.wal_archive import expire as wal_expire
+from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import JobSpec, RecoveryTarget, VerifyTask
 from matriarch.postgres.lsn import parse_lsn
+from matriarch.repository import catalog, expire, lineage
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.spec import LocalStore, Retention, StoreSpec
+from matriarch.repository.stores.base import Store
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, keys_in, local, s3
 from tests.postgres.backup.incrbed import Workload, checksums_are_right, content, incremental, summarizing
 from tests.postgres.backup.physbed import amcheck, load, physical_restore, started
@@ -257,7 +258,7 @@ def test_another_backup_can_not_take_the_parents_place(
     chain: tuple[Store, list[OpenedManifest]], tmp_path: Path
 ) -> None:
     """A manifest of the parent's name, whole and signed with the same key."""
-    from matriarch.backup.manifest import write
+    from matriarch.repository.manifest import write
 
     store, made = chain
     other = write(replace(made[1].body, rows=7), made[1].details, made[1].dek)
@@ -291,8 +292,8 @@ def test_a_parent_that_is_going_is_not_built_on(
     chain: tuple[Store, list[OpenedManifest]], server: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whoever deletes has written the tombstone: at the look before the choice, after it, and at the very end."""
-    from matriarch.backup.physical import backup as engine
-    from matriarch.errors import Unavailable
+    from matriarch.common.errors import Unavailable
+    from matriarch.engines.postgresql.basebackup import backup as engine
 
     store, made = chain
     tombstone = catalog.tombstone_key(made[2].manifest)
@@ -349,7 +350,7 @@ def test_what_ends_in_a_full_backup(
 def test_missing_and_damaged_summaries_end_in_a_full_backup(server: Postgres, tmp_path: Path) -> None:
     store = local(tmp_path / "store")
     incremental(store, server)
-    folder = server.folder / "data" / summaries.FOLDER
+    folder = server.folder / "data" / wal_summaries.FOLDER
     server.sql("CREATE TABLE more AS SELECT generate_series(1, 1000)", "CHECKPOINT", "DROP TABLE more", "CHECKPOINT")
     opened, own = incremental(store, server)
     assert own.type == "incremental"
@@ -357,7 +358,7 @@ def test_missing_and_damaged_summaries_end_in_a_full_backup(server: Postgres, tm
     start = opened.body.physical.start_lsn
     server.sql("CREATE TABLE more AS SELECT generate_series(1, 1000)")
     incremental(store, server)
-    (first,) = [p for s, p in summaries.available(server.folder / "data").items() if s.start == parse_lsn(start)]
+    (first,) = [p for s, p in wal_summaries.available(server.folder / "data").items() if s.start == parse_lsn(start)]
     server.sql("CHECKPOINT", "DROP TABLE more")
     incremental(store, server)  # now there are summaries on both sides
     for newer in catalog.read_catalog(store).manifests[:2]:

@@ -17,9 +17,9 @@ from pathlib import Path
 import pytest
 
 from matriarch.agent.postgres.bootstrap import _BACKUP_FUNCTIONS
-from matriarch.backup import catalog, expire
-from matriarch.backup.server import Server
-from matriarch.backup.storespec import Retention
+from matriarch.engines.postgresql.server import Server
+from matriarch.repository import catalog, expire
+from matriarch.repository.spec import Retention
 from tests.postgres.backup.bed import KEY, ROLES, Postgres, local
 from tests.postgres.backup.incrbed import checksums_are_right, content, incremental, summarizing
 from tests.postgres.backup.physbed import amcheck, physical_restore, started

@@ -19,17 +19,19 @@ import pytest
 
 from dev import s3 as s3_server
 from dev.s3 import S3Server
-from matriarch.backup import backup as engine
-from matriarch.backup import catalog, jobspec, loading, opening
-from matriarch.backup import s3 as s3_module
-from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import BackupTask, JobSpec, ServerSpec
-from matriarch.backup.local import LocalDirectory
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import StopFlag
-from matriarch.backup.storespec import LocalStore, StoreSpec
-from matriarch.errors import MatriarchError, Unavailable
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import MatriarchError, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.dump import backup as engine
+from matriarch.engines.postgresql.load import loader
+from matriarch.jobs import spec as jobspec
+from matriarch.jobs.result import Result
+from matriarch.jobs.spec import BackupTask, JobSpec, ServerSpec
+from matriarch.repository import catalog, manifest_reader
+from matriarch.repository.spec import LocalStore, StoreSpec
+from matriarch.repository.stores import s3 as s3_module
+from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, job_environment, keys_in, local, make_backup, s3, s3_spec
 
@@ -165,8 +167,8 @@ def test_told_to_stop_in_any_call_of_the_store_it_leaves_nothing(tmp_path: Path,
 
 
 def whole(store: LocalDirectory) -> None:
-    opened = opening.find_trusted(store, NAME, (KEY,), False)
-    loading.check_object(store, opened, ProgressTracker(), StopFlag())
+    opened = manifest_reader.find_trusted(store, NAME, (KEY,), False)
+    loader.check_object(store, opened, ProgressTracker(), StopFlag())
 
 
 def test_the_manifest_of_an_attempt_that_lost_its_object_does_not_count(
@@ -417,7 +419,7 @@ def test_deleting_is_whole_or_not_at_all(tmp_path: Path, source: Postgres, small
             catalog.delete_backup(dying, opened.manifest)
         known = catalog.read_catalog(store)
         if known.manifests:
-            loading.check_object(store, opened, ProgressTracker(), StopFlag())
+            loader.check_object(store, opened, ProgressTracker(), StopFlag())
             catalog.delete_backup(store, known.manifests[0])
         for path in (folder / "logical").iterdir():
             age(path, timedelta(minutes=20))

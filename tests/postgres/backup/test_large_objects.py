@@ -8,9 +8,9 @@ from pathlib import Path
 import asyncpg
 import pytest
 
-from matriarch.backup import fingerprint
-from matriarch.backup.fingerprint import Difference
-from matriarch.backup.manifestbody import LargeObjects
+from matriarch.engines.postgresql.logical import fingerprint
+from matriarch.engines.postgresql.logical.fingerprint import Difference
+from matriarch.repository.manifest_body import LargeObjects
 from tests.postgres.backup.bed import Postgres, do_restore, in_loop, local, make_backup
 
 PIECE = 4096

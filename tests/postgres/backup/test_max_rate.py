@@ -14,15 +14,16 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.backup import copyout, names
-from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import BackupTask, Exit, JobSpec, RestoreTask, ServerSpec
-from matriarch.backup.names import BackupName
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.stop import StopFlag
-from matriarch.backup.store import open_store
-from matriarch.backup.storespec import StoreSpec
-from matriarch.backup.throttle import Throttle
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.throttle import Throttle
+from matriarch.engines.postgresql.dump import copy_reader
+from matriarch.jobs.result import Result
+from matriarch.jobs.spec import BackupTask, Exit, JobSpec, RestoreTask, ServerSpec
+from matriarch.repository import names
+from matriarch.repository.names import BackupName
+from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.base import open_store
 from tests.postgres.backup.bed import CLUSTER, Postgres, job_environment, keys_in, local, make_backup, s3_spec
 from tests.postgres.backup.physbed import physical_restore, started
 
@@ -180,8 +181,8 @@ def test_a_pause_of_ours_is_no_silence_of_the_server(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, every_table_apart: None, form: str
 ) -> None:
     """Each piece waits for longer than a server may be silent."""
-    monkeypatch.setattr(copyout, "STALL", 1.5)
-    monkeypatch.setattr(copyout, "_ENOUGH", 1)  # each look at the clock comes after such a pause
+    monkeypatch.setattr(copy_reader, "STALL", 1.5)
+    monkeypatch.setattr(copy_reader, "_ENOUGH", 1)  # each look at the clock comes after such a pause
     source.sql("CREATE DATABASE slow")
     try:
         for table in ("a", "b"):

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import BackupTask, JobSpec, RestoreTask, ServerSpec, VerifyTask
-from matriarch.backup.storespec import LocalStore, StoreSpec
+from matriarch.jobs.result import Result
+from matriarch.jobs.spec import BackupTask, JobSpec, RestoreTask, ServerSpec, VerifyTask
+from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.backup.bed import CLUSTER, Postgres, job_environment, s3_spec
 from tests.postgres.backup.gcsbed import gcs_spec
 from tests.postgres.backup.memgroup import MemoryGroup, memory_group

@@ -10,16 +10,17 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.backup import catalog, expire
-from matriarch.backup.keys import Kek
-from matriarch.backup.local import LocalDirectory
-from matriarch.backup.physical import plan, restore, unpacking
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import StopFlag
-from matriarch.backup.store import Store
-from matriarch.backup.storespec import Retention
-from matriarch.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.basebackup import pack_plan
+from matriarch.engines.postgresql.recovery import restore, unpacking
+from matriarch.repository import catalog, expire
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.spec import Retention
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup.bed import KEY, Postgres, copy_of, do_restore, local, make_backup, root
 from tests.postgres.backup.physbed import physical_backup, physical_restore
 
@@ -29,7 +30,9 @@ def made(source: Postgres, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A store with two physical backups in several packs each, and a logical one before them."""
     folder = tmp_path_factory.mktemp("physical") / "store"
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("matriarch.backup.physical.backup.packs", lambda files: plan.packs(files, 8 << 20))
+        patch.setattr(
+            "matriarch.engines.postgresql.basebackup.backup.packs", lambda files: pack_plan.packs(files, 8 << 20)
+        )
         # Does not compress, so that a pack has many chunks.
         source.sql(
             """CREATE TABLE noise AS SELECT g, (SELECT string_agg(uuid_send(gen_random_uuid()), ''::bytea)

@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup import catalog
-from matriarch.backup.jobresult import exit_code
-from matriarch.backup.jobspec import BackupTask, Exit, JobSpec, ServerSpec, VerifyTask
-from matriarch.backup.physical import backup as engine
-from matriarch.backup.reasons import Reason
-from matriarch.backup.storespec import ClusterIdentity, LocalStore, StoreSpec
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.basebackup import backup as engine
+from matriarch.jobs.result import exit_code
 from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import BackupTask, Exit, JobSpec, ServerSpec, VerifyTask
+from matriarch.repository import catalog
+from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from tests.postgres.backup.bed import CLUSTER, KEY, keys_in, local
 from tests.postgres.backup.physbed import physical_restore
 from tests.postgres.pgbox import Box, Member

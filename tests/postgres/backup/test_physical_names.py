@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from matriarch.backup.description import describe
+from matriarch.jobs.backup_result import describe
 from tests.postgres.backup.bed import Postgres, local
 from tests.postgres.backup.physbed import physical_backup
 

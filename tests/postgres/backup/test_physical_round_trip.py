@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.backup import catalog
-from matriarch.backup.physical import unpacking
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.stop import StopFlag
-from matriarch.backup.store import Store
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.progress import ProgressTracker
+from matriarch.engines.postgresql.recovery import unpacking
+from matriarch.repository import catalog
+from matriarch.repository.stores.base import Store
 from tests.postgres.backup.bed import KEY, Postgres, keys_in, local, s3
 from tests.postgres.backup.gcsbed import gcs
 from tests.postgres.backup.physbed import amcheck, load, physical_backup, physical_restore, started

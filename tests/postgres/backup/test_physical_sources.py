@@ -18,14 +18,14 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup import catalog, expire
-from matriarch.backup.physical import backup as engine
-from matriarch.backup.physical.exclude import relation
-from matriarch.backup.physical.pages import PAGE, check
-from matriarch.backup.physical.reading import PackReader
-from matriarch.backup.reasons import Reason
-from matriarch.backup.storespec import Retention
-from matriarch.errors import Refused, Unavailable
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.basebackup import backup as engine
+from matriarch.engines.postgresql.basebackup.exclude import relation
+from matriarch.engines.postgresql.basebackup.pack_reader import PackReader
+from matriarch.engines.postgresql.basebackup.page_checksums import PAGE, check
+from matriarch.repository import catalog, expire
+from matriarch.repository.spec import Retention
 from tests.postgres.backup.bed import KEY, Postgres, keys_in, local
 from tests.postgres.backup.physbed import amcheck, load, physical_backup, physical_restore, started
 

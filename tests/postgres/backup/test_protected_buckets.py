@@ -12,15 +12,17 @@ import pytest
 from botocore.exceptions import ClientError
 
 from dev.s3 import S3Server
-from matriarch.backup import catalog, expire, loading, s3upload
-from matriarch.backup.physical.unpacking import verify as verify_physical
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.s3 import S3
-from matriarch.backup.stop import StopFlag
-from matriarch.backup.store import ObjectExists, Store, open_store
-from matriarch.backup.storespec import ObjectLock, Retention, S3Store, StoreSpec
-from matriarch.cli.bare import parse_store
-from matriarch.errors import Corrupt, Refused
+from matriarch.cli.standalone.context import parse_store
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.progress import ProgressTracker
+from matriarch.engines.postgresql.load import loader
+from matriarch.engines.postgresql.recovery.unpacking import verify as verify_physical
+from matriarch.repository import catalog, expire
+from matriarch.repository.spec import ObjectLock, Retention, S3Store, StoreSpec
+from matriarch.repository.stores import s3
+from matriarch.repository.stores.base import ObjectExists, Store, open_store
+from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup.bed import KEY, Postgres, make_backup, s3_spec
 from tests.postgres.backup.physbed import physical_backup
 
@@ -47,7 +49,7 @@ def _until(server: S3Server, spec: S3Store, key: str) -> tuple[str, timedelta] |
 def test_what_is_written_for_good_is_locked_and_markers_are_not(
     s3server: S3Server, locked: S3Store, mode: Literal["GOVERNANCE", "COMPLIANCE"], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(s3upload, "PART", 5 << 20)
+    monkeypatch.setattr(s3, "PART", 5 << 20)
     store = S3(replace(locked, lock=ObjectLock(mode=mode, days=3)))
     store.check()
     store.put("manifests/1.json", b"m", if_absent=True)
@@ -83,7 +85,7 @@ def test_a_bucket_without_lock_is_refused_before_anything_is_written(s3server: S
 def test_the_identity_that_writes_needs_no_right_to_delete(
     s3server: S3Server, locked: S3Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(s3upload, "PART", 5 << 20)
+    monkeypatch.setattr(s3, "PART", 5 << 20)
     access, secret = s3server.user("locked", *WRITES)
     folder = tmp_path / "writer"
     folder.mkdir()
@@ -121,7 +123,7 @@ def test_whole_backups_are_made_and_verified_by_an_identity_that_cannot_delete(
     writer = _as(s3server, locked, tmp_path / "writer", *WRITES[:6])
     made = [make_backup(writer, source), physical_backup(writer, source)]
     assert [m.body.sequence for m in made] == [1, 2]
-    loading.check_object(writer, made[0], ProgressTracker(), StopFlag())
+    loader.check_object(writer, made[0], ProgressTracker(), StopFlag())
     verify_physical(writer, made[1], ProgressTracker(), StopFlag())
     data = [e.key for f in ("logical", "physical", "manifests", "keys") for e in writer.list(f)]
     assert len(data) >= 5

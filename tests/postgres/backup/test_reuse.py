@@ -13,17 +13,18 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.backup import catalog
-from matriarch.backup.local import LocalDirectory
-from matriarch.backup.physical import plan, restore, unpacking
-from matriarch.backup.physical.contents import FileMap, Pack
-from matriarch.backup.physical.exclude import CONTROL
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.reasons import Reason
-from matriarch.backup.stop import StopFlag
-from matriarch.backup.storespec import LocalStore
-from matriarch.backup.throttle import Throttle
-from matriarch.errors import Corrupt, Refused, Unavailable
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.common.throttle import Throttle
+from matriarch.engines.postgresql.basebackup import pack_plan
+from matriarch.engines.postgresql.basebackup.exclude import CONTROL
+from matriarch.engines.postgresql.basebackup.file_map import FileMap, Pack
+from matriarch.engines.postgresql.recovery import restore, unpacking
+from matriarch.repository import catalog
+from matriarch.repository.spec import LocalStore
+from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup.bed import KEY, Postgres, local, root
 from tests.postgres.backup.incrbed import checksums_are_right, content, incremental, summarizing
 from tests.postgres.backup.physbed import amcheck, load, physical_restore, started
@@ -71,7 +72,9 @@ def server(tools: Path, short_folder: Path) -> Iterator[Postgres]:
 @pytest.fixture(autouse=True, scope="module")
 def small_packs() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("matriarch.backup.physical.backup.packs", lambda files: plan.packs(files, PACK))
+        patch.setattr(
+            "matriarch.engines.postgresql.basebackup.backup.packs", lambda files: pack_plan.packs(files, PACK)
+        )
         yield
 
 

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.backup.s3 import S3
-from matriarch.backup.storespec import S3Store
-from matriarch.errors import Refused
+from matriarch.common.errors import Refused
+from matriarch.repository.spec import S3Store
+from matriarch.repository.stores.s3 import S3
 
 
 @pytest.fixture(autouse=True)

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.backup import expire
-from matriarch.backup.sqltext import Statements
-from matriarch.backup.store import Store
-from matriarch.backup.storespec import Retention
+from matriarch.engines.postgresql.logical.sql_statements import Statements
+from matriarch.repository import expire
+from matriarch.repository.spec import Retention
+from matriarch.repository.stores.base import Store
 from tests.postgres.backup.bed import KEY, ODD, Postgres, do_restore, keys_in, load_by_hand, local, make_backup, s3
 from tests.postgres.backup.gcsbed import gcs
 

@@ -12,14 +12,16 @@ from typing import Any
 import asyncpg
 import pytest
 
-from matriarch.backup import backup as backup_module
-from matriarch.backup import dump as dump_module
-from matriarch.backup import fingerprint, loading, opening
-from matriarch.backup.jobspec import ServerSpec
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.server import Server
-from matriarch.backup.stop import StopFlag
-from matriarch.errors import Refused, Unavailable
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.engines.postgresql.dump import backup as backup_module
+from matriarch.engines.postgresql.dump import database as dump_module
+from matriarch.engines.postgresql.load import loader
+from matriarch.engines.postgresql.logical import fingerprint
+from matriarch.engines.postgresql.server import Server
+from matriarch.jobs.spec import ServerSpec
+from matriarch.repository import manifest_reader
 from tests.postgres.backup.bed import KEY, Postgres, do_restore, in_loop, local, make_backup
 
 pytestmark = pytest.mark.usefixtures("every_table_apart")
@@ -372,7 +374,7 @@ def test_a_name_that_would_command_psql_is_refused(target: Postgres, tmp_path: P
 def test_a_table_that_somebody_holds_is_not_waited_for_for_ever(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from matriarch.backup import server as server_module
+    from matriarch.engines.postgresql import server as server_module
 
     monkeypatch.setitem(server_module._SESSION, "lock_timeout", "500")
     source.sql("CREATE DATABASE held")
@@ -399,6 +401,6 @@ def test_every_object_of_a_real_server_verifies(source: Postgres, tmp_path: Path
     store = local(tmp_path / "store")
     opened = make_backup(store, source)
     tracker = ProgressTracker()
-    loading.check_object(store, opening.find_trusted(store, opened.body.id, (KEY,), False), tracker, StopFlag())
+    loader.check_object(store, manifest_reader.find_trusted(store, opened.body.id, (KEY,), False), tracker, StopFlag())
     assert tracker.bytes_done == opened.body.object.text_size
     assert tracker.read().percent == 100

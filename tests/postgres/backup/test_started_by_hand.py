@@ -14,10 +14,10 @@ import pytest
 
 from dev.rootfs import Rootfs
 from matriarch.agent.postgres import processes
-from matriarch.backup.physical import backup
-from matriarch.backup.server import Server
-from matriarch.postgres.preload import DOOR, SYNC_WAIT
-from matriarch.postgres.standbynames import NOBODY
+from matriarch.engines.postgresql.basebackup import backup
+from matriarch.engines.postgresql.server import Server
+from matriarch.postgres.config.preload import DOOR, SYNC_WAIT
+from matriarch.postgres.standby_names import NOBODY
 from tests.postgres.backup.bed import CLUSTER, KEY, local
 from tests.postgres.backup.test_physical_cli import matriarch
 from tests.postgres.backup.test_stand_alone import decrypt

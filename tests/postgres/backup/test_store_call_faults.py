@@ -15,10 +15,10 @@ import pytest
 
 from dev import s3 as s3_server
 from dev.s3 import S3Server
-from matriarch.backup import s3upload
-from matriarch.backup.s3 import S3
-from matriarch.backup.store import ObjectExists
-from matriarch.errors import Refused, Unavailable
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.repository.stores import s3
+from matriarch.repository.stores.base import ObjectExists
+from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import s3_spec
 from tests.postgres.backup.faultbed import Hasty, Place, count, proxy, rounds
@@ -100,7 +100,7 @@ def fresh(
     origin: Place, proxy: FaultProxy, s3server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Callable[[], Place]:
     """A place like `origin`, each time another one."""
-    monkeypatch.setattr(s3upload, "PART", 5 << 20)
+    monkeypatch.setattr(s3, "PART", 5 << 20)
     made: list[Place] = []
 
     def make() -> Place:

@@ -16,17 +16,18 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.archive import rotation
-from matriarch.backup import catalog, expire, loading, names, opening
-from matriarch.backup.keys import Kek
-from matriarch.backup.names import BackupName
-from matriarch.backup.physical import unpacking
-from matriarch.backup.progress import ProgressTracker
-from matriarch.backup.s3 import S3
-from matriarch.backup.stop import StopFlag
-from matriarch.backup.store import Store
-from matriarch.backup.storespec import Retention
-from matriarch.errors import MatriarchError, Refused
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.progress import ProgressTracker
+from matriarch.engines.postgresql.load import loader
+from matriarch.engines.postgresql.recovery import unpacking
+from matriarch.engines.postgresql.wal_archive import key_rotation
+from matriarch.repository import catalog, expire, manifest_reader, names
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.names import BackupName
+from matriarch.repository.spec import Retention
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup.bed import KEY, ROLES, Postgres, do_restore, make_backup
 from tests.postgres.backup.faultbed import Place, count, proxy, rounds
 from tests.postgres.backup.faultproxy import PASSING, Fault, FaultProxy
@@ -78,9 +79,9 @@ def verify(store: Store, *keys: Kek) -> list[str]:
     for broken in known.broken:
         raise broken.error
     for manifest in known.manifests:
-        opened = opening.open_manifest(store, manifest, keys or (KEY,))
+        opened = manifest_reader.open_manifest(store, manifest, keys or (KEY,))
         if manifest.body.kind == "logical":
-            loading.check_object(store, opened, ProgressTracker(), StopFlag())
+            loader.check_object(store, opened, ProgressTracker(), StopFlag())
         else:
             unpacking.verify(store, opened, ProgressTracker(), StopFlag(), keys=keys or (KEY,))
     ids = [m.body.id for m in known.manifests]
@@ -136,7 +137,7 @@ def only_the_newest(r: Round, ids: list[str], ended: bool) -> None:
 
 
 def rotate(r: Round, store: S3) -> None:
-    done = rotation.rotate(store, [KEY], NEW)
+    done = key_rotation.rotate(store, [KEY], NEW)
     for holder in done:  # a backup that could not be done says why and stops no other
         if holder.error:
             raise Refused(holder.error, reason=refusal(holder.error))

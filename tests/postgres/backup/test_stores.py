@@ -11,15 +11,17 @@ from botocore.auth import SIGNED_HEADERS_BLACKLIST
 
 from dev import s3 as s3_server
 from dev.s3 import S3Server
-from matriarch.backup import gcsupload, ownership, s3upload
-from matriarch.backup import s3 as s3_module
-from matriarch.backup.gcs import Gcs
-from matriarch.backup.local import LocalDirectory
-from matriarch.backup.s3 import S3
-from matriarch.backup.stop import StopFlag
-from matriarch.backup.store import ObjectExists, Store
-from matriarch.backup.storespec import LocalStore, S3Store
-from matriarch.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.repository import ownership
+from matriarch.repository.spec import LocalStore, S3Store
+from matriarch.repository.stores import gcs as stores_gcs
+from matriarch.repository.stores import s3 as s3_module
+from matriarch.repository.stores import s3 as stores_s3
+from matriarch.repository.stores.base import ObjectExists, Store
+from matriarch.repository.stores.gcs import Gcs
+from matriarch.repository.stores.local import LocalDirectory
+from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import local, s3, s3_spec
 from tests.postgres.backup.faultproxy import FaultProxy
@@ -72,8 +74,8 @@ def test_small_objects(store: Store) -> None:
 
 @pytest.mark.parametrize("size", [0, 1, (5 << 20) - 1, 5 << 20, (17 << 20) + 3])
 def test_uploads_of_every_kind(store: Store, size: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(s3upload, "PART", 5 << 20)
-    monkeypatch.setattr(gcsupload, "PART", 5 << 20)
+    monkeypatch.setattr(stores_s3, "PART", 5 << 20)
+    monkeypatch.setattr(stores_gcs, "PART", 5 << 20)
     data = bytes(range(251)) * (size // 251 + 1)
     data = data[:size]
     upload = store.upload("big", estimate=0)
@@ -96,8 +98,8 @@ def test_uploads_of_every_kind(store: Store, size: int, monkeypatch: pytest.Monk
 
 
 def test_an_aborted_upload_leaves_nothing(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(s3upload, "PART", 5 << 20)
-    monkeypatch.setattr(gcsupload, "PART", 5 << 20)
+    monkeypatch.setattr(stores_s3, "PART", 5 << 20)
+    monkeypatch.setattr(stores_gcs, "PART", 5 << 20)
     upload = store.upload("big", estimate=0)
     upload.write(bytes(11 << 20))
     upload.abort()
@@ -106,7 +108,7 @@ def test_an_aborted_upload_leaves_nothing(store: Store, monkeypatch: pytest.Monk
 
 
 def test_unfinished_uploads_are_found_and_discarded(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(s3upload, "PART", 5 << 20)
+    monkeypatch.setattr(stores_s3, "PART", 5 << 20)
     upload = store.upload("logical/big:1", estimate=0)
     upload.write(bytes(11 << 20))
     if isinstance(store, Gcs):  # it has none that could be found, and shows nothing of this one
@@ -165,7 +167,7 @@ def own_server(tmp_path: Path):  # type: ignore[no-untyped-def]  # a generator o
 def test_the_server_dies_in_the_middle_and_comes_back(
     own_server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(s3upload, "PART", 5 << 20)
+    monkeypatch.setattr(stores_s3, "PART", 5 << 20)
     store = s3(own_server, "backups", tmp_path / "c")
     data = bytes(range(256)) * (1 << 17)  # 32 MiB
     upload = store.upload("big", estimate=0)
@@ -204,7 +206,7 @@ def test_an_object_that_changes_under_the_reader_is_noticed(own_server: S3Server
 
 
 def test_the_server_stays_away(own_server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(s3upload, "PART", 5 << 20)
+    monkeypatch.setattr(stores_s3, "PART", 5 << 20)
     monkeypatch.setattr(s3_module, "OUTAGE", 3.0)
     store = s3(own_server, "backups", tmp_path / "c")
     upload = store.upload("big", estimate=0)

@@ -11,12 +11,13 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup import backup as engine
-from matriarch.backup import bigtables, restore
-from matriarch.backup.jobspec import BackupTask, RestoreTask, ServerSpec
-from matriarch.backup.pipeline import Packer
-from matriarch.backup.server import Server
-from matriarch.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.engines.postgresql.dump import backup as engine
+from matriarch.engines.postgresql.dump import large_tables
+from matriarch.engines.postgresql.load import restore
+from matriarch.engines.postgresql.server import Server
+from matriarch.jobs.spec import BackupTask, RestoreTask, ServerSpec
+from matriarch.repository.pipeline import Packer
 from tests.postgres.backup.bed import CLUSTER, KEY, local
 from tests.postgres.pgbox import Box, Member
 
@@ -46,7 +47,7 @@ async def test_a_store_that_is_away_for_longer_than_the_server_waits_for_a_reade
     box: Box, tools: Path, tmp_path: Path, names: dict[str, str], monkeypatch: pytest.MonkeyPatch, *, apart: bool
 ) -> None:
     """Nobody reads the server's rows meanwhile, and a server ends a connection that takes nothing for so long."""
-    monkeypatch.setattr(bigtables, "LEAST", 0 if apart else 1 << 60)
+    monkeypatch.setattr(large_tables, "LEAST", 0 if apart else 1 << 60)
     one = await box.primary(parameters={"tcp_user_timeout": "1s"})
     await one.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 60000) i")
     write, away = Packer.write, [5.0]

@@ -8,13 +8,13 @@ from pathlib import Path
 from typing import Any
 
 from dev.s3 import S3Server
-from matriarch.backup.drillspec import DrillTask
-from matriarch.backup.jobresult import Result
-from matriarch.backup.jobspec import JobSpec
-from matriarch.backup.manifest import OpenedManifest
-from matriarch.backup.store import Store, open_store
-from matriarch.backup.storespec import StoreSpec
+from matriarch.jobs.drill_spec import DrillTask
+from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import JobSpec
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.base import Store, open_store
 from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop, s3_spec
 from tests.postgres.backup.physbed import physical_backup

@@ -9,16 +9,16 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.backup import catalog
-from matriarch.backup.drillspec import DrillQuery
-from matriarch.backup.jobresult import Result
-from matriarch.backup.manifest import OpenedManifest
-from matriarch.backup.reasons import Reason
-from matriarch.backup.store import Store, open_store
-from matriarch.backup.storespec import LocalStore, StoreSpec
-from matriarch.drill import checks
-from matriarch.drill.server import TemporaryServer
-from matriarch.errors import Refused
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.drill import checks
+from matriarch.engines.postgresql.drill.server import TemporaryServer
+from matriarch.jobs.drill_spec import DrillQuery
+from matriarch.jobs.result import Result
+from matriarch.repository import catalog
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.spec import LocalStore, StoreSpec
+from matriarch.repository.stores.base import Store, open_store
 from tests.postgres.backup.bed import KEY, Postgres, in_loop, local, make_backup
 from tests.postgres.backup.physbed import physical_backup
 from tests.postgres.drill.drillbed import Archived, drill

@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.backup.drillspec import DrillQuery
-from matriarch.backup.jobresult import Result
-from matriarch.backup.reasons import Reason
-from matriarch.backup.store import open_store
-from matriarch.backup.storespec import StoreSpec
-from matriarch.errors import Refused
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.jobs.drill_spec import DrillQuery
+from matriarch.jobs.result import Result
+from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.base import open_store
 from tests.postgres.backup.bed import Postgres, do_restore, job_environment, local, make_backup
 from tests.postgres.backup.physbed import building_unlogged_index, physical_backup
 from tests.postgres.backup.test_physical_cli import matriarch

@@ -1,4 +1,4 @@
-# Generated from operator/matriarch/api/database_cluster.py by `make generate`. Change it there.
+# Generated from operator/matriarch/api/cluster/spec.py by `make generate`. Change it there.
 {{- if .Values.crds.enabled }}
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition

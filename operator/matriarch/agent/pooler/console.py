@@ -7,8 +7,8 @@ import contextlib
 import struct
 from pathlib import Path
 
-from matriarch.errors import Refused, Unavailable
-from matriarch.postgres.pgbouncer import CONSOLE_DATABASE, CONSOLE_USER, LOOKUP_DATABASE
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.postgres.config.pgbouncer import CONSOLE_DATABASE, CONSOLE_USER, LOOKUP_DATABASE
 
 _PROTOCOL = 196608  # 3.0
 _LONGEST = 1 << 24  # bytes of one message

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from matriarch.agent.pooler.console import Console, first_login
 from matriarch.agent.pooler.primary import Identity, Sentinel
-from matriarch.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
 
 log = logging.getLogger(__name__)
 

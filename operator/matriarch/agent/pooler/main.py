@@ -23,9 +23,9 @@ from matriarch.agent.pooler.primary import meet
 from matriarch.agent.tls import FOLDER as TLS
 from matriarch.agent.tls import Tls
 from matriarch.agent.watches import restarting
-from matriarch.errors import MatriarchError
+from matriarch.common.errors import MatriarchError
 from matriarch.kube.client import Kube
-from matriarch.postgres.pgbouncer import CONSOLE_DATABASE
+from matriarch.postgres.config.pgbouncer import CONSOLE_DATABASE
 
 log = logging.getLogger("matriarch.pooler")
 

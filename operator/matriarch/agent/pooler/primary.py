@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 import asyncpg
 
-from matriarch.errors import Unavailable
-from matriarch.postgres.pgbouncer import LOOKUP_DATABASE, POOLER_ROLE
+from matriarch.common.errors import Unavailable
+from matriarch.postgres.config.pgbouncer import LOOKUP_DATABASE, POOLER_ROLE
 
 _WHO = """
 SELECT current_setting('cluster_name') AS instance, pg_postmaster_start_time()::text AS started,

@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING
 
 import asyncpg
 
-from matriarch.agent.postgres import files, processes, streamkey
+from matriarch.agent.postgres import files, processes, tls_files
 from matriarch.agent.postgres.session import Sessions
-from matriarch.errors import Unavailable
-from matriarch.postgres.settings import STREAM_FILE, ServerSettings, StreamSettings, parse_stream, render_stream
+from matriarch.common.errors import Unavailable
+from matriarch.postgres.config.settings import STREAM_FILE, ServerSettings, StreamSettings, parse_stream, render_stream
 
 if TYPE_CHECKING:
     from matriarch.agent.postgres.facts import Identity, Paths
-    from matriarch.agent.supervisor_client import SupervisorClient
+    from matriarch.agent.supervisor.client import SupervisorClient
 
 log = logging.getLogger(__name__)
 
@@ -130,9 +130,9 @@ class ServerBase:
             if sequence != self._stream_sequence:
                 return False
             if key is True:
-                streamkey.put(self.paths)
+                tls_files.put(self.paths)
             elif key is False:
-                streamkey.take_away(self.paths)
+                tls_files.take_away(self.paths)
             return files.write_durably(self.paths.pgdata / STREAM_FILE, render_stream(wanted), flush=False)
 
     async def _wait_gone(self, process: processes.Process, timeout: float) -> bool:

@@ -9,11 +9,11 @@ import os
 
 import asyncpg
 
-from matriarch.agent.postgres.outside import ExternalSource
+from matriarch.agent.postgres.external_source import ExternalSource
+from matriarch.postgres.config.pgbouncer import LOOKUP, LOOKUP_SCHEMA, POOLER_ROLE
 from matriarch.postgres.conninfo import CLONE_ROLE, REWIND_ROLE, STREAM_ROLE
-from matriarch.postgres.outside import SOURCE_ROLE
-from matriarch.postgres.pgbouncer import LOOKUP, LOOKUP_SCHEMA, POOLER_ROLE
 from matriarch.postgres.scram import matches, verifier
+from matriarch.postgres.source_conninfo import SOURCE_ROLE
 
 BACKUP_ROLE = "matriarch_backup"
 
@@ -99,8 +99,8 @@ class Bootstrap(ExternalSource):
                 await session.execute(f"ALTER ROLE {role} SET event_triggers = off")
                 # No standby answers a query at `serializable`, which somebody may have made the default.
                 await session.execute(f"ALTER ROLE {role} SET default_transaction_isolation = 'read committed'")
-            # Who streams to members has 5 s (`matriarch.postgres.settings`), and PostgreSQL looks up no role's settings
-            # for him. Consumers of logical slots are silent for as long as they apply what they have.
+            # Who streams to members has 5 s (`matriarch.postgres.config.settings`), and PostgreSQL looks up no role's
+            # settings for him. Consumers of logical slots are silent for as long as they apply what they have.
             await session.execute("ALTER ROLE ALL SET wal_sender_timeout = '60s'")
             for function in _REWIND_FUNCTIONS:
                 await session.execute(

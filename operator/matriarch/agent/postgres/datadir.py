@@ -13,9 +13,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Literal
 
-from matriarch.agent.postgres import files, processes, tools, walfiles
+from matriarch.agent.postgres import files, processes, tools, wal_files
 from matriarch.agent.postgres.base import DISK, ServerBase
-from matriarch.errors import Corrupt, Refused, Unavailable
+from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.controldata import ControlData, parse_controldata
 from matriarch.postgres.timeline import Switch
 
@@ -115,18 +115,18 @@ class DataDirectory(ServerBase):
 
     async def history(self, *, timeout: float = 5.0) -> list[Switch]:
         """The line of the newest real timeline in pg_wal, oldest first; empty on timeline 1."""
-        return list(await files.in_thread(timeout, walfiles.newest_line, self._pg_wal))
+        return list(await files.in_thread(timeout, wal_files.newest_line, self._pg_wal))
 
     async def former_segments(self) -> int:
         """How many WAL files of timelines that were left lie here."""
-        return await files.in_thread(DISK, walfiles.former_segments, self._pg_wal)
+        return await files.in_thread(DISK, wal_files.former_segments, self._pg_wal)
 
     async def prune_tombstones(self, newest_real: int | None = None) -> None:
         """Removes tombstones above the newest real history: a server that starts with one never gets consistent.
 
         Every start does it; `newest_real` may name a higher one than lies here.
         """
-        pruned = await files.in_thread(DISK, walfiles.prune, self._pg_wal, newest_real)
+        pruned = await files.in_thread(DISK, wal_files.prune, self._pg_wal, newest_real)
         if pruned:
             log.info("removed the tombstones of timelines %s", ", ".join(map(str, pruned)))
 

@@ -13,8 +13,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import ParamSpec, TypeVar
 
-from matriarch.agent.reserve import Ballast
-from matriarch.errors import Unavailable
+from matriarch.agent.volume.ballast import Ballast
+from matriarch.common.errors import Unavailable
 
 P = ParamSpec("P")
 T = TypeVar("T")

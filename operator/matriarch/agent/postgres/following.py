@@ -14,13 +14,13 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from matriarch.agent.postgres import files, processes, walfiles
+from matriarch.agent.postgres import files, processes, wal_files
 from matriarch.agent.postgres.base import DISK
 from matriarch.agent.postgres.lifecycle import Lifecycle
 from matriarch.agent.postgres.session import AGENT_APPLICATION
-from matriarch.errors import Unavailable
+from matriarch.common.errors import Unavailable
 from matriarch.postgres.conninfo import Upstream
-from matriarch.postgres.outside import receiver_conninfo
+from matriarch.postgres.source_conninfo import receiver_conninfo
 from matriarch.postgres.timeline import Switch, WalPosition, dead_branches
 
 log = logging.getLogger(__name__)
@@ -134,7 +134,7 @@ class Following(Lifecycle):
 
     async def reaches(self, lsn: int) -> bool:
         """Whether the WAL files here hold the byte before `lsn`. Raises Unavailable when the disk does not answer."""
-        return await files.in_thread(DISK, walfiles.reaches, self._pg_wal, lsn)
+        return await files.in_thread(DISK, wal_files.reaches, self._pg_wal, lsn)
 
     async def replayed_all(self, *, timeout: float = 10.0) -> None:
         """Returns when the archive that was followed gives nothing more, and all that it gave is replayed. It must give
@@ -191,10 +191,10 @@ class Following(Lifecycle):
         end = await self._locate(row.lsn)
         if row.replayed == row.lsn:
             return end
-        return await files.in_thread(DISK, walfiles.without_gap, self._pg_wal, end, row.replayed)
+        return await files.in_thread(DISK, wal_files.without_gap, self._pg_wal, end, row.replayed)
 
     async def _locate(self, lsn: int) -> WalPosition:
-        return await files.in_thread(DISK, walfiles.end_of_wal, self._pg_wal, lsn)
+        return await files.in_thread(DISK, wal_files.end_of_wal, self._pg_wal, lsn)
 
     async def _position(self) -> _Position:
         row = await self._sessions.fetchrow("position", _POSITION, timeout=2.0)
@@ -216,13 +216,13 @@ class Following(Lifecycle):
         PostgreSQL may have chosen such a timeline as its target while it ran, and forgets it only by a restart.
         `here` must be the end of all WAL that is here.
         """
-        dead = dead_branches(await files.in_thread(DISK, walfiles.histories, self._pg_wal), here, line)
+        dead = dead_branches(await files.in_thread(DISK, wal_files.histories, self._pg_wal), here, line)
         if not dead:
             return False
         log.info("timelines %s are dead branches; restarting without them", ", ".join(map(str, dead)))
         if not await self.stop("fast", timeout):
             msg = "PostgreSQL did not stop, and knows of a timeline that must not be followed"
             raise Unavailable(msg)
-        await files.in_thread(DISK, walfiles.remove_histories, self._pg_wal, dead)
+        await files.in_thread(DISK, wal_files.remove_histories, self._pg_wal, dead)
         await self.start_standby(None, line=line, timeout=timeout)
         return True

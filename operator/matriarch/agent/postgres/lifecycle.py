@@ -16,16 +16,13 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Literal
 
-from matriarch.agent.postgres import files, processes, streamkey, tools, walfiles
+from matriarch.agent.postgres import files, processes, tls_files, tools, wal_files
 from matriarch.agent.postgres.base import DISK
 from matriarch.agent.postgres.replacing import Replacing
-from matriarch.errors import Refused, Unavailable
-from matriarch.postgres.conninfo import SERVICE_FILE, Upstream
-from matriarch.postgres.controldata import ControlData
-from matriarch.postgres.hba import render_hba, render_ident
-from matriarch.postgres.outside import receiver_conninfo
-from matriarch.postgres.preload import CLOSED, DOOR, Door
-from matriarch.postgres.settings import (
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.postgres.config.hba import render_hba, render_ident
+from matriarch.postgres.config.preload import CLOSED, DOOR, Door
+from matriarch.postgres.config.settings import (
     MAIN_FILE,
     ServerSettings,
     StreamSettings,
@@ -33,6 +30,9 @@ from matriarch.postgres.settings import (
     include_main,
     render_main,
 )
+from matriarch.postgres.conninfo import SERVICE_FILE, Upstream
+from matriarch.postgres.controldata import ControlData
+from matriarch.postgres.source_conninfo import receiver_conninfo
 from matriarch.postgres.timeline import Switch, WalPosition, dead_branches
 from matriarch.postgres.version import check_version, parse_version
 
@@ -83,7 +83,7 @@ class Lifecycle(Replacing):
 
     async def reload_tls(self) -> bool:
         """Copies the mounted certificate where it differs, and reloads; True if so."""
-        changed = await files.in_thread(DISK, streamkey.copy_tls, self.paths)
+        changed = await files.in_thread(DISK, tls_files.copy_tls, self.paths)
         if changed:
             await self.reload()
         return changed
@@ -226,12 +226,12 @@ class Lifecycle(Replacing):
 
     def _forget_foreign_histories(self, control: ControlData, line: tuple[Switch, ...]) -> None:
         newest = max(
-            control.timeline, control.minimum_recovery_timeline, walfiles.newest_segment_timeline(self._pg_wal)
+            control.timeline, control.minimum_recovery_timeline, wal_files.newest_segment_timeline(self._pg_wal)
         )
-        dead = dead_branches(walfiles.histories(self._pg_wal), WalPosition(newest, 0), line)
+        dead = dead_branches(wal_files.histories(self._pg_wal), WalPosition(newest, 0), line)
         if dead:
             log.info("removed the histories of timelines %s, of which nothing is here", ", ".join(map(str, dead)))
-        walfiles.remove_histories(self._pg_wal, dead)
+        wal_files.remove_histories(self._pg_wal, dead)
 
     async def _launch(self, timeout: float) -> None:
         environment = tools.ENVIRONMENT | {
@@ -316,7 +316,7 @@ class Lifecycle(Replacing):
         assert self._settings is not None
         pgdata = self.paths.pgdata
         self.paths.socket_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-        streamkey.copy_tls(self.paths)
+        tls_files.copy_tls(self.paths)
         self._main = render_main(
             self._settings,
             instance=self.identity.instance,

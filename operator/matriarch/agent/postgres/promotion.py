@@ -13,11 +13,11 @@ import signal
 from contextlib import suppress
 from pathlib import Path
 
-from matriarch.agent.postgres import files, processes, walfiles
+from matriarch.agent.postgres import files, processes, wal_files
 from matriarch.agent.postgres.base import DISK
 from matriarch.agent.postgres.facts import Promotion
 from matriarch.agent.postgres.following import Following
-from matriarch.errors import Corrupt, Refused
+from matriarch.common.errors import Corrupt, Refused
 from matriarch.postgres.lsn import format_lsn
 
 log = logging.getLogger(__name__)
@@ -62,7 +62,7 @@ class Promoting(Following):
         if timeline != claim:
             msg = f"PostgreSQL promoted itself to timeline {timeline} instead of {claim}; it must not take writes"
             raise Corrupt(msg)
-        line = await files.in_thread(DISK, walfiles.line_of, self._pg_wal, claim)
+        line = await files.in_thread(DISK, wal_files.line_of, self._pg_wal, claim)
         if not line:
             msg = f"PostgreSQL runs on timeline {claim} and has no history of it; it must not take writes"
             raise Corrupt(msg)
@@ -96,4 +96,4 @@ class Promoting(Following):
             )
             raise Refused(msg, reason="TimelineTaken")
         await self._drop_dead_branches(end, (), timeout)
-        await files.in_thread(DISK, walfiles.bury, self._pg_wal, end.timeline, claim)
+        await files.in_thread(DISK, wal_files.bury, self._pg_wal, end.timeline, claim)

@@ -15,9 +15,9 @@ import asyncpg
 
 from matriarch.agent.postgres import files, processes
 from matriarch.agent.postgres.facts import WalSender
-from matriarch.agent.postgres.looking import StatusQueries
-from matriarch.decide.fork import vouches
-from matriarch.errors import Refused, Unavailable
+from matriarch.agent.postgres.status import StatusQueries
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.decide.ha.fork import vouches
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn
 
 _POLL = 0.005
@@ -182,7 +182,7 @@ class Quorum(StatusQueries):
 
     async def flushed_by(self, lsn: int, voters: Collection[str], *, fork: int = 0, timeout: float = 1.0) -> list[str]:
         """Which of them have flushed `lsn` now, and all before it. `fork`: LSN of a promotion just before (see
-        decide/fork.py); 0: there was none."""
+        decide/ha/fork.py); 0: there was none."""
         senders = await self.replication(timeout=timeout)
         return sorted(
             {

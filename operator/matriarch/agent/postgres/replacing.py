@@ -16,8 +16,8 @@ from pathlib import Path
 from matriarch.agent.postgres import files
 from matriarch.agent.postgres.base import DISK
 from matriarch.agent.postgres.datadir import DataDirectory
-from matriarch.errors import Refused
-from matriarch.postgres.restored import BEFORE, MARK, RESTORED, restored_by
+from matriarch.common.errors import Refused
+from matriarch.postgres.restore_marker import BEFORE, MARK, RESTORED, restored_by
 
 
 class Replacing(DataDirectory):

@@ -15,8 +15,8 @@ from typing import Any
 
 import asyncpg
 
-from matriarch.agent.postgres.attempt import BackgroundQuery
-from matriarch.errors import Unavailable
+from matriarch.agent.postgres.background_query import BackgroundQuery
+from matriarch.common.errors import Unavailable
 
 AGENT_APPLICATION = "matriarch"
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-from matriarch.errors import Unavailable
+from matriarch.common.errors import Unavailable
 
 _KEPT = 64 * 1024  # bytes of output that are kept for a message
 _AT_LAST = 3600.0

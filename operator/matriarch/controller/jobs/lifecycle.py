@@ -15,9 +15,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from datetime import datetime
 
+from matriarch.common.errors import Refused
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.status import ABSENT, JobStatus, job_status
-from matriarch.errors import Refused
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Conflict, Forbidden, Invalid, NotFound
 from matriarch.resources import names

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-from matriarch.backup import jobresult
 from matriarch.decide.jobs import JobFacts, JobState, Result
+from matriarch.jobs import result as jobresult
 from matriarch.kube.client import Object
 from matriarch.resources.job import CONTAINER
 

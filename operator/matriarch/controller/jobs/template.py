@@ -4,20 +4,22 @@ from __future__ import annotations
 
 from typing import Any
 
-from matriarch.api.database_cluster import DatabaseCluster
+from matriarch.api.backup.stores import BackupSettings
+from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.quantities import quantity
-from matriarch.api.stores import BackupSettings
-from matriarch.backup import jobspec, storespec
-from matriarch.controller import backup_store, restore_access
-from matriarch.controller.backup_around import BackupContext
-from matriarch.controller.backup_store import StoreLocation
+from matriarch.common.errors import Refused
+from matriarch.controller.backup import store
+from matriarch.controller.backup.context import BackupContext
+from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
-from matriarch.errors import Refused
+from matriarch.controller.restore import credentials
+from matriarch.jobs import spec as jobspec
 from matriarch.jobs.kinds import JobKind, kind_of
 from matriarch.kube.client import Object
+from matriarch.repository import spec as storespec
 from matriarch.resources import names
 from matriarch.resources.job import JobTemplate, deadline
-from matriarch.resources.storefiles import key_files
+from matriarch.resources.store_secrets import key_files
 
 
 def job_template(
@@ -46,8 +48,8 @@ def job_template(
     spec = jobspec.JobSpec(
         task=kind.task,
         cluster=source or identity(around),
-        store=backup_store.spec(place) if place else None,
-        keys=backup_store.key_names(place) if place else (),
+        store=store.spec(place) if place else None,
+        keys=store.key_names(place) if place else (),
         max_rate=int(quantity(max_rate)) if max_rate is not None else None,
         server=server,
         report=_report_target(owner) if kind.reports_progress else None,
@@ -69,8 +71,8 @@ def job_template(
         tls=tls,
         password=password,
         keys=key_files(place.key, place.earlier) if place and place.key is not None else (),
-        store=backup_store.store_files(place, deleting=kind.store == "delete") if place else (),
-        claim=backup_store.claim(place) if place else None,
+        store=store.store_files(place, deleting=kind.store == "delete") if place else (),
+        claim=store.claim(place) if place else None,
         node_selector=dict((scheduling.node_selector if scheduling else None) or {}),
         tolerations=tuple(
             t.model_dump(by_alias=True, exclude_none=True)
@@ -95,7 +97,7 @@ def _credentials(kind: JobKind, around: BackupContext) -> tuple[str | None, str 
     """Return the Secrets that hold the client certificate and the password."""
     if kind.certificate == "superuser":
         needs_password = around.defaults is not None and around.defaults.superuser_access
-        return restore_access.secret_name(around.name), names.superuser_secret(around.name) if needs_password else None
+        return credentials.secret_name(around.name), names.superuser_secret(around.name) if needs_password else None
     return names.backup_tls(around.name) if kind.certificate == "backup" else None, None
 
 

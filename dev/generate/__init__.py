@@ -1,0 +1,1 @@
+"""Generates the CRDs and the API reference from the resource models."""

@@ -1,0 +1,1 @@
+"""Leader election: candidates, voters, and updates of the cluster's Lease."""

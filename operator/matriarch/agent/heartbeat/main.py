@@ -1,0 +1,226 @@
+"""The heartbeat process: who lives, and until when this holder may go on.
+
+A process of its own, started by the supervisor, so that a busy, hung or dead agent neither ends a good primary nor
+keeps a bad one. It goes on with the last state that the agent gave it, waits for no disk after the start (its key is
+on a memory volume), and is small. The rules are in `failure_detector.py` and `presence.py`; here are their sockets.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import os
+import selectors
+import signal
+import socket
+import sys
+from collections.abc import Mapping, Sequence
+from typing import Any, NoReturn
+
+from matriarch.agent.clock import MILLISECOND, boottime
+from matriarch.agent.console import Console, refuse
+from matriarch.agent.heartbeat.datagrams import MAX_PACKET, PORT, SESSION_BYTES, Context, decode, encode
+from matriarch.agent.heartbeat.failure_detector import BEAT, FailureDetector, OutgoingPacket
+from matriarch.agent.heartbeat.keys import HeartbeatKeys
+from matriarch.agent.heartbeat.messages import state_of, view_fields
+from matriarch.agent.heartbeat.presence import Presence
+from matriarch.agent.supervisor import watchdog_message
+from matriarch.agent.supervisor.control_socket import Connection, ControlSocket
+from matriarch.agent.supervisor.presence_port import PORT as PRESENCE_PORT
+from matriarch.agent.supervisor.selector_loop import on_signals, turn
+from matriarch.decide.ha.election import SUSPECT
+
+_NAME = "heartbeat"
+_SIGN = BEAT + 40 * MILLISECOND
+"""So often the supervisor gets a sign of life, also without news. The answers to a holder's beat move its deadline,
+which is such a sign, an instant after one would go with the beat."""
+_VIEW = 2 * BEAT + BEAT // 2
+"""So often at least the agent gets a view without news: along with every second beat. What is missing is news."""
+_SLACK = 60 * MILLISECOND
+"""A voter's sign that is due so soon goes along with what is done now, mostly a beat: one waking instead of two."""
+_AWAITED = BEAT + 50 * MILLISECOND
+"""A voter sleeps until a beat comes, not until the instant at which it should."""
+
+
+class Settings:
+    """Where things are; the options of the command line are for tests."""
+
+    def __init__(self, arguments: Sequence[str], environment: Mapping[str, str]) -> None:
+        self.run = "/run/matriarch"
+        self.key = "/etc/matriarch/tls/heartbeat.key"
+        self.port = str(PORT)
+        self.presence = str(PRESENCE_PORT)
+        for argument in arguments:
+            name, _, value = argument.removeprefix("--").partition("=")
+            if name not in {"run", "key", "port", "presence"} or not value:
+                raise ValueError(f"{argument!r} is no option of the heartbeat")
+            setattr(self, name, value)
+        self.address = environment.get("MATRIARCH_POD_IP", "")
+        try:
+            self.context = Context(environment["MATRIARCH_NAMESPACE"], environment["MATRIARCH_CLUSTER"])
+        except KeyError as error:
+            raise ValueError(f"the environment lacks {error.args[0]}") from None
+        number = environment.get(watchdog_message.ENVIRONMENT)
+        self.fuse = int(number) if number else None
+
+
+class Heartbeat:
+    """Everything the process holds; `run` never returns."""
+
+    def __init__(self, settings: Settings, console: Console) -> None:
+        now = boottime()
+        self._console, self._context, self._port = console, settings.context, int(settings.port)
+        self._selector = selectors.DefaultSelector()
+        self._keys = HeartbeatKeys(settings.key)
+        self._read_keys(now)
+        self._pulse = FailureDetector(os.urandom(SESSION_BYTES), now)
+        self._presence = Presence(
+            self._selector,
+            heard=lambda: self._pulse.heard(self._presence.instance),
+            changed=self._mark,
+            clock=boottime,
+            port=int(settings.presence),
+        )
+        self._agent: Connection | None = None
+        self._sequence = 0  # of the state in force, as this agent connection knows it
+        self._view_at = self._sign_at = now
+        self._told: tuple[int, int | None] | None = None  # what the supervisor was last told
+        self._fuse = socket.socket(fileno=settings.fuse) if settings.fuse is not None else None
+        if self._fuse is not None:
+            self._fuse.settimeout(0)
+            os.set_inheritable(self._fuse.fileno(), False)  # noqa: FBT003 - positional only
+
+        family = socket.AF_INET6 if ":" in settings.address else socket.AF_INET
+        self._udp = socket.socket(family, socket.SOCK_DGRAM)
+        self._udp.settimeout(0)
+        self._udp.bind((settings.address, self._port))
+        self._selector.register(self._udp, selectors.EVENT_READ, self._receive)
+        self._control = ControlSocket(
+            self._selector, console, f"{settings.run}/heartbeat.sock", greet=self._greet, serve=self._serve
+        )
+        on_signals(self._selector, [(signal.SIGTERM, self._stop), (signal.SIGINT, self._stop)])
+
+    def run(self) -> NoReturn:
+        while True:
+            self._step(boottime())
+            instants = [self._pulse.due(), self._view_at, self._presence.due(), self._sign_at if self._fuse else None]
+            turn(self._selector, min(i for i in instants if i is not None), longest=_AWAITED)
+
+    def _step(self, now: int) -> None:
+        self._presence.tick(now)
+        packets = self._pulse.tick(now)
+        self._tell(now)
+        self._send(packets, now)
+
+    def _tell(self, now: int) -> None:
+        """First the supervisor, then the agent: a view's deadline is one that counts already."""
+        self._tell_supervisor(now)
+        if self._pulse.changed or now >= self._view_at - 3 * BEAT // 4:
+            self._tell_agent(now)
+
+    def _tell_supervisor(self, now: int) -> None:
+        deadline = self._pulse.deadline if self._pulse.counts else None
+        word = (deadline.epoch, deadline.at) if deadline is not None else (0, None)
+        due = self._sign_at - (_SLACK if deadline is None else 0)
+        if self._fuse is None or (word == self._told and now < due):
+            return
+        self._sign_at = now + _SIGN
+        with contextlib.suppress(OSError):  # it is held up: the next sign carries the newest deadline again
+            self._fuse.send(watchdog_message.pack(*word))
+            self._told = word
+
+    def _tell_agent(self, now: int) -> None:
+        self._view_at = now + _VIEW
+        if self._agent is None or not self._agent.idle:
+            self._pulse.changed = True  # it is told as soon as it reads
+            return  # a hung agent finds the newest view when it reads again, not a queue of old ones
+        self._pulse.changed = False
+        told = view_fields(self._pulse.view(self._sequence), now)
+        for peer in told["peers"]:
+            if peer["instance"] == self._presence.instance:
+                peer["presence"], peer["closed_at"] = self._presence.state, self._presence.closed_at
+        self._agent.send(told)
+
+    def _receive(self) -> None:
+        for _ in range(64):  # a flood must not hold up the beats
+            try:
+                raw, address = self._udp.recvfrom(MAX_PACKET + 1)
+            except (BlockingIOError, InterruptedError):
+                return
+            except OSError:
+                continue  # an ICMP error of something sent earlier: silence says the same
+            now = boottime()
+            known = decode(raw, self._keys.accepted(now), self._context)
+            if known is None:
+                continue
+            packet, key = known
+            silent = self._is_silent(packet.sender, now)
+            answers = self._pulse.receive(packet, str(address[0]), key, now)
+            if silent and packet.sender == self._presence.instance:
+                self._presence.renew()
+            # the first lease of an epoch is in the agent's view before the holder can count on it
+            self._tell(now)
+            self._send(answers, now)
+
+    def _is_silent(self, instance: str, now: int) -> bool:
+        heard = self._pulse.heard(instance)
+        return heard is not None and now - heard >= SUSPECT
+
+    def _send(self, packets: Sequence[OutgoingPacket], now: int) -> None:
+        speaking = self._keys.speaking(now)
+        for out in packets:
+            key = out.key or speaking
+            if key is None:
+                continue
+            with contextlib.suppress(OSError):  # no route, full queue: the same as a lost packet
+                self._udp.sendto(encode(out.packet, key, self._context), (out.address, self._port))
+
+    # The agent
+
+    def _greet(self, connection: Connection) -> None:
+        if self._agent is not None:
+            self._control.close(self._agent, "a newer agent came")
+        connection.keep_short()
+        self._agent, self._sequence = connection, 0
+        self._tell_agent(boottime())
+
+    def _serve(self, connection: Connection, message: dict[str, Any]) -> None:
+        if connection is not self._agent:
+            return
+        try:
+            state = state_of(message)
+        except ValueError as error:
+            self._control.close(connection, str(error))
+            return
+        if state.sequence < self._sequence:
+            return
+        now = boottime()
+        self._read_keys(now)
+        self._pulse.apply(state, now)
+        self._sequence = state.sequence
+        holder = state.holder.instance if state.holder is not None and state.role != "holder" else ""
+        watched = holder if holder != state.me.instance else ""
+        self._presence.follow(watched, state.addresses.get(watched, ""))
+        self._tell(now)
+
+    def _read_keys(self, now: int) -> None:
+        if error := self._keys.read(now):
+            self._console.say(error)
+
+    def _mark(self) -> None:
+        self._pulse.changed = True
+
+    def _stop(self) -> None:
+        raise SystemExit(0)
+
+
+def main() -> NoReturn:
+    console = Console(_NAME)
+    try:
+        heartbeat = Heartbeat(Settings(sys.argv[1:], os.environ), console)
+    except (OSError, ValueError) as error:
+        refuse(_NAME, f"cannot start: {error}")
+        raise SystemExit(1) from None
+    gc.collect()
+    gc.freeze()
+    heartbeat.run()

@@ -1,0 +1,364 @@
+"""A data directory from another server: cloned whole, or rewound to where the timelines parted.
+
+Either leaves what was there before or a directory that can be started as a standby, whenever it is killed.
+
+WAL that a rewound directory begins with, kept while pg_rewind removes it.
+
+pg_rewind spares the files from the record of the last common checkpoint on (parsexlog.c of 17). Recovery begins before
+that record, where the checkpoint began, and the source may have removed those files long ago. So each has a second name
+for as long as the rewind lasts, and what is missing afterwards is put back. Functions here block on the disk.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+
+from matriarch.agent.postgres import files, tls_files, tools, wal_files
+from matriarch.agent.postgres.base import DISK
+from matriarch.agent.postgres.facts import CloneProgress, RewindResult
+from matriarch.agent.postgres.waldump import WalDump
+from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.postgres.conninfo import CLONE_ROLE, REWIND_ROLE, Upstream, tool_conninfo
+from matriarch.postgres.lsn import SEGMENT_SIZE, segment_start
+from matriarch.postgres.source_conninfo import source_tool_conninfo
+
+log = logging.getLogger(__name__)
+
+STATUS = "archive_status"
+_BEGINS_WITH = re.compile(r"^START WAL LOCATION: \S+ \(file ([0-9A-F]{24})\)", re.MULTILINE)
+
+
+def keep(pg_wal: Path, folder: Path) -> frozenset[str]:
+    """Gives every WAL file another name in `folder`, on the same volume. Where there are no second names none is kept:
+    most rewinds need none. Returns those that wait for the archive."""
+    files.remove_tree(folder)
+    folder.mkdir(0o700)
+    try:
+        for name in _segments(pg_wal):
+            os.link(pg_wal / name, folder / name)
+    except OSError as e:
+        log.warning("a rewind keeps no WAL: %s", e)
+    return frozenset(name for name in _segments(pg_wal) if (pg_wal / STATUS / f"{name}.ready").exists())
+
+
+def put_back(pgdata: Path, folder: Path, waiting: frozenset[str] = frozenset()) -> tuple[str, ...]:
+    """Those that the rewound directory needs and has not, of which all is the source's history as well; their names.
+
+    So do those that are `waiting` for the archive: the source may have got its copy when they were there already, and
+    would have nobody store them. pg_rewind takes what it says of them along.
+    """
+    pg_wal = pgdata / "pg_wal"
+    begins = _BEGINS_WITH.search((pgdata / "backup_label").read_text())
+    left_at = {switch.parent: switch.lsn for switch in wal_files.newest_line(pg_wal)}
+    missing: list[str] = []
+    first = segment_start(begins[1]) if begins is not None else 0
+    present = set(_segments(pg_wal))
+    for name in sorted(_segments(folder)):
+        end = segment_start(name) + SEGMENT_SIZE
+        if end > left_at.get(int(name[:8], 16), 0):
+            continue
+        if name not in present and (0 < first < end or name in waiting):
+            os.link(folder / name, pg_wal / name)
+            missing.append(name)
+        if name in waiting:
+            (pg_wal / STATUS / f"{name}.done").unlink(missing_ok=True)
+            (pg_wal / STATUS / f"{name}.ready").touch()
+    files.fsync_folder(pg_wal)
+    return tuple(missing)
+
+
+def ask_again(pgdata: Path) -> None:
+    """In a new copy: pg_basebackup notes all WAL that came along as archived, which nobody knows. The archiver finds
+    out what is stored already."""
+    for mark in (pgdata / "pg_wal" / STATUS).glob("*.done"):
+        mark.rename(mark.with_suffix(".ready"))
+
+
+def _segments(folder: Path) -> list[str]:
+    return [name for name in os.listdir(folder) if len(name) == 24]  # noqa: PTH208 - names are all that is wanted
+
+
+_PROGRESS = re.compile(r"(\d+)/(\d+) kB")  # both tools: `12345/67890 kB (18%)`
+
+Progress = Callable[[CloneProgress], None]
+
+_REMOVAL = 120.0  # seconds, for a folder of many files
+_READY_WITHIN = 30.0  # seconds; then it is looked whether it still replays
+_REST = 2.0  # seconds between two looks that must see the same
+_ANSWER = 2.0  # seconds that a source has for a question before a rewind
+_CHECKPOINT = 5.0  # seconds that a member waits for its source's
+_HURRY = 60.0  # seconds between two requests for one: who asks goes, and the request stays until it is done
+_NO_CONNECTION = 2  # psql's exit status
+
+_HAS_BEGUN = """
+SELECT CASE WHEN pg_is_in_recovery() THEN true
+            ELSE left(pg_walfile_name(pg_current_wal_insert_lsn()), 8) = lpad(upper(to_hex(timeline_id)), 8, '0') END
+  FROM pg_control_checkpoint()
+"""
+
+
+class Cloning(WalDump):
+    _hurried = ("", 0.0)  # the source that is still at a checkpoint which was asked for, and until when it is not again
+
+    async def clone(
+        self, source: Upstream, *, progress: Progress | None = None, keep_old: bool = True, stall: float = 120.0
+    ) -> None:
+        """A base backup of `source`, checked against its manifest, in place of the present directory.
+
+        A member's slot must exist there already: it keeps the WAL that this copy will ask for. Starting over is safe
+        at any moment. The present directory stays until the copy is good, or goes first with keep_old=False, where a
+        volume cannot hold both. Refused while a server runs; Unavailable after `stall` seconds without progress;
+        Corrupt when the copy is not what the source sent.
+        """
+        await self._assert_stopped("clone")
+        await self.assert_no_tablespaces()
+        await self._end_strays()
+        await files.in_thread(DISK, tls_files.copy_tls, self.paths)
+        new = self._folder("new")
+        for folder in (new, self._folder("wal")):
+            await files.in_thread(stall, files.remove_tree, folder)
+        conninfo = await self._conninfo(source, role=CLONE_ROLE, database=None, purpose="clone")
+        if not keep_old:
+            await self._assert_copied_by(source, conninfo)
+            await files.in_thread(stall, self._remove_data)
+        async with _removed_if_it_fails(new, stall):
+            await self._copy_into(new, source, conninfo, stall, progress)
+        # pg_basebackup has synced it all; from this rename on the copy counts
+        await files.in_thread(DISK, files.rename_durably, new, self._folder("ready"))
+        self._stream = None
+        self._as_primary = False
+        await files.in_thread(stall, self._complete_renames)
+
+    async def _copy_into(
+        self, new: Path, source: Upstream, conninfo: str, stall: float, progress: Progress | None
+    ) -> None:
+        # No checksums of pages: one bad page on the source would fail every copy, after all of it was sent. What
+        # arrives is proved by the manifest, and physical backups check the pages.
+        copy = [
+            self._tool("pg_basebackup"), f"--pgdata={new}", f"--dbname={conninfo}", "--wal-method=stream",
+            "--checkpoint=fast", "--no-verify-checksums", "--progress", "--no-password",
+            f"--label=clone of {self.identity.instance}",
+        ]  # fmt: skip
+        # By the member's own slot: it ends where the copy's WAL does, and not where it was made hours ago.
+        slot = [f"--slot={source.slot}"] if source.slot else []
+        done = await tools.run([*copy, *slot], stall=stall, on_line=_reporter("copy", progress))
+        if slot and done.status != 0 and "replication slot" in done.err:  # gone, or still held by a dead stream
+            await files.in_thread(stall, files.remove_tree, new)
+            done = await tools.run(copy, stall=stall, on_line=_reporter("copy", progress))
+        if done.status != 0:
+            msg = f"{source.instance} could not be cloned: {done.complaint}"
+            raise Unavailable(msg)
+        verify = [self._tool("pg_verifybackup"), "--progress", str(new)]
+        done = await tools.run(verify, stall=stall, on_line=_reporter("verify", progress))
+        if done.status != 0:
+            msg = f"the clone of {source.instance} is damaged: {done.complaint}"
+            raise Corrupt(msg)
+        await files.in_thread(DISK, ask_again, new)
+
+    async def assert_no_tablespaces(self) -> None:
+        """pg_basebackup puts a tablespace where the source has it, and only into an empty folder."""
+        if await self.has_tablespaces():
+            msg = (
+                "the data here has a tablespace, whose files would be in the way of a new copy, so it stays: when the"
+                " primary has no tablespaces, delete this instance's volume"
+            )
+            raise Unavailable(msg)
+
+    def _remove_data(self) -> None:
+        """Under a name that nothing starts from: what a crash leaves of it could pass for a whole directory."""
+        new = self._folder("new")
+        files.remove_tree(self._folder("old"))  # settle() would put what is left of it in the place that becomes free
+        files.remove_tree(new)
+        if self.paths.pgdata.exists():
+            files.rename_durably(self.paths.pgdata, new)
+            files.remove_tree(new)
+
+    async def _assert_copied_by(self, source: Upstream, conninfo: str) -> None:
+        """Before the only data here goes: that the source lets a copy begin, and has a sender left for it."""
+        ask = [self._tool("psql"), "--no-psqlrc", "--no-password", "--command=IDENTIFY_SYSTEM"]
+        done = await tools.run([*ask, f"--dbname={conninfo} replication=true"], timeout=30.0)
+        if done.status != 0:
+            msg = f"{source.instance} lets no copy begin, and the data here stays: {done.complaint}"
+            raise Unavailable(msg)
+
+    async def fill(self, make: Callable[[Path], Awaitable[None]]) -> None:
+        """As clone(), with a copy that `make` puts into the empty folder that it is given, and syncs.
+
+        Whatever it starts works in that folder, so that the next agent finds and ends it.
+        """
+        await self._assert_stopped("fill")
+        await self._end_strays()
+        new = self._folder("new")
+        await files.in_thread(_REMOVAL, files.remove_tree, new)
+        await files.in_thread(DISK, new.mkdir, 0o700)
+        async with _removed_if_it_fails(new, _REMOVAL):
+            await make(new)
+        await files.in_thread(DISK, files.rename_durably, new, self._folder("ready"))
+        self._stream = None
+        self._as_primary = False
+        await files.in_thread(_REMOVAL, self._complete_renames)
+
+    async def rewind(self, source: Upstream, *, timeout: float = 300.0) -> RewindResult:
+        """Takes back what was written here past the point where the source's timeline began.
+
+        pg_rewind is tried dry first; once it has begun to change files, anything but its success leaves a directory
+        that no start accepts, and that must be cloned. Refused while a server runs. `timeout`: seconds for the recovery
+        before it, and then without any progress.
+        """
+        await self._assert_stopped("rewind")
+        await self._end_strays()
+        marker = self._folder("rewinding")
+        if await files.in_thread(DISK, marker.exists):
+            return RewindResult(done=False, unusable=True, reason="an earlier rewind did not finish")
+        async with files.ends_within(timeout, "the old primary was not rewound"):
+            if not await self._make_clean(timeout):
+                return RewindResult(done=False, reason="the data directory could not be shut down cleanly")
+        await files.in_thread(DISK, tls_files.copy_tls, self.paths)
+        conninfo = await self._conninfo(source, role=REWIND_ROLE, database="postgres", purpose="rewind")
+        argv = [
+            self._tool("pg_rewind"), f"--target-pgdata={self.paths.pgdata}", f"--source-server={conninfo}",
+            "--no-ensure-shutdown", "--progress",
+        ]  # fmt: skip
+        tried = await _rewound([*argv, "--dry-run"], timeout)
+        if not tried.done or tried.needless:
+            return tried
+        kept = self._folder("wal")
+        try:
+            waiting = await files.in_thread(_REMOVAL, keep, self._pg_wal, kept)
+            await files.in_thread(DISK, files.write_durably, marker, f"from {source.instance}\n")
+            self._stream = None
+            result = await _rewound(argv, timeout)
+            if not result.done and not result.refused:
+                return replace(result, unusable=True)
+            if result.done and not result.needless:
+                back = await files.in_thread(_REMOVAL, put_back, self.paths.pgdata, kept, waiting)
+                log.info("rewound; %d WAL files that it needs were put back", len(back))
+            await files.in_thread(DISK, files.remove_durably, marker)
+        finally:
+            with suppress(Unavailable):
+                await files.in_thread(_REMOVAL, files.remove_tree, kept)
+        return result
+
+    async def awaits_checkpoint(self, source: Upstream) -> str:
+        """Why no rewind from `source` may begin yet: its first checkpoint since its promotion is not done. It is asked
+        to hurry. Empty when one may. To be asked while the server still runs, for it can vote meanwhile.
+
+        Until then the rewound directory would begin with the last restartpoint of its source (pg_rewind.c of 17,
+        perform_rewind), and that one removes the WAL for it with that very checkpoint. Empty also where the role may
+        not ask or hurry it: a rewind that begins too early may be lucky. Unavailable when the source takes no
+        connection now.
+        """
+        await files.in_thread(DISK, tls_files.copy_tls, self.paths)
+        conninfo = await self._conninfo(source, role=REWIND_ROLE, database="postgres", purpose="rewind")
+        ask = [self._tool("psql"), "--no-psqlrc", "--no-password", "-At", f"--dbname={conninfo}"]
+        done = await tools.run([*ask, f"--command={_HAS_BEGUN}"], timeout=_ANSWER)
+        if done.status == 0 and done.out.strip() == "f":
+            early = f"{source.instance} was promoted a moment ago, and its first checkpoint is not done yet"
+            now = asyncio.get_running_loop().time()
+            if self._hurried[0] == source.instance and now < self._hurried[1]:
+                return early
+            try:
+                done = await tools.run([*ask, "--command=CHECKPOINT"], timeout=_CHECKPOINT)
+            except Unavailable:  # the source goes on with it all the same
+                self._hurried = (source.instance, now + _HURRY)
+                return early
+        if done.status == _NO_CONNECTION and not any(words in done.err for words in _FOR_GOOD):
+            raise Unavailable(f"{source.instance} takes no connection for a rewind")
+        return ""
+
+    async def _conninfo(self, source: Upstream, *, role: str, database: str | None, purpose: str) -> str:
+        if not source.outside:
+            return tool_conninfo(source, role=role, database=database, purpose=purpose, tls_folder=str(self.paths.tls))
+        present = await self._source_keys()
+        return source_tool_conninfo(
+            source, purpose=purpose, folder=str(self.paths.source_keys), present=present, database=database
+        )
+
+    async def _source_keys(self) -> tuple[str, ...]:
+        """What there is to open the source with, copied anew. Raises Unavailable for what cannot be used."""
+        try:
+            present, _ = await files.in_thread(DISK, tls_files.copy_source_keys, self.paths)
+        except ValueError as e:
+            raise Unavailable(str(e)) from e
+        return present
+
+    async def _make_clean(self, timeout: float) -> bool:
+        """pg_rewind needs a directory that was shut down in order: replay what is there, as a standby of nobody."""
+        control = await self.control_data()
+        if control is None:
+            msg = f"there is no database in {self.paths.pgdata} to rewind"
+            raise Refused(msg, reason="NoDataDirectory")
+        if control.clean:
+            return True
+        try:
+            await self.start_standby(None, timeout=min(timeout, _READY_WITHIN))
+        except Unavailable:
+            await self._at_rest(timeout)
+        if not await self.stop("fast", timeout):
+            await self.stop("immediate", timeout)
+            return False
+        control = await self.control_data()
+        return control is not None and control.clean
+
+    async def _at_rest(self, timeout: float) -> None:
+        """Until all that is here is replayed: by what is here it may never take connections (`unasked`)."""
+        end, before = asyncio.get_running_loop().time() + timeout, None
+        while self.postmaster() is not None:
+            over = self.sleeps_over()
+            if over is not None and over == before:
+                return
+            if asyncio.get_running_loop().time() > end:
+                break
+            before = over
+            await asyncio.sleep(_REST)
+        msg = "PostgreSQL did not replay what is here, which a rewind needs"
+        raise Unavailable(msg)
+
+
+@asynccontextmanager
+async def _removed_if_it_fails(new: Path, timeout: float) -> AsyncIterator[None]:
+    """A copy that failed at its very end is as large as a whole one, and the next needs the room."""
+    try:
+        yield
+    except (Unavailable, Corrupt):
+        with suppress(Unavailable, OSError):
+            await files.in_thread(timeout, files.remove_tree, new)
+        raise
+
+
+async def _rewound(argv: Sequence[str], stall: float) -> RewindResult:
+    """What came of pg_rewind. One that stands still has failed as well: it would again.
+
+    Whether the source took no connection is known by its words: it makes its only one before it looks at a file.
+    """
+    try:
+        done = await tools.run(argv, stall=stall)
+    except Unavailable as e:
+        return RewindResult(done=False, reason=str(e))
+    if done.status == 0:
+        return RewindResult(done=True, needless="no rewind required" in done.err)
+    met = "connection to server" in done.err and "connected to server" not in done.err
+    refused = met and not any(words in done.err for words in _FOR_GOOD)
+    return RewindResult(done=False, refused=refused, reason=done.complaint)
+
+
+_FOR_GOOD = ("no pg_hba.conf entry", "authentication failed", "permission denied", "does not exist")
+"""Of a source that is not full, but lets this role in never: pg_rewind then fails, and a copy follows."""
+
+
+def _reporter(step: str, progress: Progress | None) -> Callable[[str], None] | None:
+    if progress is None:
+        return None
+
+    def report(line: str) -> None:
+        if (match := _PROGRESS.search(line)) is not None:
+            progress(CloneProgress(step, int(match[1]) * 1024, int(match[2]) * 1024))
+
+    return report

@@ -1,0 +1,200 @@
+"""What the running server says about itself. One small question, never a disk, never longer than asked for."""
+
+from __future__ import annotations
+
+import asyncio
+
+import asyncpg
+
+from matriarch.agent.postgres.background_query import BackgroundQuery
+from matriarch.agent.postgres.facts import PendingRestart, ReceiverStatus, ServerStatus, WalSender
+from matriarch.agent.postgres.promotion import Promoting
+from matriarch.common.errors import Unavailable
+from matriarch.decide.instance.sync_commit_overrides import SyncCommitOverride
+from matriarch.decide.instance.xid_age import XidAge
+from matriarch.postgres.config.settings import says_of
+from matriarch.postgres.version import from_number
+
+_STATIC = """
+SELECT system_identifier::text AS system_identifier, current_setting('server_version_num')::int AS version,
+       pg_postmaster_start_time() AS started
+  FROM pg_control_system()
+"""
+
+# A setting's text in the files is looked up only for those that wait for a restart: that is rare, and reads the disk.
+_STATUS = """
+SELECT pg_is_in_recovery() AS in_recovery,
+       CASE WHEN NOT pg_is_in_recovery() THEN (pg_current_wal_flush_lsn() - '0/0')::bigint END AS flushed,
+       CASE WHEN NOT pg_is_in_recovery() THEN pg_walfile_name(pg_current_wal_lsn()) END AS file,
+       (pg_last_wal_receive_lsn() - '0/0')::bigint AS received,
+       (pg_last_wal_replay_lsn() - '0/0')::bigint AS replayed,
+       extract(epoch FROM clock_timestamp() - pg_last_xact_replay_timestamp())::float AS replay_age,
+       pg_last_xact_replay_timestamp() AS last_commit,
+       current_setting('synchronous_standby_names') AS standby_names,
+       r.status, r.sender_host, r.received_tli, (r.flushed_lsn - '0/0')::bigint AS receiver_flushed,
+       r.last_msg_receipt_time,
+       (SELECT array_agg(ARRAY[s.name, current_setting(s.name),
+                coalesce((SELECT f.setting FROM pg_file_settings f WHERE f.name = s.name ORDER BY seqno DESC LIMIT 1),
+                         s.boot_val, '')])
+          FROM pg_settings s WHERE s.pending_restart) AS pending
+  FROM (SELECT 1) AS one LEFT JOIN pg_stat_wal_receiver r ON true
+"""
+
+_SENDERS = """
+SELECT a.pid, a.usename AS role, a.application_name, host(a.client_addr) AS address, a.state,
+       (a.sent_lsn - '0/0')::bigint AS sent, (a.flush_lsn - '0/0')::bigint AS flushed,
+       (a.replay_lsn - '0/0')::bigint AS replayed, s.slot_name AS slot, a.backend_start AS started
+  FROM pg_stat_replication a LEFT JOIN pg_replication_slots s ON s.active_pid = a.pid
+ ORDER BY a.application_name, a.backend_start
+"""
+
+# What the summarizer has read, and not what it has written: it writes a summary for each checkpoint only. It may read
+# what is flushed here, on a standby what was received or replayed. Before its first look at pg_wal it has no timeline.
+_UNSUMMARIZED = """
+SELECT greatest(0, CASE WHEN pg_is_in_recovery() THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())
+                   ELSE pg_current_wal_flush_lsn() END - pending_lsn)::bigint AS behind
+  FROM pg_get_wal_summarizer_state() WHERE current_setting('summarize_wal')::bool AND summarized_tli > 0
+"""
+
+# A role that cannot log in never has its settings in force. A subscription has `off` unless somebody says otherwise,
+# and tells its publisher to forget what only this server has.
+_LOWERED = """
+SELECT coalesce(quote_ident(r.rolname), '') AS role, coalesce(quote_ident(d.datname), '') AS database,
+       split_part(c, '=', 2) AS value, '' AS subscription
+  FROM pg_db_role_setting s CROSS JOIN unnest(s.setconfig) c
+  LEFT JOIN pg_roles r ON r.oid = s.setrole LEFT JOIN pg_database d ON d.oid = s.setdatabase
+ WHERE c LIKE 'synchronous_commit=%' AND r.rolcanlogin IS NOT FALSE
+   AND lower(split_part(c, '=', 2)) NOT IN ('on', 'true', 'yes', '1', 'remote_apply')
+ UNION ALL
+SELECT '', quote_ident(d.datname), s.subsynccommit, quote_ident(s.subname)
+  FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
+ WHERE s.subenabled AND lower(s.subsynccommit) NOT IN ('on', 'true', 'yes', '1', 'remote_apply')
+ ORDER BY 4, 1, 2
+"""
+
+_AGEING = """
+SELECT quote_ident(datname) AS name, greatest(age(datfrozenxid), mxid_age(datminmxid)) AS age,
+       coalesce(datcollversion <> pg_database_collation_actual_version(oid), false) AS resorted
+  FROM pg_database ORDER BY 2 DESC, 1
+"""
+
+# A standby cannot commit: there the connection alone is what is tried.
+_CANARY = """
+SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_logical_emit_message(true, 'matriarch', 'canary') END
+"""
+
+
+class StatusQueries(Promoting):
+    async def status(self, *, timeout: float = 1.0) -> ServerStatus | None:
+        """One look; None when the server is not there or does not answer in time."""
+        if self.postmaster() is None:
+            return None
+        try:
+            async with asyncio.timeout(timeout):
+                static = await self._facts_of_this_start(timeout)
+                row = await self._sessions.fetchrow("status", _STATUS, timeout=timeout)
+                return await self._status_of(row, static)
+        except (Unavailable, TimeoutError):
+            return None
+
+    async def replication(self, *, timeout: float = 1.0) -> list[WalSender]:
+        """All connections that receive WAL from here, base backups included."""
+        rows = await self._sessions.fetch("replication", _SENDERS, timeout=timeout)
+        return [
+            WalSender(
+                pid=row["pid"],
+                role=row["role"] or "",
+                application_name=row["application_name"] or "",
+                address=row["address"],
+                state=row["state"] or "",
+                sent_lsn=row["sent"] or 0,
+                flush_lsn=row["flushed"] or 0,
+                replay_lsn=row["replayed"] or 0,
+                slot=row["slot"],
+                started=row["started"],
+            )
+            for row in rows
+        ]
+
+    async def lowered(self, *, timeout: float = 1.0) -> list[SyncCommitOverride]:
+        """For whom commits do not wait for replicas, by a setting of a role or a database."""
+        rows = await self._sessions.fetch("settings of roles", _LOWERED, timeout=timeout)
+        return [SyncCommitOverride(r["role"], r["database"], r["value"], r["subscription"]) for r in rows]
+
+    async def ageing(self, *, timeout: float = 1.0) -> list[XidAge]:
+        """Every database, the oldest first."""
+        rows = await self._sessions.fetch("age of databases", _AGEING, timeout=timeout)
+        return [XidAge(r["name"], r["age"], r["resorted"]) for r in rows]
+
+    async def unsummarized(self, *, timeout: float = 5.0) -> int | None:
+        """Bytes of WAL here that PostgreSQL's summarizer has not read yet; None where it is off."""
+        async with self._sessions.new("WAL summaries", timeout) as session:
+            behind = await session.fetchval(_UNSUMMARIZED)
+        return None if behind is None else int(behind)
+
+    def canary(self) -> BackgroundQuery:
+        """Begins a new connection and, on a primary, a commit. It never waits for standbys.
+
+        Raises OSError when nobody listens.
+        """
+        return self._sessions.attempt(_CANARY)
+
+    async def _facts_of_this_start(self, timeout: float) -> asyncpg.Record:
+        process = self._process
+        if self._static is None or self._static[0] != process:
+            self._static = (process, await self._sessions.fetchrow("status", _STATIC, timeout=timeout))
+        return self._static[1]
+
+    async def _status_of(self, row: asyncpg.Record, static: asyncpg.Record) -> ServerStatus:
+        received, replayed = row["received"], row["replayed"] or 0
+        return ServerStatus(
+            in_recovery=row["in_recovery"],
+            timeline=await self._timeline_of(row),
+            flushed_lsn=row["flushed"] or 0,
+            received_lsn=received if row["in_recovery"] else None,
+            replayed_lsn=replayed if row["in_recovery"] else 0,
+            lag_seconds=_lag(row) if row["in_recovery"] else None,
+            system_identifier=static["system_identifier"],
+            version=str(from_number(static["version"])),
+            started=static["started"],
+            receiver=_receiver(row),
+            pending_restart={
+                name: PendingRestart(old, new) for name, old, new in row["pending"] or () if self._would_change(name)
+            },
+            standby_names=row["standby_names"],
+            last_commit=row["last_commit"] if row["in_recovery"] else None,
+        )
+
+    def _would_change(self, name: str) -> bool:
+        """Whether a restart could bring a setting into force. Not where this server started with the same text, and
+        made something else of it: the next would too, and so on for ever."""
+        return self._started_with is None or says_of(self._started_with, name) != says_of(self._main, name)
+
+    async def _timeline_of(self, row: asyncpg.Record) -> int:
+        """Looked up in pg_wal once per change of the receiver's timeline, and while there is no receiver."""
+        if not row["in_recovery"]:
+            return int(row["file"][:8], 16)
+        if self._timeline is None or row["received_tli"] != self._timeline:
+            try:
+                self._timeline = (await self._locate(max(row["received"] or 0, row["replayed"] or 0))).timeline
+            except (Unavailable, OSError):
+                return self._timeline or row["received_tli"] or 0
+        return self._timeline
+
+
+def _receiver(row: asyncpg.Record) -> ReceiverStatus | None:
+    if row["status"] is None:
+        return None
+    return ReceiverStatus(
+        status=row["status"],
+        sender_host=row["sender_host"] or "",
+        timeline=row["received_tli"] or 0,
+        flushed_lsn=row["receiver_flushed"] or 0,
+        last_message=row["last_msg_receipt_time"],
+    )
+
+
+def _lag(row: asyncpg.Record) -> float | None:
+    if row["replay_age"] is None or (row["received"] is not None and row["received"] <= (row["replayed"] or 0)):
+        return None
+    return float(max(0.0, row["replay_age"]))

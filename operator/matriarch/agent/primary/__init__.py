@@ -1,0 +1,1 @@
+"""What the agent does on the primary: promotion, demotion, health checks and client routing."""

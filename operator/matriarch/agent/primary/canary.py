@@ -1,0 +1,123 @@
+"""A new connection that commits, twice a second, on the primary: whether PostgreSQL still does its work.
+
+On a standby it is one every five seconds, with which nothing is done (`agent/standby/connection_probe.py`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+
+from matriarch.agent.clock import SECOND, boottime
+from matriarch.agent.instance import Instance
+from matriarch.agent.postgres.background_query import BackgroundQuery
+from matriarch.agent.primary import demotion
+from matriarch.agent.standby.connection_probe import ConnectionProbe
+from matriarch.agent.ticks import TURN, next_turn
+from matriarch.common.errors import MatriarchError
+from matriarch.decide.ha import canary
+from matriarch.decide.ha.canary import DEADLINE, EVERY, MOST_WAITING, STARVED, CanaryFacts
+
+log = logging.getLogger(__name__)
+
+ON_TIME = int(TURN * SECOND) // 2
+"""A turn comes a moment early or late; half of one more or less is still the one that was meant."""
+HELPED = 60 * SECOND
+"""Mode async: who hangs again within that was not helped by a start, and another takes over."""
+
+
+class Canary:
+    """Watches for as long as the agent lives; says nothing while this instance does not lead."""
+
+    def __init__(self, instance: Instance) -> None:
+        self._instance = instance
+        self._attempts: dict[BackgroundQuery, int] = {}
+        self._succeeded = self._begun = boottime()
+        self._failed = self._starved = 0
+        self._out_of_ids = False
+        self._primary_since = self._begun
+        self._restarted = self._begun - HELPED - 1
+        self._knocks = ConnectionProbe(instance)
+
+    async def watch(self) -> None:
+        try:
+            while True:
+                # The answer to one attempt is read when the next begins; once there is none by then, at every turn.
+                before, turns = boottime(), 1 if len(self._attempts) > 1 or self._failed else 5
+                await next_turn(turns)
+                now = boottime()
+                if now - before - int(turns * TURN * SECOND) > STARVED:
+                    self._starved = now
+                self._instance.frozen_since = self._knocks.look(now)
+                if not self._is_watched(now):
+                    self._forget(now)
+                    continue
+                self._collect(now)
+                if now - self._begun >= EVERY - ON_TIME and len(self._attempts) < MOST_WAITING:
+                    self._begin(now)
+                await self._act(now)
+        finally:
+            self._forget(boottime())
+
+    def _begin(self, now: int) -> None:
+        self._begun = now
+        try:
+            self._attempts[self._instance.server.canary()] = now
+        except OSError:
+            self._failed += 1
+
+    def _is_watched(self, now: int) -> bool:
+        instance = self._instance
+        if instance.server_role != "primary" or not instance.is_holder:
+            self._primary_since = now
+            return False
+        clients, stopping = instance.door == "open", instance.stopping > 0
+        return canary.is_watched(clients=clients, stopping=stopping, primary_for=now - self._primary_since)
+
+    def _collect(self, now: int) -> None:
+        for attempt, begun in list(self._attempts.items()):
+            good = attempt.outcome()
+            if good is None and now - begun < DEADLINE:
+                continue
+            attempt.close()
+            del self._attempts[attempt]
+            if good:
+                self._succeeded, self._failed, self._out_of_ids = now, 0, attempt.out_of_ids
+            else:
+                self._failed += 1
+
+    async def _act(self, now: int) -> None:
+        instance = self._instance
+        seen = CanaryFacts(now, self._succeeded, tuple(self._attempts.values()), self._failed, self._starved)
+        match canary.verdict(seen):
+            case "good":
+                instance.warnings.pop("canary", None)
+                instance.stuck = "PostgreSQL is out of transaction IDs" if self._out_of_ids else ""
+            case "late":
+                instance.warnings["canary"] = f"no commit ended for {(now - self._succeeded) / SECOND:.1f} s"
+            case "hung" if demotion.enough_voters(instance):
+                self._forget(now)
+                if instance.lease is not None and instance.lease.mode == "async" and now - self._restarted > HELPED:
+                    self._restarted = now
+                    await self._restart()
+                    return
+                with contextlib.suppress(MatriarchError):
+                    await demotion.fence(instance, "PostgreSQL does not commit any more")
+            case "hung":
+                instance.stuck = "PostgreSQL does not commit, and nobody can be elected in its place now"
+                instance.warnings["canary"] = instance.stuck
+
+    async def _restart(self) -> None:
+        """Mode async: the word "fenced" would elect at once who may lack writes, and a start here has them all."""
+        try:
+            await demotion.postgres_ended(self._instance, None)
+        except MatriarchError:  # its processes wait for the disk: the replicas wait for the Lease to run out
+            await demotion.fall_silent(self._instance)
+
+    def _forget(self, now: int) -> None:
+        """What is under way belongs to a time that is over."""
+        for attempt in self._attempts:
+            attempt.close()
+        self._attempts.clear()
+        self._succeeded = self._begun = now
+        self._failed = 0

@@ -1,0 +1,102 @@
+"""What a primary knows of the cascading replicas that get its WAL by way of another one: it sees no stream of theirs,
+so it asks them. By their answers readers are led to them, and no slot keeps WAL that they have already.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from matriarch.agent.clock import SECOND, boottime
+from matriarch.agent.instance import Instance
+from matriarch.agent.postgres.facts import WalSender
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.decide.ha.member import Member
+from matriarch.decide.instance import relay
+from matriarch.postgres.conninfo import STREAM_ROLE
+from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
+
+ASK_EVERY = 2 * SECOND
+BELIEVED_FOR = 5 * SECOND
+"""As long as PostgreSQL takes to notice that a replica of its own is silent (wal_sender_timeout)."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Heard:
+    """The last answer of a replica that follows."""
+
+    told: relay.Cascading
+    at: int
+    address: str
+    caught_up: bool  # once, in this epoch: as PostgreSQL says "streaming" of one that got so far
+
+
+class CascadedReplicas:
+    """Of one epoch."""
+
+    def __init__(self, instance: Instance) -> None:
+        self._instance = instance
+        self._heard: dict[str, _Heard] = {}
+        self._through: frozenset[str] = frozenset()
+        self._asked_at = 0
+        self._asking: asyncio.Task[None] | None = None
+        instance.relayed = {}
+
+    def among(self, senders: Iterable[WalSender]) -> frozenset[str]:
+        """Names of those to lead readers to now. `senders`: the streams from here."""
+        instance, now = self._instance, boottime()
+        config = instance.config
+        if config is None or not config.cascading:
+            instance.relayed = {}
+            return frozenset()
+        self._through = frozenset(
+            {instance.env.instance}
+            | {
+                m.instance
+                for s in senders
+                if s.role == STREAM_ROLE and s.state == "streaming" and (m := Member.parse(s.application_name))
+            }
+        )
+        self._heard = {
+            name: heard
+            for name, heard in self._heard.items()
+            if name in config.cascading
+            and now - heard.at < BELIEVED_FOR
+            and heard.address == instance.addresses.get(name)
+            and self._follows(heard.told)
+        }
+        instance.relayed = {name: heard.told.lsn for name, heard in self._heard.items()}
+        if now - self._asked_at >= ASK_EVERY and (self._asking is None or self._asking.done()):
+            self._asked_at = now
+            self._asking = asyncio.create_task(self._ask(sorted(config.cascading)))  # beside the loop: they may be gone
+        return frozenset(name for name, heard in self._heard.items() if heard.caught_up and heard.told.lets_in)
+
+    def _follows(self, told: relay.Cascading) -> bool:
+        lease, status = self._instance.lease, self._instance.status
+        if lease is None or status is None:
+            return False
+        return relay.follows(told, epoch=lease.epoch, timeline=status.timeline, through=self._through)
+
+    async def _ask(self, names: list[str]) -> None:
+        await asyncio.gather(*(self._ask_one(name) for name in names))
+
+    async def _ask_one(self, name: str) -> None:
+        instance, at = self._instance, boottime()
+        address, flushed = instance.addresses.get(name), instance.status.flushed_lsn if instance.status else 0
+        try:
+            said = await instance.peers.get(name, "/v1/status")
+            told = relay.Cascading(
+                epoch=int(said["epoch"]),
+                timeline=int(said["timeline"]),
+                upstream=str(said.get("upstream") or ""),
+                lsn=parse_lsn(said["lsn"]),
+                lets_in=bool(said.get("lets_in")),
+            )
+        except (Unavailable, Refused, KeyError, ValueError):
+            return  # what it said before counts for a moment
+        if address is None or not self._follows(told):
+            return  # the same: on its way from one upstream to another it has none
+        before = self._heard.get(name)
+        caught_up = told.lsn + SEGMENT_SIZE > flushed or (before is not None and before.caught_up)
+        self._heard[name] = _Heard(told, at, address, caught_up)

@@ -1,0 +1,139 @@
+"""Where the holder leads clients: to itself, and readers also to the replicas that may serve them.
+
+`destinations.py` and `cascaded_replicas.py` know those; `routing.py` writes the Services' slices.
+
+Whom the Services for reading lead to: replicas that stream and let clients in.
+
+A replica's door opens a moment after it streams, and later where it led before (`decide/instance/routing.py`), so each
+is asked when its stream begins. Afterwards it says by itself when PostgreSQL takes no connections any more, for its
+stream may go on.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+
+from matriarch.agent.clock import SECOND, boottime
+from matriarch.agent.instance import Instance
+from matriarch.agent.postgres.facts import WalSender
+from matriarch.agent.primary.cascaded_replicas import CascadedReplicas
+from matriarch.agent.primary.routing import endpoints
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.member import Member
+from matriarch.decide.instance.routing import Joined, joined
+from matriarch.postgres.conninfo import STREAM_ROLE
+
+ASK_EVERY = SECOND
+ASK_WITHIN = 1.0  # seconds
+
+
+class ReadableReplicas:
+    """What a primary knows of its replicas' doors."""
+
+    def __init__(self, instance: Instance) -> None:
+        self._instance = instance
+        self._open: set[tuple[str, str]] = set()  # names and addresses that let clients in since their stream began
+        self._doubtful: set[tuple[str, str]] = set()
+        self._asking: asyncio.Task[None] | None = None
+        self._next = 0
+
+    def among(self, senders: Iterable[WalSender]) -> frozenset[str]:
+        """Names of the replicas to lead readers to now."""
+        config, addresses = self._instance.config, self._instance.addresses
+        assert config is not None
+        streaming = {
+            (m.instance, addresses[m.instance])
+            for s in senders
+            if s.role == STREAM_ROLE
+            and s.state == "streaming"
+            and (m := Member.parse(s.application_name)) is not None
+            and m.instance in config.instances
+            and m.instance not in config.delays
+            and m.instance in addresses
+        }
+        self._open &= streaming
+        doubtful = streaming - self._open
+        due = boottime() >= self._next or not doubtful <= self._doubtful
+        if doubtful and due and (self._asking is None or self._asking.done()):
+            self._next = boottime() + ASK_EVERY
+            self._doubtful = doubtful
+            self._asking = asyncio.create_task(self._ask(doubtful))  # beside the loop: it may not answer
+        return frozenset(name for name, _ in self._open if not self._instance.is_frozen(name))
+
+    async def _ask(self, doubtful: set[tuple[str, str]]) -> None:
+        for name, address in sorted(doubtful):
+            try:
+                said = await self._instance.peers.get(name, "/v1/status", timeout=ASK_WITHIN)
+            except (Unavailable, Refused):
+                continue
+            if said.get("lets_in", True):  # an older agent shuts nobody out
+                self._open.add((name, address))
+
+
+class Destinations:
+    """Of one epoch. `leads` and `due` are its `Leadership`'s; `routing`: slices that are being written already."""
+
+    def __init__(
+        self,
+        instance: Instance,
+        routing: asyncio.Task[None] | None,
+        *,
+        leads: Callable[[LeaseState], bool],
+        due: Callable[[str, float], bool],
+    ) -> None:
+        self.instance, self.routing = instance, routing
+        self._leads, self._due = leads, due
+        self._readable = ReadableReplicas(instance)
+        self._relayed = CascadedReplicas(instance)
+        self._routed: tuple[frozenset[str], frozenset[str]] | None = None
+        self._joined: Joined | None = None
+        self._addresses: dict[str, str] = {}
+
+    async def keep(self, senders: list[WalSender]) -> None:
+        """Once a round."""
+        if self.instance.door != "open" or self.instance.switchover.get("state") == "running":
+            return  # in the last case clients may be on their way to the heir
+        moved = [i for i, a in self.instance.addresses.items() if self._addresses.get(i) != a]
+        if moved:
+            self._addresses = dict(self.instance.addresses)
+            self.instance.routing.forget_labels(moved)
+        wanted = self._readers(senders)
+        emptied = not self.instance.routing.leads_to("rw", self.instance.env.instance)
+        again = self._due("slices", 30.0)  # somebody may have emptied them, or brought back old ones
+        if wanted != self._routed or emptied or moved or again:
+            await self._write_slices(*wanted)
+        await self._label()
+
+    def _readers(self, senders: list[WalSender]) -> tuple[frozenset[str], frozenset[str]]:
+        replicas, now = self._readable.among(senders) | self._relayed.among(senders), boottime()
+        everybody, busy = replicas | {self.instance.env.instance}, self.instance.routing.busy(now)
+        self._joined = joined(self._joined, everybody, now=now, busy=busy)
+        return replicas, self._joined.members
+
+    async def routed_before(self) -> None:
+        routing, self.routing = self.routing, None
+        if routing is not None:
+            await asyncio.wait([routing])  # bounded; what it says is older than what is written next
+
+    async def _write_slices(self, replicas: frozenset[str], everybody: frozenset[str]) -> None:
+        instance = self.instance
+        lease = instance.lease
+        if lease is None or not self._leads(lease):
+            return
+        await self.routed_before()
+        addresses = {**instance.addresses, instance.env.instance: instance.env.pod_ip}
+        await instance.routing.write(
+            lease.epoch,
+            {
+                "rw": endpoints([instance.env.instance], addresses),
+                "ro": endpoints(replicas, addresses),
+                "r": endpoints(everybody, addresses),
+            },
+        )
+        self._routed = (replicas, everybody)
+
+    async def _label(self) -> None:
+        roles = dict.fromkeys(self.instance.others, "replica")
+        await self.instance.routing.label({self.instance.env.instance: "primary", **roles})

@@ -1,0 +1,48 @@
+"""The WAL segment in which a switchover stops PostgreSQL, made ready while clients work
+(`decide/ha/switchover_segment.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+from matriarch.agent.instance import Instance
+from matriarch.agent.primary.streams import streams_of
+from matriarch.common.errors import MatriarchError
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.member import Member
+from matriarch.decide.ha.switchover_segment import SPARED, begins_segment, end_of_segment, filler
+
+BEGIN_WAIT = 10.0
+FILL_WAIT = 3.0
+"""Seconds for all that is written to fill a segment. A disk that takes longer is left to do it once, in the stop."""
+
+
+async def prepare(instance: Instance, lease: LeaseState, heir: Member) -> None:
+    """Returns when those who matter have what was written for it. What fails is left out."""
+    with contextlib.suppress(MatriarchError):
+        status, senders = await instance.look(), await instance.server.replication()
+        if status is None or instance.config is None or instance.server_role != "primary":
+            return
+        if instance.space.state != "ok":  # without room for one more segment PostgreSQL would end by it
+            return
+        streams = streams_of(senders, status.flushed_lsn)
+        if instance.config.archive is not None or instance.config.archive_ready:
+            await _fill(instance, heir, status.flushed_lsn)
+        elif begins_segment(lease, streams, flushed=status.flushed_lsn, strangers=len(streams) < len(senders)):
+            await instance.server.pass_segment()
+            record, names = await instance.server.write_record(), [str(s.member) for s in streams]
+            await instance.server.confirm_flushed(record, names, len(names), timeout=BEGIN_WAIT)
+
+
+async def _fill(instance: Instance, heir: Member, at: int) -> None:
+    """The present segment, or the next one where clients will soon be there. In pieces: commits wait behind each."""
+    clock = asyncio.get_running_loop().time
+    end, late = end_of_segment(at + SPARED), clock() + FILL_WAIT
+    while (size := filler(end - at)) and clock() < late:
+        written = await instance.server.write_filler(size, timeout=late - clock())
+        if written is None:
+            return
+        await instance.server.confirm_flushed(written, [str(heir)], 1, timeout=late - clock())
+        at = written

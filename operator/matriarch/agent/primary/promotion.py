@@ -1,0 +1,250 @@
+"""How a holder comes to lead: it reclaims the Lease and starts PostgreSQL, promotes it, or inherits from a clean stop.
+
+From then on it has duties (`agent/primary/leadership.py`). How it stops: `agent/primary/demotion.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable
+from contextlib import ExitStack
+
+from matriarch.agent import config_reader
+from matriarch.agent.clock import MILLISECOND, boottime
+from matriarch.agent.election.candidate import ElectionResult
+from matriarch.agent.election.leases import LeaseChanged, new_nonce
+from matriarch.agent.election.transitions import note
+from matriarch.agent.election.voting import keep_promise
+from matriarch.agent.instance import Instance
+from matriarch.agent.postgres.facts import Promotion
+from matriarch.agent.primary import demotion
+from matriarch.agent.primary.leadership import Leadership
+from matriarch.agent.replica_cluster.role_changes import Demotion
+from matriarch.agent.settings import apply_anew, apply_config
+from matriarch.agent.volume import last_good_config, summarizer
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.decide.ha import lease_changes
+from matriarch.decide.ha.election import LEASE, next_epoch
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.logical_slots import waited_for
+from matriarch.decide.ha.voters import standby_names
+from matriarch.postgres.conninfo import slot_name
+from matriarch.postgres.timeline import WalPosition
+
+log = logging.getLogger(__name__)
+
+START_WAIT = 60.0
+
+
+class Holder:
+    """`won` is what the last won election says about the door."""
+
+    def __init__(self, instance: Instance) -> None:
+        self._instance = instance
+        self._demotion = Demotion(instance)
+        self.leadership: Leadership | None = None
+        self.won: ElectionResult | None = None
+
+    async def reclaim(self) -> float:
+        instance = self._instance
+        heard = [instance.promised, instance.promise_heard]
+
+        def again(state: LeaseState) -> LeaseState:
+            if state.holder != instance.me:
+                raise LeaseChanged(f"epoch {state.epoch} is held by {state.holder}")
+            return lease_changes.reclaimed(state, heard, new_nonce())
+
+        async with instance.control:
+            try:
+                state = await instance.leases.change(again)
+            except LeaseChanged as e:
+                raise Unavailable(str(e)) from e
+            await keep_promise(instance, state.epoch)  # nobody may win this member for the epoch it leads
+        if instance.switchover.get("state") in ("running", "done"):
+            instance.switchover |= {"state": "aborted", "message": "the heir did not take over in time"}
+        log.info("reclaimed: epoch %d", state.epoch)
+        return 0.0
+
+    async def start_primary(self) -> float:
+        instance = self._instance
+        lease, config = instance.lease, instance.config
+        assert lease is not None
+        assert config is not None
+        async with instance.control:
+            if not instance.is_holder:
+                return 0.0
+            names = standby_names(lease, config.wish)
+            await apply_anew(instance, names, door="waits")
+            instance.server_role, instance.starts_primary = "starting", True
+            instance.state, instance.reason = "starting", "recovers"
+            try:
+                await instance.server.start_primary(timeout=START_WAIT)
+            except Unavailable as e:
+                if instance.server.postmaster() is None and (changed := await last_good_config.changed(instance)):
+                    why = f"PostgreSQL does not start since {', '.join(changed)} changed; its log says why"
+                    raise Unavailable(why) from e
+                raise
+            instance.server_role, instance.mute = "primary", False  # what could not be fenced is gone
+            note(instance, "start-primary")
+        return await self.lead()
+
+    async def _promote_to(self, claim: int) -> Promotion | None:
+        """None: the number can't be had from this WAL, and another was claimed; the next look promotes to that.
+
+        Corrupt when PostgreSQL came out on another timeline: it must not take writes, so it is ended.
+        """
+        instance = self._instance
+        try:
+            with instance.wanted_stop():
+                return await instance.server.promote(claim)
+        except Refused as e:
+            if e.reason != "TimelineTaken":
+                raise
+            log.warning("%s", e)
+            await self._claim_from(await instance.position())
+            return None
+        except Corrupt:
+            await demotion.end_postgres(instance)
+            raise
+
+    async def claim(self) -> float:
+        instance = self._instance
+        async with instance.control:
+            status = await instance.look()  # a look that was under way during a promotion tells of before it
+            if status is None or not status.in_recovery or not instance.is_holder:
+                return 0.1
+            await self._claim_from(await instance.position())
+        return 0.0
+
+    async def _claim_from(self, position: WalPosition) -> None:
+        me = self._instance.me
+        assert me is not None
+        await self._instance.leases.change(lambda s: lease_changes.claimed_again(s, me, position))
+
+    async def _route_here(self, lease: LeaseState) -> None:
+        """Send clients here before the door opens: refused at once is better than swallowed by a dead address, and
+        kube-proxy needs no second change then. What fails is made good when the door opens.
+
+        -rw alone: kube-proxy acts at once on the first change that it hears of, and then rests for 1 s. The Services of
+        the replicas would come after that in any case, so they do not cost their part of the processor now."""
+        begun = boottime()
+        try:
+            await self._instance.routing.lead_here(lease.epoch, timeout=1.0)
+        except MatriarchError as e:
+            log.warning("routing: %s", e)
+        else:
+            log.info("the write Service leads here, %d ms after promotion began", (boottime() - begun) // MILLISECOND)
+
+    async def promote(self) -> float:
+        instance = self._instance
+        begun = boottime()
+        async with instance.control:
+            lease, config = instance.lease, instance.config
+            assert config is not None
+            if lease is None or lease.promoting is None or not instance.is_holder:
+                return 0.0
+            names = standby_names(lease, config.wish)
+            others = {slot_name(i): None for i in instance.others}
+            routing = asyncio.create_task(self._route_here(lease))
+            if instance.config_asked is not None:
+                instance.config_asked.cancel()
+            instance.config_asked = asyncio.create_task(config_reader.ask(instance))
+            # The heartbeat asks for grants from here on, so that the door need not wait for the first; the supervisor
+            # acts on them from the first client on.
+            instance.armed = lease.mode != "alone"
+            promoting = ExitStack()
+            try:
+                before: list[Awaitable[object]] = [
+                    instance.sync_beats(),
+                    instance.server.set_standby_names(names, slots=[slot_name(m.instance) for m in waited_for(lease)]),
+                    instance.server.ensure_slots(others),  # or the voters could not attach
+                    self._close_door(names, promoting),
+                ]
+                await asyncio.gather(*before)
+                prepared = boottime()
+                promotion = await self._promote_to(lease.promoting.timeline)
+            except BaseException:
+                await routing  # bounded
+                raise
+            finally:
+                promoting.close()
+            if promotion is None:
+                await routing
+                return 0.0
+            instance.server_role, instance.starts_primary = "primary", True
+            instance.following, instance.mute = None, False
+            note(instance, "promote")
+        log.info(
+            "promoted to timeline %d at %X: %d ms to prepare, %d ms to promote",
+            promotion.timeline,
+            promotion.switch_lsn,
+            (prepared - begun) // MILLISECOND,
+            (boottime() - prepared) // MILLISECOND,
+        )
+        # Whoever was let in while the door closed is not there any more when the door opens.
+        await instance.server.end_client_sessions()
+        # A record that is flushed here: the newest that PostgreSQL wrote by itself may wait for its WAL writer.
+        record = await instance.server.write_record()
+        fork = promotion.switch_lsn
+        self.leadership = Leadership(instance, record, self._door_not_before(lease), fork, names, routing)
+        await self.leadership.hurry(ended=self.won.ended if self.won is not None else None)
+        return 0.0
+
+    async def _close_door(self, names: str, promoting: ExitStack) -> None:
+        await summarizer.set_aside(self._instance, promoting)
+        await apply_config(self._instance, names, door="waits")
+        await self._instance.server.end_client_sessions()
+
+    def _door_not_before(self, lease: LeaseState) -> int:
+        if self.won is not None and self.won.epoch <= lease.epoch:
+            return self.won.door_not_before
+        # Nothing is known of the predecessor: after a promotion it may still serve for as long as a lease lasts.
+        return boottime() + LEASE if lease.promoting is not None else 0
+
+    async def lead(self) -> float:
+        instance = self._instance
+        if self._demotion.due:
+            await self._demotion.carry_out()
+            return 0.0
+        if self.leadership is None:
+            lease = instance.lease
+            assert lease is not None
+            instance.starts_primary = True  # by an agent before this one, perhaps; if it ends, that is a primary's end
+            await instance.look()
+            record = await instance.server.write_record()
+            line = await instance.server.history()
+            fork = line[-1].lsn if line else 0
+            leadership = Leadership(instance, record, self._door_not_before(lease), fork)
+            await leadership.voters.adopt()
+            self.leadership = leadership
+        await instance.sync_beats()
+        return await self.leadership.tick()
+
+    async def inherit(self) -> float:
+        """A clean stop's heir: no promises are needed, for the one who could acknowledge is final."""
+        instance = self._instance
+        seen = instance.lease
+        if seen is None or not await demotion.inherit_ready(instance):
+            return 0.01
+        # The swap names the version: nothing is read first, for clients wait.
+        base = instance.leases.known or await instance.leases.read(wait=1.0)
+        if (base.state.epoch, base.state.heir, base.state.clean_stop) != (seen.epoch, instance.me, seen.clean_stop):
+            return 0.01  # another hand-over by now: its last record must be here too
+        epoch = next_epoch(base.state, instance.promised, instance.promise_heard)
+        async with instance.control:
+            await keep_promise(instance, epoch)
+            position = await instance.position()
+            wanted = lease_changes.heir_takes(base.state, epoch, position, new_nonce())
+            try:
+                await instance.leases.swap(base, wanted)
+            except LeaseChanged as e:
+                raise Unavailable(str(e)) from e
+            await instance.server.cut_stream()
+        self.won = ElectionResult(epoch, 0, base.state.holder if instance.holder_ends == seen.epoch else None)
+        return 0.0
+
+    async def depose(self) -> float:
+        await demotion.depose(self._instance)
+        self.leadership = None
+        return 0.0

@@ -1,0 +1,65 @@
+"""What a designated primary does for the other instances of its replica cluster: slots for them, and the Services for
+reading. It is the holder's part that needs no primary."""
+
+from __future__ import annotations
+
+from matriarch.agent.clock import SECOND, boottime
+from matriarch.agent.instance import Instance
+from matriarch.agent.primary.routing import endpoints
+from matriarch.common.errors import MatriarchError
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.member import Member
+from matriarch.postgres.conninfo import STREAM_ROLE, slot_name
+
+EVERY, ROUTES_EVERY = 2 * SECOND, 30 * SECOND
+
+
+class Cascade:
+    """What it remembers between two looks."""
+
+    def __init__(self, instance: Instance) -> None:
+        self._instance = instance
+        self._at = 0
+        self._routed: tuple[object, ...] | None = None
+        self._routed_at = 0
+
+    async def keep(self, lease: LeaseState) -> None:
+        """Once in a while. What fails is a warning in the status."""
+        if boottime() - self._at > EVERY:
+            self._at = boottime()
+            await self._duties(lease)
+
+    async def _duties(self, lease: LeaseState) -> None:
+        instance, config = self._instance, self._instance.config
+        assert config is not None
+        own = instance.env.instance
+        try:
+            others = {slot_name(i): None for i in config.instances if i != own}
+            await instance.server.ensure_slots(others)
+            senders = await instance.server.replication()
+            streaming = {
+                m.instance
+                for s in senders
+                if s.role == STREAM_ROLE and s.state == "streaming" and (m := Member.parse(s.application_name))
+            }
+            streaming -= {i for i in streaming if i in config.delays or instance.is_frozen(i)}
+            readers = [i for i in config.instances if i == own or i in streaming]
+            await self._route(lease, readers)
+            instance.warnings.pop("replicas", None)
+        except MatriarchError as e:
+            instance.warnings["replicas"] = str(e)
+
+    async def _route(self, lease: LeaseState, readers: list[str]) -> None:
+        """`-rw` leads nowhere: a client that wants to write is refused at once, and not by its first write."""
+        instance, config = self._instance, self._instance.config
+        assert config is not None
+        addresses = {**instance.addresses, instance.env.instance: instance.env.pod_ip}
+        wanted = (lease.epoch, tuple(readers), tuple(sorted(addresses.items())))
+        if wanted == self._routed and boottime() - self._routed_at < ROUTES_EVERY:
+            return
+        ends = endpoints(readers, addresses)
+        await instance.routing.write(lease.epoch, {"rw": [], "ro": ends, "r": ends})
+        if self._routed is None or wanted[2] != self._routed[2]:
+            instance.routing.forget_labels()
+        await instance.routing.label(dict.fromkeys(config.instances, "replica"))
+        self._routed, self._routed_at = wanted, boottime()

@@ -1,0 +1,280 @@
+"""The source's WAL archive beside a designated primary: its reader kept running, what that says, and copies made of it.
+
+The reader is the archiver's program in the mode `follow`, a process of its own for the same reasons
+(engines/postgresql/wal_archive/main.py).
+PostgreSQL asks it by its restore_command.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import os
+import sys
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+
+from matriarch.agent.config import ArchiveSettings
+from matriarch.agent.instance import Instance
+from matriarch.agent.postgres import files
+from matriarch.agent.postgres.base import DISK
+from matriarch.agent.postgres.facts import CloneProgress, ServerStatus
+from matriarch.agent.ticks import rest
+from matriarch.agent.volume.archiving import config_for
+from matriarch.common.errors import MatriarchError, Unavailable
+from matriarch.common.jsonclass import decode
+from matriarch.decide.replica_cluster import archive_follower
+from matriarch.decide.replica_cluster.source import SourceStatus, copied_anew, verdict
+from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, MIB, ArchiveConfig
+from matriarch.engines.postgresql.wal_archive.report import FollowerReport
+from matriarch.postgres.timeline import Switch
+
+log = logging.getLogger(__name__)
+
+CLIENT = "/usr/local/bin/matriarch-wal"
+EVERY = 2.0  # seconds between two looks
+ANSWER = 20.0
+STALL = 600.0  # seconds that a copy may stand still, a store's outage included
+_LINE = 1 << 20  # bytes of an answer: a line of many failovers
+_PREFETCH = 64 * MIB
+
+
+class SourceArchive:
+    """One for each agent."""
+
+    def __init__(self, instance: Instance) -> None:
+        self._instance = instance
+        self._process: asyncio.subprocess.Process | None = None
+        self._wish: ArchiveSettings | None = None
+        self._told: FollowerReport | None = None
+        self._told_at = 0.0
+        self._asked = 0.0  # since when a promotion is asked for
+        self._closed = False
+        self._read_ahead = True  # an earlier agent's reader may have left some
+
+    @property
+    def wish(self) -> ArchiveSettings | None:
+        """The archive that the spec names."""
+        config = self._instance.config
+        return config.replica.archive if config is not None and config.replica is not None else None
+
+    @property
+    def name(self) -> str:
+        """For people."""
+        return f"the archive {self.wish.prefix}" if self.wish is not None else "no archive"
+
+    @property
+    def _socket(self) -> str:
+        return str(self._instance.server.paths.run / "source.sock")
+
+    @property
+    def command(self) -> str:
+        """PostgreSQL's restore_command. Whatever is unknown is `not now`: anything else would end the standby. That
+        there is no more is no news, and what is wrong is said by the reader."""
+        return f"{CLIENT} --socket {self._socket} --timeout 30 fetch %f %p 2>/dev/null || exit 1"
+
+    @property
+    def told(self) -> FollowerReport | None:
+        """What its reader said last; None while it says nothing."""
+        return self._told if time.monotonic() - self._told_at < 3 * ANSWER else None
+
+    @property
+    def problem(self) -> str:
+        """Why nothing comes from there; empty where it is only at its end."""
+        told, config = self.told, self._instance.config
+        if told is None or config is None:
+            return "the reader of the source's archive does not answer yet"
+        if told.gap:
+            return (
+                f"{told.store} lacks {told.gap}, although later WAL is there, so nothing after it can be replayed: its"
+                " retention was shorter than this cluster was away. Make a physical Backup of the source."
+                f" {copied_anew(config.instances)}"
+            )
+        return told.error
+
+    def source(self) -> SourceStatus | None:
+        """The source as its archive shows it; None while that is not known."""
+        told, system = self.told, self._instance.system_identifier
+        if told is None or not told.timeline or not system:
+            return None
+        return SourceStatus(system, told.timeline, tuple(Switch(*s) for s in told.line))
+
+    # --- the reader -------------------------------------------------------------------------------------------
+
+    async def keep(self) -> None:
+        """Until cancelled."""
+        try:
+            while True:
+                await self._look()
+                await rest(EVERY)
+        finally:
+            await self._stop()
+
+    async def _look(self) -> None:
+        wish = self.wish if self._reads() else None
+        if wish != self._wish or (self._process is not None and self._process.returncode is not None):
+            await self._stop()
+            self._wish = wish
+        if wish is None:
+            await self._forget()
+            return
+        if self._process is None:
+            if self._closed:
+                return
+            self._read_ahead = True
+            self._process = await _start(self._config(wish), "matriarch.archive.main")
+            return
+        with contextlib.suppress(Unavailable):
+            await self._speak("trail closed" if self._closed else "trail open")
+
+    async def _forget(self) -> None:
+        """What was read ahead, once the cluster follows nobody."""
+        lease = self._instance.lease
+        if not self._read_ahead or lease is None or lease.mode == "follow":
+            return
+        with contextlib.suppress(MatriarchError, OSError):  # the next look tries again
+            await files.in_thread(DISK, files.remove_tree, self._spool)
+            self._read_ahead = False
+
+    @property
+    def _spool(self) -> Path:
+        return self._instance.server.paths.volume / "source-spool"
+
+    def _reads(self) -> bool:
+        """Only who follows the source, and once there is data: the reader works for what is there."""
+        instance, lease = self._instance, self._instance.lease
+        if lease is None or lease.mode != "follow" or not instance.system_identifier or instance.busy == "cloning":
+            return False
+        return instance.is_holder or (lease.holder is None and lease.bootstrap == instance.env.instance)
+
+    async def _stop(self) -> None:
+        process, self._process, self._told = self._process, None, None
+        if process is not None and process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                process.kill()
+            await process.wait()
+
+    async def _speak(self, line: str) -> FollowerReport:
+        try:
+            async with asyncio.timeout(ANSWER):
+                reader, writer = await asyncio.open_unix_connection(self._socket, limit=_LINE)
+                try:
+                    writer.write(f"{line}\n".encode())
+                    self._told = decode(FollowerReport, json.loads(await reader.readline()))
+                finally:
+                    writer.close()
+        except (OSError, ValueError, TimeoutError) as error:
+            raise Unavailable(f"the reader of the source's archive does not answer: {error}") from error
+        self._told_at = time.monotonic()
+        return self._told
+
+    # --- promotion --------------------------------------------------------------------------------------------
+
+    def unfinished(self, status: ServerStatus, *, wanted: bool) -> str:
+        """Why a forced promotion waits for what the archive holds; empty when it need not, or none is `wanted`."""
+        lease = self._instance.lease
+        if not wanted or self.wish is None or lease is None:
+            self._asked = 0.0
+            return ""
+        streams = status.receiver is not None and status.receiver.status == "streaming"
+        now = time.monotonic()
+        self._asked = self._asked or now
+        told, since = self.told, now - self._asked
+        if told is None:
+            return archive_follower.rest(archive_follower.FollowerProgress(streams, since, failing=since))
+        says, ended = self.source(), told.ended
+        found = verdict(status.position, lease, says, says.system_identifier).kind if says is not None else "attach"
+        if found != "attach":  # PostgreSQL gets nothing more from there, so the reader never comes to an end
+            ended = told.looked if found == "wait" else None
+        return archive_follower.rest(
+            archive_follower.FollowerProgress(
+                streams,
+                since,
+                ended=None if ended is None else ended + now - self._told_at,
+                failing=told.failing,
+                refusal=told.error if told.refused else "",
+                left=found == "rewind",
+            )
+        )
+
+    @asynccontextmanager
+    async def closed(self) -> AsyncIterator[None]:
+        """While this lasts, nothing of the archive gets to PostgreSQL: it is to be promoted with what it has."""
+        self._closed = True
+        try:
+            if self._process is not None:
+                try:
+                    await self._speak("trail closed")
+                except Unavailable as error:
+                    log.warning("%s; it is ended", error)
+                    await self._stop()
+            yield
+        finally:
+            self._closed = False
+
+    # --- a copy -----------------------------------------------------------------------------------------------
+
+    async def copy(self, system: str, progress: Callable[[CloneProgress], None]) -> None:
+        """The newest backup from which the archive leads on, in place of what is here. Raises Unavailable."""
+        wish = self.wish
+        assert wish is not None
+        await self._stop()
+
+        async def make(folder: Path) -> None:
+            child = await _start(self._config(wish), "matriarch.recovery.copy", system, folder=folder)
+            said = ""
+            try:
+                assert child.stderr is not None
+                while True:
+                    async with asyncio.timeout(STALL):
+                        line = (await child.stderr.readline()).decode(errors="replace").strip()
+                    if not line:
+                        break
+                    done, _, total = line.removesuffix(" kB").partition("/")
+                    if done.isdecimal() and total.isdecimal():
+                        progress(CloneProgress("copy", int(done) << 10, int(total) << 10))
+                    else:
+                        log.info("copy: %s", line)
+                        said = line.removeprefix("error: ")
+                if await child.wait() != 0:
+                    raise Unavailable(f"no copy could be made from the source's archive: {said}")
+            except TimeoutError:
+                raise Unavailable(f"the copy from the source's archive stood still for {STALL:g} s") from None
+            finally:
+                with contextlib.suppress(ProcessLookupError):
+                    child.kill()
+                await child.wait()
+
+        try:
+            await self._instance.server.fill(make)
+        finally:
+            self._asked = 0.0  # the reader was stopped meanwhile, which is no outage
+
+    def _config(self, wish: ArchiveSettings) -> ArchiveConfig:
+        paths = self._instance.server.paths
+        return replace(
+            config_for(self._instance, wish, self._socket, str(paths.source_store)),
+            own_folder=False,
+            key_folder=str(paths.source_key),
+            spool=str(self._spool),
+            prefetch=_PREFETCH,
+            mode="follow",
+        )
+
+
+async def _start(
+    config: ArchiveConfig, module: str, *arguments: str, folder: Path | None = None
+) -> asyncio.subprocess.Process:
+    """`folder`: where it works; then what it says on stderr is read."""
+    try:
+        return await asyncio.create_subprocess_exec(
+            sys.executable, "-m", module, *arguments, env={**os.environ, ENVIRONMENT: config.to_json()}, cwd=folder,
+            stdin=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.PIPE if folder is not None else None,
+        )  # fmt: skip
+    except OSError as error:
+        raise Unavailable(f"the reader of the source's archive cannot be started: {error}") from error

@@ -1,0 +1,415 @@
+"""The designated primary of a replica cluster: follows the source, and is what the other instances stream from.
+
+It streams from the source's server, or replays the source's WAL archive, or does the one while the other is away:
+PostgreSQL itself goes from one to the other, and never ends a recovery for either.
+
+It leads nobody in the sense of the protocol: it has no door, no voters and no fence. What it does is what a standby
+does, with a server outside of the cluster as its upstream, and what the others need (cascade.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from dataclasses import replace
+
+from matriarch.agent.clock import SECOND, boottime
+from matriarch.agent.config import ReplicaConfig
+from matriarch.agent.election.leases import LeaseChanged, new_nonce
+from matriarch.agent.election.transitions import note
+from matriarch.agent.events import EventReporter
+from matriarch.agent.instance import Instance
+from matriarch.agent.postgres.facts import CloneProgress, ServerStatus
+from matriarch.agent.replica_cluster import role_changes
+from matriarch.agent.replica_cluster.cascade import Cascade
+from matriarch.agent.replica_cluster.source_archive import SourceArchive
+from matriarch.agent.settings import apply_config
+from matriarch.agent.standby.rewinds import Rewinds
+from matriarch.agent.volume.disk_space import park
+from matriarch.common.errors import MatriarchError, Unavailable
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.member import Member
+from matriarch.decide.instance.disk_space import takes_wal
+from matriarch.decide.replica_cluster import following, source
+from matriarch.postgres.conninfo import Upstream
+from matriarch.postgres.standby_names import NOBODY
+from matriarch.postgres.timeline import Switch
+
+log = logging.getLogger(__name__)
+
+SILENT_STREAM = 10 * SECOND
+"""Without a stream for so long, the way to the source is looked at again: it may have failed over."""
+ASK_EVERY = 5 * SECOND
+GONE_AFTER = 300 * SECOND
+"""A source that answers and sends nothing for so long has probably removed the WAL that is needed."""
+ENDLESS = 600 * SECOND
+"""An archive that brings nothing for so long is no source any more."""
+STUCK_AFTER = 60 * SECOND
+"""A new timeline in the archive that PostgreSQL has not begun by then is one that it refuses (see `attach`)."""
+RESTART_EVERY = 60 * SECOND
+"""Each restart ends who reads here, so a source that is changed bit by bit does not cause one at each bit."""
+
+
+class SourceFollower:
+    """What the designated primary remembers between two looks."""
+
+    def __init__(self, instance: Instance) -> None:
+        self._instance = instance
+        self.archive = SourceArchive(instance)
+        self._says: source.SourceStatus | None = None  # the newest word of the source, None while it does not answer
+        self._by_archive = False  # that word is what the archive shows
+        self._away = ""  # why the server itself says nothing
+        self._error = ""
+        self._asked_at = 0
+        self._attached = 0
+        self._asking: asyncio.Task[None] | None = None
+        self._streamed = boottime()
+        self._made = False  # copied or rewound from the source, and needs its WAL to become consistent
+        self._rewinds = Rewinds()
+        self._takes_wal = True
+        self._no_restart_before = 0
+        self._cascade = Cascade(instance)
+        self._not_consistent_since = 0
+        self._replayed, self._moved = 0, boottime()  # how far, and since when
+        self._came = (0, boottime())  # what was replayed at the last look, and since when
+
+    # --- who the source is ------------------------------------------------------------------------------------
+
+    def upstream(self) -> Upstream:
+        """Raises Unavailable when the spec does not name one."""
+        config = self._config()
+        found = config.upstream(self._instance.env)
+        return found if config.archive is None else replace(found, restore_command=self.archive.command)
+
+    def first_upstream(self) -> Upstream | None:
+        """Whom a standby may follow from its very start: only whom it was just made from."""
+        return self.upstream() if self._made and self._takes_wal else None
+
+    @property
+    def key(self) -> tuple[Member, str]:
+        """What `Instance.following` says while the source is followed."""
+        config = self._config()
+        host = f"{config.host}:{config.port} {config.user} {config.ssl_mode}" if config.host else ""
+        archive = f"{config.archive.bucket}/{config.archive.prefix}" if config.archive is not None else ""
+        return Member("the source", ""), f"{host} {archive}".strip()
+
+    def _config(self) -> ReplicaConfig:
+        config = self._instance.config
+        if config is None or config.replica is None:
+            raise Unavailable("this is a replica cluster, and spec.replica names no source; put it back")
+        return config.replica
+
+    # --- one look ---------------------------------------------------------------------------------------------
+
+    async def step(self) -> float:
+        """One look; seconds until the next. Raises Unavailable when something does not answer in time."""
+        instance = self._instance
+        lease = instance.lease
+        assert lease is not None
+        status = await instance.look()
+        self._ask(status, lease)
+        if status is None:
+            return await self._not_consistent()
+        self._not_consistent_since = 0
+        streaming = status.receiver is not None and status.receiver.status == "streaming"
+        await apply_config(instance, NOBODY, door="open")
+        instance.state, instance.reason = "running", ""
+        await self._cascade.keep(lease)
+        if await self._restarts():  # before a promotion, which would wait for the replay for ever
+            return 0.0
+        if await role_changes.promotes(instance, status, self.archive):
+            return 0.0
+        self._takes_wal = takes_wal(self._takes_wal, instance.space)
+        if not self._takes_wal:
+            instance.site |= {"streaming": False, "replays": False, "problem": "the volume here is full"}
+            return await park(instance)
+        follows = instance.following == self.key
+        replays = follows and not streaming and self._replays(status, lease)
+        self._report(status, streaming=streaming and follows, replays=replays)
+        if (streaming and follows) or replays:
+            self._streamed, self._made, self._rewinds = boottime(), False, Rewinds()
+            await self._record_line(status, lease)
+            if replays and self._is_stuck(status) and self._says is not None:
+                await self._attach(self._says.line)
+            return 1.0
+        if instance.following == self.key and boottime() - self._streamed < SILENT_STREAM:
+            return 0.5
+        return await self._decide(lease)
+
+    async def _restarts(self) -> bool:
+        """Whether the server was stopped because its replay is paused for having less `max_connections`, or the like,
+        than the source: it starts again with as much. The others replay the same WAL, and have their doctors."""
+        instance = self._instance
+        if instance.terminating or boottime() < self._no_restart_before:
+            return False
+        if not (await instance.server.replay()).paused or not (lacks := await instance.server.lacking()):
+            return False  # or somebody paused it on purpose
+        self._no_restart_before = boottime() + RESTART_EVERY
+        message = (
+            f"{instance.env.instance}: the source has more {', '.join(lacks)}, so replay is paused; remedy: restart."
+        )
+        log.warning("%s", message)
+        await EventReporter(instance).warn("ReplicaRepair", message)
+        await self._stop()
+        return True
+
+    def _replays(self, status: ServerStatus, lease: LeaseState) -> bool:
+        """Whether the archive is followed as it should: PostgreSQL needs nobody's help then, also to change the
+        timeline."""
+        says = self.archive.source()
+        if self.archive.wish is None or says is None or self.archive.problem:
+            return False
+        if self._says is not None and self._says.system_identifier != says.system_identifier:
+            return False  # the server was restored: it goes on elsewhere, and that archive has ended
+        return source.verdict(status.position, lease, says, self._instance.system_identifier).kind == "attach"
+
+    def _is_stuck(self, status: ServerStatus) -> bool:
+        """Once in a while, when the archive has a younger timeline and nothing moves."""
+        says, now = self.archive.source(), boottime()
+        if status.replayed_lsn != self._replayed or says is None or says.timeline == status.timeline:
+            self._replayed, self._moved = status.replayed_lsn, now
+        if now - self._moved < STUCK_AFTER:
+            return False
+        self._moved = now
+        return True
+
+    def _ask(self, status: ServerStatus | None, lease: LeaseState) -> None:
+        """Beside the loop, which must not wait for another site. Not while all is well."""
+        receiver = status.receiver if status is not None else None
+        well = receiver is not None and receiver.status == "streaming" and receiver.timeline == lease.timeline
+        if (well and self._instance.following == self.key) or boottime() - self._asked_at < ASK_EVERY:
+            return
+        if self._asking is None or self._asking.done():
+            self._asked_at = boottime()
+            self._asking = asyncio.create_task(self._ask_source())
+
+    async def _ask_source(self) -> None:
+        try:
+            self._says, self._error = await self._identify(), ""
+        except MatriarchError as e:
+            self._says, self._error = None, str(e)
+
+    async def _identify(self) -> source.SourceStatus:
+        """By the server's own word, or by what the archive shows. Raises Unavailable."""
+        self._by_archive, away = False, ""
+        if self._config().host:
+            try:
+                found = await self._instance.server.identify(self.upstream())
+            except Unavailable as e:
+                if self.archive.wish is None:
+                    raise
+                away = str(e)
+            else:
+                self._away = ""
+                return found
+        self._away = away
+        if (shown := self.archive.source()) is None:
+            problem = self.archive.problem or "the archive was not read yet"
+            raise Unavailable(f"{away}; {problem}" if away else problem)
+        self._by_archive = True
+        return shown
+
+    async def _not_consistent(self) -> float:
+        """A copy that was started without upstream never becomes consistent; attaching destroys nothing."""
+        instance = self._instance
+        self._not_consistent_since = self._not_consistent_since or boottime()
+        instance.state, instance.reason = "starting", self._error or "not consistent yet"
+        if boottime() - self._not_consistent_since > 5 * SECOND and instance.following != self.key and self._says:
+            await self._attach(())  # where its WAL ends can't be asked yet
+        return 0.5
+
+    async def _decide(self, lease: LeaseState) -> float:
+        instance, says = self._instance, self._says
+        if says is None:
+            return 0.5
+        assert instance.config is not None
+        found = source.verdict(await instance.position(), lease, says, instance.system_identifier)
+        self._error = found.why if found.kind == "wait" else self.archive.problem if self.archive.wish else ""
+        match found.kind:
+            case "attach":
+                if boottime() - self._streamed > GONE_AFTER and instance.following == self.key and not self._by_archive:
+                    at = (await instance.position()).lsn
+                    self._error = self._error or (
+                        f"{self._config().host} answers and sends no WAL; it has probably removed what comes after"
+                        f" {at >> 32:X}/{at & 0xFFFFFFFF:X}. {source.copied_anew(instance.config.instances)}"
+                    )
+                    return 5.0
+                again = boottime() - self._attached < SILENT_STREAM  # whatever wakes this loop meanwhile
+                if instance.following == self.key and (self._by_archive or again):
+                    return 1.0  # PostgreSQL itself asks both again and again
+                if instance.following != self.key:
+                    self._streamed = boottime()
+                await self._attach(says.line)
+                return 1.0
+            case "rewind" if why := instance.not_by_a_copy(lease):
+                self._error = why
+                return 1.0
+            case "rewind" if self._by_archive and self._config().host and not self._config().forced:
+                self._error = f"{found.why}; it is taken back when {self._config().host} answers"
+                return 1.0
+            case "rewind" if self._by_archive:
+                log.warning("%s; an archive has nothing to rewind by, so this copy is made anew", found.why)
+                await self.clone(rewinds=True)
+                return 0.0
+            case "rewind" if (pause := self._rewinds.pause(boottime())) > 0:
+                self._error = f"{found.why}; {self._rewinds.why}"
+                return min(pause, 1.0)
+            case "rewind":
+                log.warning("%s", found.why)
+                await self._rewind()
+                return 0.0
+            case "wait":
+                return 2.0
+
+    async def _attach(self, line: Sequence[Switch]) -> None:
+        instance = self._instance
+        async with instance.control:
+            if not instance.is_holder or instance.lease is None or instance.lease.mode != "follow":
+                return  # overtaken while it waited for the lock
+            with instance.wanted_stop():  # a history that is nobody's may have to go, which restarts the standby
+                await instance.server.attach(self.upstream(), line=line)
+            self._attached = boottime()
+            if instance.following != self.key:
+                instance.following = self.key
+                note(instance, "attach-source")
+                log.info("following %s", self.key[1])
+
+    async def _record_line(self, status: ServerStatus, lease: LeaseState) -> None:
+        """The source failed over, and its new timeline arrives: the other instances compare theirs with it."""
+        says = self._says
+        timeline = status.receiver.timeline if status.receiver is not None else status.timeline
+        if says is None or timeline == lease.timeline:
+            return
+        if says.timeline == timeline:
+            await self._change(lambda s: following.line_followed(s, says.line))
+
+    async def _change(self, derive: role_changes.Derive) -> None:
+        try:
+            await role_changes.change(self._instance, derive)
+        except LeaseChanged as e:
+            raise Unavailable(str(e)) from e
+
+    # --- copies -----------------------------------------------------------------------------------------------
+
+    async def clone(self, *, rewinds: bool = False) -> None:
+        """A base backup of the source, or the newest one in its archive, as a new incarnation. Raises Unavailable; what
+        was begun is begun anew.
+
+        `rewinds`: it stands for a rewind, so the incarnation stays, and with it the place: the other instances have the
+        same WAL that the source left, and would begin a copy of their own.
+        """
+        instance, lease = self._instance, self._instance.lease
+        assert lease is not None
+        by_archive = not await self._serves(lease)
+        if instance.server_role != "stopped":
+            await self._stop()
+        host = self.archive.name if by_archive else self._config().host
+        instance.busy, instance.state, instance.reason = "cloning", "cloning", f"from {host}"
+        try:
+            if not rewinds:
+                made = instance.files.renew_incarnation(instance.env.claim_uid)
+                instance.me = Member(instance.env.instance, made.id)
+            instance.following = None
+            await instance.sync_beats()
+            if by_archive:
+                await self.archive.copy(lease.system_identifier, self._progress_in_place)
+            else:
+                await instance.server.clone(self.upstream(), progress=self._progress)
+            self._made, self._rewinds = True, Rewinds()
+            log.info("cloned from %s as %s", host, instance.me)
+        finally:
+            instance.busy = ""
+
+    async def _serves(self, lease: LeaseState) -> bool:
+        """Whether there is a server to copy from. Raises Unavailable where there is nothing else, or it is another."""
+        if not self._config().host:
+            return False
+        try:
+            says = await self._instance.server.identify(self.upstream())
+        except Unavailable as e:
+            if self.archive.wish is None:
+                raise
+            log.warning("copying from the archive: %s", e)
+            return False
+        if lease.system_identifier not in ("", says.system_identifier):
+            msg = f"the source is database system {says.system_identifier}, this cluster is a copy of"
+            raise Unavailable(f"{msg} {lease.system_identifier}: correct spec.replica.source")
+        return True
+
+    async def record_copy(self) -> None:
+        """The first instance's copy is whole: epoch 1. Raises Unavailable."""
+        instance, me = self._instance, self._instance.me
+        says = await self._identify()
+        if me is None or says.system_identifier != instance.system_identifier:
+            raise Unavailable(
+                f"the volume holds database system {instance.system_identifier}, the source is"
+                f" {says.system_identifier}: correct spec.replica.source, or delete this cluster with its data"
+            )
+        try:
+            await instance.leases.change(
+                lambda s: following.bootstrapped(s, me, says.system_identifier, says.line, new_nonce())
+            )
+        except (LeaseChanged, ValueError) as e:
+            raise Unavailable(str(e)) from e
+        self._made = True
+
+    async def _rewind(self) -> None:
+        """Takes back what the source does not have; where that fails twice, a new copy follows."""
+        instance = self._instance
+        if not await self._rewinds.may_begin(instance.server, self.upstream()):
+            if self._rewinds.failed:  # it never will
+                await self.clone()
+            return
+        instance.busy, instance.state = "rewinding", "rewinding"
+        try:
+            await self._stop()
+            result = await instance.server.rewind(self.upstream())
+            log.info("rewind: %s", result)
+            self._made = result.done
+            self._rewinds.note(result, boottime())
+        finally:
+            instance.busy = ""
+        if self._rewinds.failed:
+            await self.clone()
+
+    async def _stop(self) -> None:
+        instance = self._instance
+        async with instance.control:
+            with instance.wanted_stop():
+                stopped = await instance.server.stop("fast", timeout=30.0)
+                if not stopped and not await instance.supervisor.end_others(5.0):
+                    raise MatriarchError("PostgreSQL does not end; its processes wait for the disk")
+                instance.server_role, instance.status, instance.following = "stopped", None, None
+
+    def _progress(self, progress: CloneProgress) -> None:
+        share = min(100, 100 * progress.done_bytes // max(progress.total_bytes, 1))
+        self._instance.reason = f"{progress.step}: {progress.done_bytes >> 20} MiB, {share} %"
+
+    def _progress_in_place(self, progress: CloneProgress) -> None:
+        """Raises Unavailable once another instance took the place: this one is copied from it, which has the WAL that a
+        copy from the archive would still need."""
+        lease, own = self._instance.lease, self._instance.env.instance
+        if lease is not None and lease.holder is not None and lease.holder.instance != own:
+            raise Unavailable(f"{lease.holder.instance} is the designated primary by now; the copy is given up")
+        self._progress(progress)
+
+    # --- for people -------------------------------------------------------------------------------------------
+
+    def _report(self, status: ServerStatus, *, streaming: bool, replays: bool) -> None:
+        if streaming or status.replayed_lsn != self._came[0]:
+            self._came = (status.replayed_lsn, boottime())
+        problem = "" if streaming else self._away if replays else self._error
+        if replays and boottime() - self._came[1] > ENDLESS:
+            replays = False
+            problem = (
+                f"its archive has brought nothing for {ENDLESS // SECOND // 60} minutes, and a source writes all the"
+                " time: look whether it still archives there, or goes on in another folder after a Restore"
+            )
+        self._instance.site |= {
+            "source": self._config().name,
+            "streaming": streaming,
+            "replays": replays,
+            "last_commit": status.last_commit.isoformat() if status.last_commit is not None else "",
+            "problem": problem,
+        }

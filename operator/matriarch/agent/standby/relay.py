@@ -1,0 +1,100 @@
+"""A cascading replica's choice between its relay and the primary (`decide/instance/relay.py`): the relay is asked how
+it is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+from matriarch.agent.clock import SECOND, boottime
+from matriarch.agent.instance import Instance
+from matriarch.agent.postgres.facts import ServerStatus
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.member import Member
+from matriarch.decide.instance import relay
+from matriarch.postgres.lsn import parse_lsn
+
+log = logging.getLogger(__name__)
+
+ASK_EVERY = 2 * SECOND
+BELIEVED_FOR = 5 * SECOND
+"""An answer counts for so long; each is asked for within a second."""
+
+
+class Relay:
+    """What it remembers between two looks."""
+
+    def __init__(self, instance: Instance) -> None:
+        self._instance = instance
+        self._way = relay.RelayState()
+        self._name = ""
+        self._told: tuple[relay.RelayStatus, int, int] | None = (
+            None  # when it was asked, and how far the WAL here reached
+        )
+        self._asked_at = 0
+        self._asking: asyncio.Task[None] | None = None
+
+    def look(self, lease: LeaseState, status: ServerStatus, *, silent_since: int, still_since: int) -> None:
+        """Of a replica that does not cascade nothing is decided."""
+        instance, now = self._instance, boottime()
+        if instance.config is None or not instance.cascades:
+            self._way, self._told = relay.RelayState(), None
+            return
+        own = instance.env.instance
+        name = relay.chosen(instance.config.cascading[own], own, lease, self._name)
+        if name != self._name:
+            self._name, self._told = name, None
+        self._ask(status.position.lsn, now)
+        told = self._told if self._told is not None and now - self._told[1] < BELIEVED_FOR else None
+        before = self._way
+        self._way = relay.after(
+            before,
+            relay.RelayObservation(
+                now=now,
+                lease=lease,
+                told=told[0] if told is not None else None,
+                lsn=told[2] if told is not None else 0,
+                runs=instance.following is not None,
+                votes=instance.me in lease.voters,
+                silent_since=silent_since,
+                still_since=still_since,
+            ),
+        )
+        if self._way.left > before.left:
+            log.warning("%s %s: back to the primary", name, self._way.why)
+
+    @property
+    def reason(self) -> str:
+        """Why a cascading replica streams from the primary, for people; empty where nothing is in its way."""
+        if self._way.relay is not None or not self._way.why:
+            return ""
+        return f"streams from the primary: {f'{self._name} {self._way.why}' if self._name else 'no replica votes'}"
+
+    def source(self, holder: Member, address: str) -> tuple[Member, str]:
+        """Whom WAL is to come from, and where it is: the relay, or the primary."""
+        chosen = self._way.relay
+        if chosen is None or self._way.holder != holder or self._instance.following is None:
+            return holder, address
+        found = self._instance.addresses.get(chosen.instance)
+        return (chosen, found) if found is not None else (holder, address)
+
+    def _ask(self, lsn: int, now: int) -> None:
+        """Beside the loop: the relay may be gone, and the loop must not wait for it."""
+        busy = self._asking is not None and not self._asking.done()
+        if self._name and not busy and now - self._asked_at >= ASK_EVERY:
+            self._asked_at = now
+            self._asking = asyncio.create_task(self._ask_relay(self._name, lsn, now))
+
+    async def _ask_relay(self, name: str, lsn: int, now: int) -> None:
+        try:
+            said = await self._instance.peers.get(name, "/v1/status")
+            member = Member(name, str(said["incarnation"]))
+            told = relay.RelayStatus(
+                member, int(said["epoch"]), str(said.get("upstream") or ""), parse_lsn(said["lsn"])
+            )
+        except (Unavailable, Refused, KeyError, ValueError):
+            return  # what it said before counts for a moment
+        if name == self._name:
+            self._told = (told, now, lsn)

@@ -1,0 +1,1 @@
+"""PID 1 of a database Pod. It starts the other processes and kills them when the fencing deadline passes."""

@@ -1,0 +1,212 @@
+"""Keeps the archiver running beside this agent, tells it whether this member leads, and remembers what it says.
+
+The archiver is a process of its own (see engines/postgresql/wal_archive/main.py for why). Nothing else of the agent
+waits for it: this task alone talks to it, and the loop and the elections know neither it nor the store.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import os
+import signal
+import sys
+import time
+from typing import Any
+
+from matriarch.agent.config import ArchiveSettings
+from matriarch.agent.instance import Instance
+from matriarch.agent.ticks import rest
+from matriarch.common.errors import Unavailable
+from matriarch.decide.replica_cluster import token as tokens
+from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, KEY_FOLDER, SOCKET, STORE_FOLDER, ArchiveConfig
+from matriarch.postgres.lsn import segment_name
+from matriarch.repository.spec import ClusterIdentity, GcsStore, ObjectLock, S3Store, StoreSpec
+
+log = logging.getLogger(__name__)
+
+EVERY = 1.0  # seconds between two words with the archiver
+ANSWER = 5.0
+SILENCE = 60.0  # an archiver that says nothing for so long is started again
+LONGEST_PAUSE = 10.0
+AFTER_ITS_END = 3.0
+"""Seconds until it is started again. It ends with PostgreSQL, whose successor is promoted in that very moment, and a
+start takes a second or two of a processor that both may share."""
+WARNED_AFTER = 300.0  # seconds
+LAST_WORDS = 5.0  # when the Pod ends: for what PostgreSQL finished as it stopped
+_LINE = 1 << 16
+
+
+class ArchiverProcess:
+    """One for each agent; `socket` is for tests."""
+
+    def __init__(self, instance: Instance, socket: str = SOCKET) -> None:
+        self._instance, self._socket = instance, socket
+        self._process: asyncio.subprocess.Process | None = None
+        self._wish: ArchiveSettings | None = None
+        self._woken: int | None = None
+        self._stored_last = ""  # the token of the demotion whose last segment is stored
+
+    async def keep(self) -> None:
+        """Until cancelled."""
+        pause = EVERY
+        heard = asyncio.get_running_loop().time()
+        while True:
+            config = self._instance.config
+            wish = config.archive if config is not None else None
+            now = asyncio.get_running_loop().time()
+            if wish != self._wish or now - heard > SILENCE:
+                await self.stop()
+                self._wish, heard = wish, now
+            if wish is None:
+                self._instance.archive = None
+                self._warn()
+            elif self._process is None or self._process.returncode is not None:
+                if self._process is not None:
+                    self._instance.archive = None
+                    log.warning("the archiver ended with %s and is started again", self._process.returncode)
+                    pause = min(2 * pause, LONGEST_PAUSE)
+                    await rest(AFTER_ITS_END)
+                await self._start(wish)
+            else:
+                try:
+                    self._instance.archive = {**await self._speak(), "store": wish.name}
+                    heard, pause = now, EVERY
+                    self._warn()
+                    await self._last_word()
+                except (OSError, ValueError, TimeoutError) as error:
+                    log.debug("the archiver: %s", error)
+            if wish is not None:
+                self._wake_checkpointer()
+            await rest(pause)
+
+    def _warn(self) -> None:
+        """Of a replica, whose archive nobody looks at: it keeps each segment until that is stored by itself, too."""
+        instance, said = self._instance, self._instance.archive or {}
+        since = said.get("failing_since") if said.get("pending") else None
+        if instance.is_holder or since is None or time.time() - float(since) < WARNED_AFTER:
+            instance.warnings.pop("archive", None)
+        else:
+            instance.warnings["archive"] = f"cannot store its WAL, which fills its volume: {said.get('error')}"
+
+    def _wake_checkpointer(self) -> None:
+        """Once for each start of a primary: archive_timeout counts from then on.
+
+        PostgreSQL's checkpointer starts before the recovery is over, when that limit is not in force yet, and then
+        sleeps for up to checkpoint_timeout (5 minutes) without it. A reload wakes it.
+        """
+        pid = self._instance.server.postmaster()
+        if pid is not None and pid != self._woken and self._instance.server_role == "primary":
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGHUP)
+            self._woken = pid
+
+    async def close(self) -> None:
+        """The Pod ends, and PostgreSQL has: what it finished last is stored if that is quickly done."""
+        with contextlib.suppress(OSError, ValueError, TimeoutError):
+            async with asyncio.timeout(LAST_WORDS):
+                while self._process is not None and (await self._speak())["pending"]:  # noqa: ASYNC110 - in a process
+                    await asyncio.sleep(0.1)
+        await self.stop()
+
+    async def stop(self) -> None:
+        """At once: whatever is under way is either stored or done again later."""
+        process, self._process = self._process, None
+        if process is not None and process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                process.kill()
+            await process.wait()
+
+    async def _start(self, wish: ArchiveSettings) -> None:
+        environment = {**os.environ, ENVIRONMENT: config_for(self._instance, wish, self._socket).to_json()}
+        try:
+            self._process = await asyncio.create_subprocess_exec(
+                sys.executable, "-m", "matriarch.archive.main", env=environment, stdin=asyncio.subprocess.DEVNULL
+            )
+        except OSError as error:
+            raise Unavailable(f"the archiver cannot be started: {error}") from error
+
+    async def _last_word(self) -> None:
+        """After a demotion: the beginning of the last segment, for a site that follows this archive. Again until it is
+        stored, or the cluster follows who took over."""
+        instance, lease = self._instance, self._instance.lease
+        text = lease.site.demoted if lease is not None and lease.mode == "follow" and lease.site is not None else ""
+        if not text or text == self._stored_last or not instance.is_holder:
+            return
+        token = tokens.decode(text)
+        if lease is None or lease.timeline != token.timeline:
+            return
+        said = await self._ask(f"last {segment_name(token.timeline, token.lsn)} {token.lsn}")
+        if said.startswith("ok "):
+            self._stored_last = text
+            log.info("the archive has the last record of this cluster, at %s", token.position)
+        else:
+            log.debug("the last segment: %s", said)
+
+    async def _ask(self, line: str) -> str:
+        async with asyncio.timeout(ANSWER):
+            reader, writer = await asyncio.open_unix_connection(self._socket, limit=_LINE)
+            try:
+                writer.write(f"{line}\n".encode())
+                return (await reader.readline()).decode()
+            finally:
+                writer.close()
+
+    async def _speak(self) -> dict[str, Any]:
+        told = json.loads(await self._ask(f"status {'leads' if self._instance.is_holder else 'follows'}"))
+        if not isinstance(told, dict):
+            raise TypeError("the archiver says no object")
+        return told
+
+
+def config_for(
+    instance: Instance, wish: ArchiveSettings, socket: str = SOCKET, credentials: str = STORE_FOLDER
+) -> ArchiveConfig:
+    """What the archiver is told. Credentials and keys are files of the Pod."""
+    env, paths = instance.env, instance.server.paths
+    return ArchiveConfig(
+        cluster=ClusterIdentity(
+            namespace=env.namespace, name=env.cluster, uid=instance.config.uid if instance.config is not None else ""
+        ),
+        store=_store(wish, credentials),
+        own_folder=True,
+        pgdata=str(paths.pgdata),
+        keys=wish.keys,
+        key_folder=KEY_FOLDER,
+        socket=socket,
+        spool=str(paths.volume / "archive-spool"),
+        max_rate=wish.max_rate,
+        parent=os.getpid(),
+    )
+
+
+def _store(wish: ArchiveSettings, credentials: str) -> StoreSpec:
+    if wish.kind == "gcs":
+        return StoreSpec(
+            gcs=GcsStore(
+                bucket=wish.bucket,
+                prefix=wish.prefix,
+                project=wish.project,
+                endpoint=wish.endpoint,
+                credentials=credentials,
+            )
+        )
+    return StoreSpec(
+        s3=S3Store(
+            bucket=wish.bucket,
+            prefix=wish.prefix,
+            region=wish.region,
+            endpoint=wish.endpoint,
+            path_style=wish.path_style,
+            credentials=credentials,
+            lock=_lock(wish.lock),
+        )
+    )
+
+
+def _lock(asked: tuple[str, int] | None) -> ObjectLock | None:
+    if asked is None:
+        return None
+    return ObjectLock(mode="GOVERNANCE" if asked[0] == "GOVERNANCE" else "COMPLIANCE", days=asked[1])

@@ -1,0 +1,1 @@
+"""The Backup and BackupSchedule resources, and backup stores."""

@@ -1,0 +1,62 @@
+"""The limit of what a backup or a restore reads and writes, as its resource has it.
+
+Logical backups of many objects, as Backups and BackupSchedules ask for them.
+
+Incremental physical backups, as Backups and BackupSchedules ask for them.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from pydantic import Field
+
+from matriarch.api.model import Model, Rule
+from matriarch.api.quantities import quantity
+
+LEAST = 1 << 20  # bytes a second
+
+MAX_RATE = Rule(
+    cel="!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity('1Mi')) >= 0",
+    message="maxRate is in bytes a second and at least 1Mi, such as 20Mi: with less, a GiB takes longer than a quarter"
+    " of an hour",
+    field=".maxRate",
+    broken=lambda s: s.max_rate is not None and quantity(s.max_rate) < LEAST,
+)
+
+
+Format = Literal["plain", "directory"]
+Jobs = Annotated[int, Field(ge=1, le=8)]  # the Job's memory is made for so many
+
+DIRECTORY = (
+    Rule(
+        cel="!has(self.format) || !has(self.method) || self.method == 'logical'",
+        message="format is of logical backups alone: leave it out, or set method to logical",
+        field=".format",
+        broken=lambda s: s.format is not None and s.method == "physical",
+    ),
+    Rule(
+        cel="!has(self.jobs) || (has(self.format) && self.format == 'directory')",
+        message="jobs read the tables of a backup in a directory: set format to directory, or leave jobs out",
+        field=".jobs",
+        broken=lambda s: s.jobs is not None and s.format != "directory",
+    ),
+)
+
+
+class Incremental(Model):
+    """A backup then holds the pages that changed since its parent, and is restored together with its chain.
+
+    It is full where there is nothing to build on; the status says why.
+    """
+
+    max_increments: Annotated[int, Field(ge=1, le=100)] | None = None
+    """After so many a full one is made again; 6 if absent. A restore reads all of a chain."""
+
+
+INCREMENTAL = Rule(
+    cel="!has(self.incremental) || (has(self.method) && self.method == 'physical')",
+    message="incremental is of physical backups alone: set method to physical, or leave incremental out",
+    field=".incremental",
+    broken=lambda s: s.incremental is not None and s.method != "physical",
+)

@@ -1,0 +1,301 @@
+"""The rules of a DatabaseCluster that span fields, in CEL for the API server and in Python for the controller.
+
+Every message says what is wrong, why, and what to do. The API server weighs each expression before it accepts a
+definition, so all lists, maps and strings that a rule looks at have bounds in the models.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from matriarch.api.model import Rule
+from matriarch.postgres.config.reserved_parameters import OWNED, refusal
+
+if TYPE_CHECKING:
+    from matriarch.api.cluster.spec import DatabaseCluster, DatabaseClusterSpec
+
+VERSIONS = ("17",)
+"""Major versions of PostgreSQL that this release runs."""
+
+NAME = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"
+PARAMETER_NAME = r"^[a-z_][a-z0-9_]*([.][a-z_][a-z0-9_]*)?$"
+
+
+def _words(names: tuple[str, ...]) -> str:
+    return "[" + ", ".join(f"'{name}'" for name in names) + "]"
+
+
+# --- parameters ---------------------------------------------------------------------------------------------------
+
+LOWER_CASE = Rule(
+    cel=f"!has(self.parameters) || self.parameters.all(name, name.matches('{PARAMETER_NAME}'))",
+    message="parameter names are written in lower case with at most one dot, as in work_mem and pgaudit.log",
+    field=".parameters",
+    broken=lambda s: not all(re.fullmatch(PARAMETER_NAME, name) for name in s.parameters or {}),
+)
+
+
+def _sets(name: str) -> Callable[[Any], bool]:
+    return lambda spec: name in (spec.parameters or {})
+
+
+# One rule a name: looking a key up costs next to nothing, while a message that names a key found by a search would
+# exceed the budget that the API server grants to a definition.
+PARAMETERS: tuple[Rule, ...] = (
+    LOWER_CASE,
+    *(
+        Rule(
+            cel=f"!has(self.parameters) || !('{name}' in self.parameters)",
+            message=refusal(name),
+            field=".parameters",
+            broken=_sets(name),
+        )
+        for name in OWNED
+    ),
+)
+
+# --- DatabaseCluster ----------------------------------------------------------------------------------------------
+
+
+_KNOWN_VERSIONS = f'this release runs {", ".join(VERSIONS)}. Write version: "{VERSIONS[-1]}"'
+
+
+def _version(spec: DatabaseClusterSpec) -> str | None:
+    return None if spec.version in VERSIONS else f"version {spec.version} is not known: {_KNOWN_VERSIONS}"
+
+
+def _number_too_high(spec: DatabaseClusterSpec) -> bool:
+    sync = spec.replication.sync if spec.replication else None
+    return sync is not None and sync.number is not None and sync.number >= spec.instances
+
+
+def _instances(cluster: DatabaseCluster) -> set[str]:
+    return {f"{cluster.metadata.name}-{n}" for n in range(1, cluster.spec.instances + 1)}
+
+
+def _stray_priority(cluster: DatabaseCluster) -> bool:
+    replication = cluster.spec.replication
+    named = {p.instance for p in (replication.priorities if replication else None) or []}
+    return not named <= _instances(cluster)
+
+
+def _delayed(spec: DatabaseClusterSpec) -> set[str]:
+    return {d.instance for d in (spec.replication.delayed if spec.replication else None) or []}
+
+
+def _cascading(spec: DatabaseClusterSpec) -> dict[str, str | None]:
+    """Each with its upstream."""
+    return {c.instance: c.upstream for c in (spec.replication.cascading if spec.replication else None) or []}
+
+
+def never_primary(spec: DatabaseClusterSpec) -> set[str]:
+    """Replicas that acknowledge nothing either."""
+    return _delayed(spec) | set(_cascading(spec))
+
+
+def _stray_delayed(cluster: DatabaseCluster) -> bool:
+    named = _delayed(cluster.spec)
+    return not named <= _instances(cluster) or cluster.spec.primary in named
+
+
+def _too_many_delayed(spec: DatabaseClusterSpec) -> bool:
+    named = _delayed(spec)
+    sync = spec.replication.sync if spec.replication else None
+    return bool(named) and ((sync.number if sync else None) or 0) + len(named) >= spec.instances
+
+
+def _stray_cascading(cluster: DatabaseCluster) -> bool:
+    named = _cascading(cluster.spec)
+    return not {*named, *filter(None, named.values())} <= _instances(cluster) or cluster.spec.primary in named
+
+
+def _too_many_cascading(spec: DatabaseClusterSpec) -> bool:
+    sync = spec.replication.sync if spec.replication else None
+    number = sync.number if sync is not None and sync.number is not None else 1
+    return bool(_cascading(spec)) and number + len(never_primary(spec)) >= spec.instances
+
+
+def _is_instance(name: str) -> str:
+    """CEL: `name` is `<cluster>-N` with N up to instances. Its schema says that it ends in a dash and one digit."""
+    return (
+        f"{name}.size() == self.metadata.name.size() + 2 && {name}.startsWith(self.metadata.name) &&"
+        f" int({name}.substring({name}.size() - 1)) <= self.spec.instances"
+    )
+
+
+def not_pooler(cel: str, field: str, name: Callable[[Any], str]) -> Rule:
+    """`orders-pooler-rw` is a Service of `orders`, and would be one of a cluster called `orders-pooler`."""
+    return Rule(
+        cel=f"!{cel}.endsWith('-pooler')",
+        message="a cluster's name cannot end in -pooler, because another cluster's objects may be called so: choose"
+        " another name",
+        field=field,
+        broken=lambda part: name(part).endswith("-pooler"),
+    )
+
+
+def not_backup(cel: str, field: str, name: Callable[[Any], str]) -> Rule:
+    """`orders-backup` is the ServiceAccount of the Jobs of `orders`: no cluster can be called so."""
+    return Rule(
+        cel=f"!{cel}.endsWith('-backup')",
+        message="a cluster's name cannot end in -backup, because another cluster's objects may be called so: choose"
+        " another name",
+        field=field,
+        broken=lambda part: name(part).endswith("-backup"),
+    )
+
+
+CLUSTER_OBJECT: tuple[Rule, ...] = (
+    Rule(
+        cel=f"self.metadata.name.size() <= 40 && self.metadata.name.matches('{NAME}')",
+        message="a cluster's name has at most 40 characters of a-z, 0-9 and -, and starts with a letter, because"
+        " Services and Pods carry it: choose another name",
+        field=".metadata.name",
+        broken=lambda c: len(c.metadata.name) > 40 or not re.fullmatch(NAME, c.metadata.name),
+    ),
+    not_backup("self.metadata.name", ".metadata.name", lambda c: c.metadata.name),
+    not_pooler("self.metadata.name", ".metadata.name", lambda c: c.metadata.name),
+    Rule(
+        cel=f"!has(self.spec.primary) || ({_is_instance('self.spec.primary')})",
+        message="primary is not an instance of this cluster: name <cluster>-1 to <cluster>-<instances>, or remove it",
+        field=".spec.primary",
+        broken=lambda c: c.spec.primary is not None and c.spec.primary not in _instances(c),
+    ),
+    Rule(  # against the volumes and not the former size: where they could not grow, that is taken back
+        cel="!has(self.status) || !has(self.status.volumeSize) ||"
+        " self.spec.storage.size == oldSelf.spec.storage.size ||"
+        " quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0",
+        message="size cannot shrink, because no volume can: put the old size back, or restore a backup into a new"
+        " cluster",
+        message_cel="'size cannot shrink from ' + self.status.volumeSize + ' to ' + self.spec.storage.size + ', because"
+        " no volume can: put the old size back, or restore a backup into a new cluster'",
+        field=".spec.storage.size",
+    ),
+    Rule(
+        cel="!has(self.spec.replication) || !has(self.spec.replication.priorities) ||"
+        f" self.spec.replication.priorities.all(p, {_is_instance('p.instance')})",
+        message="priorities name an instance that this cluster does not have: name <cluster>-1 to"
+        " <cluster>-<instances>, or remove the entry",
+        field=".spec.replication.priorities",
+        broken=_stray_priority,
+    ),
+    Rule(
+        cel="!has(self.spec.replication) || !has(self.spec.replication.delayed) ||"
+        f" self.spec.replication.delayed.all(d, {_is_instance('d.instance')} &&"
+        " (!has(self.spec.primary) || d.instance != self.spec.primary))",
+        message="delayed names an instance that this cluster does not have, or the one that should be primary: name"
+        " <cluster>-1 to <cluster>-<instances>, and not spec.primary",
+        field=".spec.replication.delayed",
+        broken=_stray_delayed,
+    ),
+    Rule(
+        cel="!has(self.spec.replication) || !has(self.spec.replication.cascading) ||"
+        f" self.spec.replication.cascading.all(c, {_is_instance('c.instance')} &&"
+        " (!has(self.spec.primary) || c.instance != self.spec.primary) &&"
+        f" (!has(c.upstream) || ({_is_instance('c.upstream')})))",
+        message="cascading names an instance that this cluster does not have, or the one that should be primary: name"
+        " <cluster>-1 to <cluster>-<instances>, and not spec.primary",
+        field=".spec.replication.cascading",
+        broken=_stray_cascading,
+    ),
+)
+
+CLUSTER_SPEC: tuple[Rule, ...] = (
+    Rule(
+        cel="!has(self.engine) || self.engine != 'sqlite'",
+        message="engine sqlite is not yet supported: use postgresql",
+        field=".engine",
+        broken=lambda s: s.engine == "sqlite",
+    ),
+    Rule(
+        cel="(has(self.engine) ? self.engine : 'postgresql') == (has(oldSelf.engine) ? oldSelf.engine : 'postgresql')",
+        message="engine cannot change: make a new cluster and move the data",
+        field=".engine",
+    ),
+    Rule(
+        cel=f"string(self.version) in {_words(VERSIONS)}",
+        message=f"version is not known: {_KNOWN_VERSIONS}",
+        message_cel=f"'version ' + string(self.version) + ' is not known: {_KNOWN_VERSIONS}'",
+        field=".version",
+        broken=_version,
+    ),
+    Rule(
+        cel="!has(self.replication) || !has(self.replication.sync) || !has(self.replication.sync.number) ||"
+        " self.replication.sync.number < self.instances",
+        message="sync.number must be below instances, because a write can wait for the other instances only: lower"
+        " sync.number or raise instances",
+        field=".replication.sync.number",
+        broken=_number_too_high,
+    ),
+    Rule(
+        cel="!has(self.replication) || !has(self.replication.delayed) || self.replication.delayed.size() == 0 ||"
+        " (has(self.replication.sync) && has(self.replication.sync.number) ? self.replication.sync.number : 0) +"
+        " self.replication.delayed.size() < self.instances",
+        message="too many instances are delayed: beside the primary, sync.number instances must not be, because"
+        " delayed ones acknowledge nothing and are never primary; raise instances or delay fewer",
+        field=".replication.delayed",
+        broken=_too_many_delayed,
+    ),
+    Rule(
+        cel="!has(self.replication) || !has(self.replication.cascading) || self.replication.cascading.size() == 0 ||"
+        " (has(self.replication.sync) && has(self.replication.sync.number) ? self.replication.sync.number : 1) +"
+        " (has(self.replication.delayed) ? self.replication.delayed.size() : 0) +"
+        " self.replication.cascading.size() < self.instances",
+        message="too many instances cascade: beside the primary, sync.number instances (at least one) must be neither"
+        " cascading nor delayed, because those acknowledge nothing and are never primary; raise instances or let fewer"
+        " cascade",
+        field=".replication.cascading",
+        broken=_too_many_cascading,
+    ),
+    Rule(
+        cel="(has(self.bootstrap) && has(self.bootstrap.database) ? self.bootstrap.database : 'app') =="
+        " (has(oldSelf.bootstrap) && has(oldSelf.bootstrap.database) ? oldSelf.bootstrap.database : 'app')",
+        message="bootstrap.database cannot change, because it was made when the cluster was born: put the old value"
+        " back",
+        field=".bootstrap",
+    ),
+    Rule(
+        cel="(has(self.bootstrap) && has(self.bootstrap.owner) ? self.bootstrap.owner : 'app') =="
+        " (has(oldSelf.bootstrap) && has(oldSelf.bootstrap.owner) ? oldSelf.bootstrap.owner : 'app')",
+        message="bootstrap.owner cannot change, because it was made when the cluster was born: put the old value back",
+        field=".bootstrap",
+    ),
+    Rule(
+        cel="!has(oldSelf.replica) || !oldSelf.replica.enabled || has(self.replica)",
+        message="replica cannot be removed while it is enabled, because the cluster follows its source: set"
+        " replica.enabled: false with a promotionToken first",
+        field=".replica",
+    ),
+    *PARAMETERS,
+)
+
+_DATABASES = ("postgres", "template0", "template1", "pgbouncer")
+"""What is there already and not the application's; the pooler's console answers under the last."""
+_ROLES = ("postgres", "public", "none", "current_user", "current_role", "session_user")
+"""PostgreSQL's superuser, and words that mean somebody else in SQL."""
+
+
+def _is_taken(name: str | None, names: tuple[str, ...], *beginnings: str) -> bool:
+    return name is not None and (name in names or name.startswith(beginnings))
+
+
+BOOTSTRAP: tuple[Rule, ...] = (
+    Rule(
+        cel=f"!has(self.database) || !(self.database in {_words(_DATABASES)} ||"
+        " self.database.startsWith('matriarch_restore_'))",
+        message=f"database cannot be {', '.join(_DATABASES[:-1])} or {_DATABASES[-1]}, nor begin with"
+        " matriarch_restore_, because such a database is not the application's own: choose another name",
+        field=".database",
+        broken=lambda b: _is_taken(b.database, _DATABASES, "matriarch_restore_"),
+    ),
+    Rule(
+        cel=f"!has(self.owner) || !(self.owner in {_words(_ROLES)} || self.owner.startsWith('pg_') ||"
+        " self.owner.startsWith('matriarch_'))",
+        message=f"owner cannot be {', '.join(_ROLES[:-1])} or {_ROLES[-1]}, nor begin with pg_ or matriarch_, because"
+        " PostgreSQL and Matriarch keep these names for themselves: choose another name",
+        field=".owner",
+        broken=lambda b: _is_taken(b.owner, _ROLES, "pg_", "matriarch_"),
+    ),
+)

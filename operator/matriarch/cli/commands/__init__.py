@@ -1,0 +1,1 @@
+"""The commands and their options. Each runs against Kubernetes or directly against a store."""

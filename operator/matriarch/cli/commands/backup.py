@@ -1,0 +1,269 @@
+"""The commands that make backups, list, read and delete them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from matriarch.cli import modes
+from matriarch.cli.options import (
+    Databases,
+    Endpoint,
+    Jobs,
+    Json,
+    KeyFile,
+    MaxRate,
+    Name,
+    Namespace,
+    Store,
+    Timeout,
+    Unencrypted,
+    Wait,
+    bytes_a_second,
+    wants_json,
+)
+from matriarch.cli.terminal import usage
+from matriarch.decide.backup.chain import MAX_INCREMENTS
+
+
+def backup(
+    context: typer.Context,
+    name: Name = None,
+    url: Annotated[str | None, typer.Option("--url", help="postgresql://user@host/database")] = None,
+    store: Store = None,
+    endpoint: Endpoint = None,
+    key_file: KeyFile = None,
+    unencrypted: Annotated[bool, typer.Option("--unencrypted", help="write everybody's data in the clear")] = False,
+    compress: Annotated[bool, typer.Option("--compress/--no-compress")] = True,
+    database: Databases = None,
+    method: Annotated[str, typer.Option("--method", help="logical, or physical: the server's files")] = "logical",
+    form: Annotated[
+        str, typer.Option("--format", help="logical: plain, or directory: by --jobs sessions, for large databases")
+    ] = "plain",
+    pgdata: Annotated[Path | None, typer.Option("--pgdata", help="physical: the server's data directory")] = None,
+    jobs: Jobs = 2,
+    max_rate: MaxRate = None,
+    level: Annotated[int, typer.Option("--level", min=-7, max=19, help="physical: zstd's level")] = 1,
+    incremental: Annotated[
+        bool, typer.Option("--incremental", help="physical: only what changed since the newest one that fits")
+    ] = False,
+    max_increments: Annotated[
+        int, typer.Option("--max-increments", min=1, max=100, help="after so many a full one again")
+    ] = MAX_INCREMENTS,
+    namespace: Namespace = None,
+    wait: Wait = True,
+    timeout: Timeout = 86400.0,
+    output: Json = "text",
+) -> None:
+    """Back up a cluster (NAME), or any server (--url) into a store (--store)."""
+    as_json = wants_json(output)
+    if method not in ("logical", "physical"):
+        usage(f"--method is logical or physical, not {method}.")
+    if form not in ("plain", "directory") or (form == "directory" and method != "logical"):
+        usage(f"--format is plain or directory, of a logical backup, not {form}.")
+    if name is not None and url is None:
+        modes.refuse(context, modes.BACKUP)
+        if form != "directory" and modes.given(context, "jobs"):
+            usage(
+                "--jobs goes with --format directory: in Kubernetes all other backups are made without; leave it out."
+            )
+    by_hand = method == "physical" and name is None
+    if by_hand != (pgdata is not None) or (by_hand and url is None) or (method == "physical" and database):
+        usage("A physical backup is of all of a server, where its files are: --method physical --url U --pgdata DIR.")
+    if incremental and method != "physical":
+        usage("Only physical backups are incremental: --method physical --incremental.")
+    if not incremental and modes.given(context, "max_increments"):
+        usage("--max-increments goes with --incremental: a full backup builds on none.")
+    increments, rate = max_increments if incremental else None, bytes_a_second(max_rate)
+    if url is not None:
+        if name is not None or store is None:
+            usage("Say either NAME, for a cluster in Kubernetes, or --url and --store.")
+        if pgdata is not None:
+            from matriarch.cli.standalone import physical
+
+            physical.backup(
+                url,
+                store,
+                pgdata,
+                endpoint=endpoint,
+                key_files=key_file or [],
+                unencrypted=unencrypted,
+                jobs=jobs,
+                max_rate=rate,
+                level=level,
+                max_increments=increments,
+                as_json=as_json,
+            )
+            return
+        from matriarch.cli.standalone import context as standalone_context
+
+        standalone_context.backup(
+            url,
+            store,
+            endpoint=endpoint,
+            key_files=key_file or [],
+            unencrypted=unencrypted,
+            compress=compress,
+            directory=form == "directory",
+            jobs=jobs,
+            max_rate=rate,
+            databases=database or [],
+            as_json=as_json,
+        )
+        return
+    if name is None:
+        usage("Say what to back up: NAME of a cluster, or --url and --store.")
+    from matriarch.cli.kubernetes import cluster
+
+    cluster.make_backup(
+        name,
+        namespace,
+        store=store,
+        method=method,
+        jobs=jobs if form == "directory" else None,
+        max_increments=increments,
+        max_rate=max_rate,
+        wait=wait,
+        timeout=timeout,
+        as_json=as_json,
+    )
+
+
+def backups(
+    context: typer.Context,
+    name: Name = None,
+    store: Store = None,
+    endpoint: Endpoint = None,
+    key_file: KeyFile = None,
+    namespace: Namespace = None,
+    output: Json = "text",
+) -> None:
+    """List the backups of a cluster (NAME), or those in a store (--store)."""
+    as_json = wants_json(output)
+    if (name is None) == (store is None):
+        usage("Say either NAME, for a cluster in Kubernetes, or --store.")
+    if store is not None:
+        from matriarch.cli.standalone import listing
+
+        listing.backups(store, endpoint=endpoint, key_files=key_file or [], as_json=as_json)
+        return
+    modes.refuse(context, modes.BACKUPS)
+    from matriarch.cli.kubernetes import cluster
+
+    assert name is not None
+    cluster.list_backups(name, namespace, as_json=as_json)
+
+
+def verify(
+    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a folder")],
+    backup_id: Annotated[
+        str | None, typer.Option("--backup", help="read only this one: name, id, or day and start of the id; or latest")
+    ] = None,
+    endpoint: Endpoint = None,
+    key_file: KeyFile = None,
+    against: Annotated[str | None, typer.Option("--against", help="compare this server's content instead")] = None,
+    recovery: Annotated[
+        bool, typer.Option("--recovery", help="read no backup: only say from when to when can be restored")
+    ] = False,
+    quick: Annotated[
+        bool, typer.Option("--quick", help="read only the newest backup, and of the WAL only the listing")
+    ] = False,
+    everything: Annotated[bool, typer.Option("--all", help="read all that there is, as without it")] = False,
+    allow_unencrypted: Unencrypted = False,
+    max_rate: MaxRate = None,
+    output: Json = "text",
+) -> None:
+    """Read every backup and all archived WAL to the last byte, of all clusters below the store's prefix, and check
+    everything; or compare a live database with a backup (--against URL).
+
+    Says what is damaged and what that means, how far each physical backup and the WAL archive reach, and what is
+    missing in between. Exit code 1 when anything is.
+    """
+    rate = bytes_a_second(max_rate)
+    if rate is not None and (recovery or against is not None):
+        usage("--max-rate is for reading backups: with --recovery and --against none is read.")
+    if recovery:
+        if against is not None or backup_id is not None or quick or everything:
+            usage("--recovery looks at all backups and reads none: leave --backup, --against, --quick and --all out.")
+        from matriarch.cli.standalone import archive
+
+        archive.show_recovery(store, endpoint=endpoint, key_files=key_file or [], as_json=wants_json(output))
+        return
+    only_one = quick or against is not None or backup_id is not None
+    if everything and only_one:
+        usage("--all reads every backup of the store: leave --backup, --against and --quick out.")
+    if quick and (against is not None or backup_id is not None):
+        usage("--quick reads the newest backup: leave --backup and --against out.")
+    if not only_one:
+        from matriarch.cli.standalone import verify as standalone_verify
+
+        standalone_verify.verify_all(
+            store,
+            endpoint=endpoint,
+            key_files=key_file or [],
+            allow_unencrypted=allow_unencrypted,
+            max_rate=rate,
+            as_json=wants_json(output),
+        )
+        return
+    from matriarch.cli.standalone import listing
+
+    listing.verify(
+        store,
+        backup_id or "latest",
+        endpoint=endpoint,
+        key_files=key_file or [],
+        against=against,
+        allow_unencrypted=allow_unencrypted,
+        max_rate=rate,
+        as_json=wants_json(output),
+    )
+
+
+def delete_backup(
+    backup_ids: Annotated[list[str], typer.Argument(metavar="BACKUP", help="name, id, or day and start of the id")],
+    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a folder")],
+    endpoint: Endpoint = None,
+    key_file: KeyFile = None,
+    last_good: Annotated[bool, typer.Option("--last-good", help="also when no good one is left after it")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="do not ask")] = False,
+    output: Json = "text",
+) -> None:
+    """Delete a backup from a store. One that an increment builds on is refused, unless that is named too."""
+    from matriarch.cli.standalone import delete
+
+    delete.delete(
+        backup_ids,
+        store,
+        endpoint=endpoint,
+        key_files=key_file or [],
+        last_good=last_good,
+        yes=yes,
+        as_json=wants_json(output),
+    )
+
+
+def expire(
+    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a folder")],
+    endpoint: Endpoint = None,
+    key_file: KeyFile = None,
+    window: Annotated[
+        int | None,
+        typer.Option("--window-days", min=0, max=36500, help="also keep what was stored within so many days"),
+    ] = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="only say what would go")] = False,
+    output: Json = "text",
+) -> None:
+    """Delete archived WAL that lies before every physical backup: the first run marks, one an hour later deletes."""
+    from matriarch.cli.standalone import archive
+
+    archive.expire(
+        store,
+        endpoint=endpoint,
+        key_files=key_file or [],
+        window_days=window,
+        dry_run=dry_run,
+        as_json=wants_json(output),
+    )

@@ -1,0 +1,232 @@
+"""`matriarch import-settings`: backup settings from variables of the environment become resources of Kubernetes.
+
+For applications that configured their own backups so. What a variable leaves open has the default that it had there.
+"""
+
+from __future__ import annotations
+
+import base64
+import os
+import sys
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from matriarch.cli.options import Namespace
+from matriarch.cli.terminal import note, show
+from matriarch.common.errors import Refused
+
+if TYPE_CHECKING:
+    from matriarch.kube.client import Kube
+
+Object = dict[str, Any]
+
+_SWITCH = {"true": True, "1": True, "yes": True, "on": True, "false": False, "0": False, "no": False, "off": False}
+_KNOWN = {
+    f"BACKUP_{name}"
+    for name in (
+        "SCHEDULE", "RETENTION_DAYS", "COMPRESSION", "ENCRYPTION", "ENCRYPTION_KEY", "LOCAL", "S3_BUCKET", "S3_REGION",
+        "S3_ACCESS_KEY", "S3_SECRET_KEY", "GCS_BUCKET", "GCS_PROJECT_ID", "GCS_KEY_FILE",
+    )
+}  # fmt: skip
+
+
+def import_settings(
+    name: Annotated[str, typer.Argument(help="the DatabaseCluster that is to be backed up")],
+    volume: Annotated[str, typer.Option("--volume", help="size of the volume of BACKUP_LOCAL")] = "50Gi",
+    printed: Annotated[bool, typer.Option("--print", help="write them for Git, and change nothing")] = False,
+    namespace: Namespace = None,
+) -> None:
+    """Give a cluster the stores and schedules that the variables BACKUP_* name."""
+    from matriarch.cli.kubernetes.cluster import call, named
+
+    made = resources(name, os.environ, volume=volume, read=Path.read_text, say=note)
+    if printed:
+        _print(made, namespace)
+        return
+
+    async def apply(kube: Kube, here: str) -> None:
+        await named(kube, here, name)
+        await _keep_keys(kube, here, made)
+        for obj in made:
+            obj["metadata"]["namespace"] = here
+            # The cluster's other stores and all the rest of it are somebody else's, and stay.
+            await kube.apply(obj, manager="matriarch-import")
+
+    call(apply, namespace)
+    for obj in made:
+        show(f"{obj['kind']} {obj['metadata']['name']}")
+
+
+async def _keep_keys(kube: Kube, namespace: str, made: list[Object]) -> None:
+    """Raises Refused where a key would be written over another: whatever was backed up with that one needs it."""
+    from matriarch.resources.store_secrets import KEY
+
+    for obj in made:
+        if obj["kind"] != "Secret" or KEY not in obj["stringData"]:
+            continue
+        name = obj["metadata"]["name"]
+        there = ((await kube.get("Secret", namespace, name)) or {}).get("data", {}).get(KEY)
+        given = obj["stringData"][KEY].encode()
+        if there is not None and _key_id(base64.b64decode(there), name) != _key_id(given, name):
+            raise Refused(
+                f"Secret {name} has another key than BACKUP_ENCRYPTION_KEY, and the backups made with it need it, so "
+                "nothing was changed. `matriarch keys rotate` gives the backups a new key.",
+                reason="KeyThere",
+            )
+
+
+def _key_id(text: bytes, name: str) -> str:
+    from matriarch.repository.crypto.keys import Kek
+
+    return Kek.parse(text, origin=f"Secret {name}").id
+
+
+def _print(made: list[Object], namespace: str | None) -> None:
+    import yaml
+
+    if sys.stdout.isatty() and any(obj["kind"] == "Secret" for obj in made):
+        raise Refused("This writes Secrets, which a terminal would show: send it to a file.", reason="Secret")
+    for obj in made:
+        if namespace is not None:
+            obj["metadata"]["namespace"] = namespace
+        if obj["kind"] == "DatabaseCluster":
+            show("---\n# A part of the DatabaseCluster: put it into yours.")
+        else:
+            show("---")
+        show(yaml.safe_dump(obj, sort_keys=False).rstrip())
+
+
+def resources(
+    cluster: str,
+    variables: Mapping[str, str],
+    *,
+    volume: str,
+    read: Callable[[Path], str],
+    say: Callable[[str], None],
+) -> list[Object]:
+    """Secrets, the part of a DatabaseCluster that backups are about, and a schedule for each store.
+
+    `say` is told of what was left out, or is taken for something that no variable says.
+    Raises Refused with the variable that is wrong, or lacks its partner.
+    """
+    given = {k: v.strip() for k, v in variables.items() if k.startswith("BACKUP_") and v.strip()}
+    if unknown := sorted(given.keys() - _KNOWN):
+        raise Refused(
+            f"{', '.join(unknown)}: no such setting. Known are {', '.join(sorted(_KNOWN))}.", reason="Unknown"
+        )
+    days = given.get("BACKUP_RETENTION_DAYS", "30")
+    if not days.isdecimal() or not 1 <= int(days) <= 36_500:
+        raise Refused(f"BACKUP_RETENTION_DAYS is a number of days, not {days!r}.", reason="BadValue")
+    made: list[Object] = []
+    stores = [*_s3(cluster, given, made, say), *_gcs(cluster, given, made, read, say)]
+    if _switch(given, "BACKUP_LOCAL"):
+        stores.append({"name": "local", "local": {"size": volume}})
+    if not stores:
+        raise Refused("BACKUP_LOCAL is off and no bucket is named, so there is no place for backups.", reason="NoStore")
+    backup: Object = {"stores": stores}
+    if (encryption := _encryption(cluster, given, made)) is not None:
+        backup["encryption"] = encryption
+    if not _switch(given, "BACKUP_COMPRESSION"):
+        backup["compression"] = "none"
+    made.append(_object("DatabaseCluster", cluster, spec={"backup": backup}))
+    for store in stores:
+        spec = {
+            "cluster": cluster,
+            "store": store["name"],
+            "cron": given.get("BACKUP_SCHEDULE", "0 2 * * *"),
+            "retention": {"days": int(days)},
+        }
+        made.append(_object("BackupSchedule", f"{cluster}-{store['name']}", spec=spec))
+    return made
+
+
+def _s3(cluster: str, given: Mapping[str, str], made: list[Object], say: Callable[[str], None]) -> list[Object]:
+    bucket = _bucket(given, "BACKUP_S3_BUCKET", "BACKUP_S3_REGION", say)
+    if bucket is None:
+        return []
+    s3: Object = {"bucket": bucket}
+    access, key = given.get("BACKUP_S3_ACCESS_KEY"), given.get("BACKUP_S3_SECRET_KEY")
+    if access and key:
+        secret = f"{cluster}-backup-s3"
+        made.append(_object("Secret", secret, stringData={"ACCESS_KEY_ID": access, "SECRET_ACCESS_KEY": key}))
+        s3["credentials"] = {"secretName": secret}
+    elif access or key:
+        raise Refused(
+            "Of BACKUP_S3_ACCESS_KEY and BACKUP_S3_SECRET_KEY one is set: set both, or none where Pods have a role.",
+            reason="BadValue",
+        )
+    else:
+        say(f"No BACKUP_S3_ACCESS_KEY is set, so the role of the Pods' accounts is to open the bucket {bucket}.")
+    if region := given.get("BACKUP_S3_REGION"):
+        s3["region"] = region
+    return [{"name": "s3", "s3": s3}]
+
+
+def _gcs(
+    cluster: str,
+    given: Mapping[str, str],
+    made: list[Object],
+    read: Callable[[Path], str],
+    say: Callable[[str], None],
+) -> list[Object]:
+    bucket = _bucket(given, "BACKUP_GCS_BUCKET", "BACKUP_GCS_PROJECT_ID", say)
+    if bucket is None:
+        return []
+    gcs: Object = {"bucket": bucket}
+    if project := given.get("BACKUP_GCS_PROJECT_ID"):
+        gcs["projectId"] = project
+    if file := given.get("BACKUP_GCS_KEY_FILE"):
+        try:
+            content = read(Path(file))
+        except (OSError, ValueError) as error:
+            raise Refused(f"BACKUP_GCS_KEY_FILE can't be read: {error}", reason="BadValue") from None
+        secret = f"{cluster}-backup-gcs"
+        made.append(_object("Secret", secret, stringData={"key.json": content}))
+        gcs["credentials"] = {"secretName": secret}
+    return [{"name": "gcs", "gcs": gcs}]
+
+
+def _encryption(cluster: str, given: Mapping[str, str], made: list[Object]) -> Object | None:
+    """None: on, with a key that the operator makes."""
+    from matriarch.repository.crypto.keys import ENVIRONMENT, Kek
+
+    key = given.get(ENVIRONMENT)
+    if not _switch(given, "BACKUP_ENCRYPTION"):
+        if key:
+            raise Refused(
+                f"BACKUP_ENCRYPTION is off, and {ENVIRONMENT} is set: take one of them out.", reason="BadValue"
+            )
+        return {"disabled": "i-accept-plaintext-backups"}
+    if not key:
+        return None
+    Kek.parse(key.encode(), origin=ENVIRONMENT)
+    secret = f"{cluster}-backup-encryption"
+    made.append(_object("Secret", secret, stringData={"key": key}))
+    return {"keySecret": {"name": secret}}
+
+
+def _bucket(given: Mapping[str, str], name: str, place: str, say: Callable[[str], None]) -> str | None:
+    """None where there is none. Its keys alone are refused, for somebody wants backups there; `place`, which many set
+    for all that they have in that cloud, is left out."""
+    if name not in given:
+        alone = sorted(k for k in given if k.startswith(name.removesuffix("BUCKET")))
+        if keys := [k for k in alone if k != place]:
+            raise Refused(f"{keys[0]} is set, and {name} is not: name the bucket.", reason="BadValue")
+        if alone:
+            say(f"{place} was left out: {name} is not set, so no backups go there.")
+    return given.get(name)
+
+
+def _switch(given: Mapping[str, str], name: str) -> bool:
+    value = given.get(name, "true")
+    if value.lower() not in _SWITCH:
+        raise Refused(f"{name} is true or false, not {value!r}.", reason="BadValue")
+    return _SWITCH[value.lower()]
+
+
+def _object(kind: str, name: str, **content: Any) -> Object:
+    version = "v1" if kind == "Secret" else "matriarch.dev/v1alpha1"
+    return {"apiVersion": version, "kind": kind, "metadata": {"name": name}, **content}

@@ -1,0 +1,258 @@
+"""The commands that bring data back: restore, drill, and the WAL for a recovery by hand."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from matriarch.cli import modes, terminal
+from matriarch.cli.options import (
+    BackupId,
+    Databases,
+    Endpoint,
+    Jobs,
+    Json,
+    KeyFile,
+    MaxRate,
+    Namespace,
+    Store,
+    Timeout,
+    Unencrypted,
+    Wait,
+    bytes_a_second,
+    wants_json,
+)
+from matriarch.cli.terminal import confirm, usage
+
+if TYPE_CHECKING:
+    from matriarch.decide.restore.pitr import Target
+
+
+def restore(
+    context: typer.Context,
+    name: Annotated[str | None, typer.Argument(help="a DatabaseCluster; needs --from", show_default=False)] = None,
+    source: Annotated[str | None, typer.Option("--from", help="a Backup in Kubernetes, or what --backup takes")] = None,
+    new: Annotated[str | None, typer.Option("--as", help="name of the new cluster")] = None,
+    store: Store = None,
+    backup_id: BackupId = "latest",
+    to: Annotated[str | None, typer.Option("--to", help="postgresql://… of a superuser of the target")] = None,
+    endpoint: Endpoint = None,
+    key_file: KeyFile = None,
+    database: Databases = None,
+    in_place: Annotated[bool, typer.Option("--in-place", help="replace the data that is there")] = False,
+    skip_safety_backup: Annotated[
+        bool, typer.Option("--skip-safety-backup", help="physical, in place: of what cannot be backed up any more")
+    ] = False,
+    application: Annotated[
+        str | None, typer.Option("--application", help="in place: stop what has these labels meanwhile, app=shop")
+    ] = None,
+    drop_old: Annotated[bool, typer.Option("--drop-old", help="do not keep what was replaced")] = False,
+    amcheck: Annotated[
+        bool, typer.Option("--amcheck/--no-amcheck", help="pg_amcheck before it takes its place")
+    ] = True,
+    allow_unencrypted: Unencrypted = False,
+    trust_source: Annotated[bool, typer.Option("--trust-source", help="accept dumps of an old pg_dump")] = False,
+    to_directory: Annotated[
+        Path | None, typer.Option("--to-directory", help="an empty directory for a physical backup")
+    ] = None,
+    reuse: Annotated[
+        Path | None, typer.Option("--reuse", help="physical: take what is the same from this data directory, only read")
+    ] = None,
+    target: Annotated[str, typer.Option("--target", help="physical: latest, or immediate")] = "latest",
+    target_time: Annotated[str | None, typer.Option("--target-time", help="archive: 2026-03-01T02:00:00Z")] = None,
+    target_lsn: Annotated[str | None, typer.Option("--target-lsn", help="archive: 0/3000148")] = None,
+    target_xid: Annotated[str | None, typer.Option("--target-xid", help="archive: a transaction")] = None,
+    target_name: Annotated[str | None, typer.Option("--target-name", help="archive: a restore point")] = None,
+    wal_archive: Annotated[
+        bool, typer.Option("--wal-archive", help="physical: also the WAL archive beside the backups")
+    ] = False,
+    restore_command: Annotated[
+        str | None, typer.Option("--restore-command", help="archive: in place of asking `matriarch wal`")
+    ] = None,
+    accept_suspect: Annotated[
+        bool, typer.Option("--accept-suspect", help="physical: also one whose pages were bad")
+    ] = False,
+    jobs: Jobs = 2,
+    max_rate: MaxRate = None,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="do not ask")] = False,
+    namespace: Namespace = None,
+    wait: Wait = True,
+    timeout: Timeout = 86400.0,
+    output: Json = "text",
+) -> None:
+    """Restore a Backup into a new cluster or in place; or from a store (--store) into any server (--to)."""
+    as_json, rate = wants_json(output), bytes_a_second(max_rate)
+    points = {"time": target_time, "lsn": target_lsn, "xid": target_xid, "name": target_name}
+    if reuse is not None and to_directory is None:
+        usage("Files are taken from a data directory for another one: --reuse goes with --to-directory DIR.")
+    if store is not None:
+        if (to is None) == (to_directory is None) or name is not None or source is not None:
+            usage("From a store, say where to: --store S and --to URL, or --to-directory DIR for a physical backup.")
+        if to_directory is not None:
+            modes.refuse(context, modes.RESTORE_DIRECTORY)
+            if restore_command is not None and not wal_archive:
+                usage("--restore-command brings WAL from an archive: it goes with --wal-archive.")
+            from matriarch.cli.standalone import physical
+
+            physical.restore(
+                store,
+                backup_id,
+                to_directory,
+                endpoint=endpoint,
+                key_files=key_file or [],
+                target=_target(target, points, wal_archive=wal_archive),
+                restore_command=(
+                    restore_command or f"matriarch-wal --socket {physical.wal_socket(to_directory)} fetch %f %p"
+                )
+                if wal_archive
+                else None,
+                allow_unencrypted=allow_unencrypted,
+                accept_suspect=accept_suspect,
+                reuse=reuse,
+                jobs=jobs,
+                max_rate=rate,
+                as_json=as_json,
+            )
+            return
+        assert to is not None
+        modes.refuse(context, modes.RESTORE_TO)
+        from matriarch.cli.standalone import logical_restore
+        from matriarch.engines.postgresql.server import Server
+
+        if in_place:
+            server = terminal.checked(lambda: Server.from_url(to))
+            if not database and server.database not in (None, "postgres"):
+                database = [str(server.database)]  # as `backup --url` takes it
+            what = f"database {', '.join(database)}" if database else "all databases of the backup"
+            confirm(f"Replace {what} at {server.address}?", yes=yes)
+
+        logical_restore.restore_to(
+            store,
+            backup_id,
+            to,
+            endpoint=endpoint,
+            key_files=key_file or [],
+            in_place=in_place,
+            drop_old=drop_old,
+            databases=database or [],
+            allow_unencrypted=allow_unencrypted,
+            trust_source=trust_source,
+            amcheck=amcheck,
+            jobs=jobs,
+            max_rate=rate,
+            as_json=as_json,
+        )
+        return
+    if name is None or source is None:
+        usage("Say NAME and --from BACKUP for Kubernetes, or --store S and --to URL.")
+    if in_place == (new is not None):
+        usage("Say either --as NEW, for a new cluster, or --in-place.")
+    modes.refuse(context, modes.RESTORE)
+    moment = _target(target, points, wal_archive=wal_archive)
+    if skip_safety_backup and not in_place:
+        usage("--skip-safety-backup goes with --in-place: a new cluster replaces nothing.")
+    if application is not None and not in_place:
+        usage("--application goes with --in-place: a new cluster has no application yet.")
+    labels = dict(part.partition("=")[::2] for part in (application or "").split(",") if part)
+    if application is not None and (not labels or not all(labels) or any("=" not in p for p in application.split(","))):
+        usage("--application is one or more labels, such as app=shop,tier=web.")
+    if in_place:
+        confirm(f"Replace all databases of {name}?", yes=yes)
+    from matriarch.cli.kubernetes import cluster
+
+    cluster.make_restore(
+        name,
+        source,
+        namespace,
+        to=new or name,
+        in_place=in_place,
+        skip_safety=skip_safety_backup,
+        application=labels,
+        moment=moment if wal_archive or target != "latest" else None,
+        max_rate=max_rate,
+        wait=wait,
+        timeout=timeout,
+        as_json=as_json,
+    )
+
+
+def drill(
+    context: typer.Context,
+    schedule: Annotated[str | None, typer.Argument(help="a BackupSchedule", show_default=False)] = None,
+    store: Store = None,
+    backup_id: BackupId = "latest",
+    endpoint: Endpoint = None,
+    key_file: KeyFile = None,
+    wal_archive: Annotated[
+        bool, typer.Option("--wal-archive", help="physical: replay the WAL archive beside it to its end")
+    ] = False,
+    folder: Annotated[Path | None, typer.Option("--folder", help="where there is room for all of the data")] = None,
+    query: Annotated[
+        list[str] | None, typer.Option("--query", help="must not fail; booleans must be true; may be repeated")
+    ] = None,
+    database: Annotated[str, typer.Option("--database", "-d", help="of the queries")] = "app",
+    heapallindexed: Annotated[bool, typer.Option("--heapallindexed", help="look up each row in each index")] = False,
+    allow_unencrypted: Unencrypted = False,
+    namespace: Namespace = None,
+    wait: Wait = True,
+    timeout: Timeout = 86400.0,
+    output: Json = "text",
+) -> None:
+    """Restore a schedule's newest good backup, or one of a store, into a throwaway instance, check and time it.
+
+    Exit code 1: it failed. With --store it runs here, where PostgreSQL's programs are, and not as root.
+    """
+    from matriarch.cli.commands import drill as drills
+
+    if (schedule is None) == (store is None):
+        usage("Say either SCHEDULE, for a BackupSchedule in Kubernetes, or --store.")
+    if store is not None:
+        drills.by_hand(
+            store,
+            backup_id,
+            endpoint=endpoint,
+            key_files=key_file or [],
+            folder=folder,
+            archive=wal_archive,
+            queries=query or [],
+            database=database,
+            heapallindexed=heapallindexed,
+            allow_unencrypted=allow_unencrypted,
+            timeout=timeout,
+            as_json=wants_json(output),
+        )
+        return
+    assert schedule is not None
+    modes.refuse(context, modes.DRILL)
+    drills.drill(schedule, namespace, wait=wait, timeout=timeout, as_json=wants_json(output))
+
+
+def wal(
+    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a folder")],
+    directory: Annotated[Path, typer.Option("--directory", help="what `restore --wal-archive` filled")],
+    endpoint: Endpoint = None,
+    key_file: KeyFile = None,
+    socket: Annotated[Path | None, typer.Option("--socket", help="<directory>.wal if absent")] = None,
+) -> None:
+    """Give PostgreSQL the archived WAL while it recovers a restored directory."""
+    from matriarch.cli.standalone import physical
+
+    physical.serve_wal(store, directory, endpoint=endpoint, key_files=key_file or [], socket=socket)
+
+
+def _target(plain: str, points: dict[str, str | None], *, wal_archive: bool) -> Target:
+    from matriarch.decide.restore.pitr import Target
+
+    given = {kind: value for kind, value in points.items() if value is not None}
+    if plain not in ("latest", "immediate"):
+        usage(f"--target is latest or immediate, not {plain}.")
+    if len(given) > 1 or (given and plain != "latest"):
+        usage("Say one target: --target, --target-time, --target-lsn, --target-xid or --target-name.")
+    if given and not wal_archive:
+        usage("The backup's own WAL ends with it; a point after it is in the archive: add --wal-archive.")
+    try:
+        return Target(*next(iter(given.items()), (plain,)))
+    except ValueError as error:
+        usage(f"{error}.")

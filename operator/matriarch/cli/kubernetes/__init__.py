@@ -1,0 +1,1 @@
+"""Commands carried out through Kubernetes: they read status and create resources."""

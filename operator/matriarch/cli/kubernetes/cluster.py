@@ -1,0 +1,352 @@
+"""The commands that speak to Kubernetes: they read status and write resources, and nothing else.
+
+What a cluster's health is has been decided by the controller; here its conditions are only shown.
+
+`matriarch restart`: new Pods for all instances, as an update makes them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from datetime import UTC, datetime
+from typing import Any, TypeVar
+
+from matriarch.cli import terminal
+from matriarch.cli.terminal import Exit, ago, note, printable, show, show_json, table
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.progress import size
+from matriarch.decide.restore.pitr import Target
+from matriarch.kube.client import Kube, Object
+from matriarch.kube.errors import Conflict, Forbidden, NotFound
+from matriarch.repository import records
+from matriarch.resources.names import RESTART
+
+T = TypeVar("T")
+API = "matriarch.dev/v1alpha1"
+WAIT_EVERY = 2.0  # seconds
+WRONG_WHEN_TRUE = frozenset(
+    {
+        "Advice",
+        "InstanceWarnings",
+        "PossibleLoss",
+        "ReplacedDataKept",
+        "Restoring",
+        "SyncDegraded",
+        "VolumePressure",
+    }
+)
+"""Conditions that speak of something to look at; of the others False does."""
+
+
+def call(
+    work: Callable[[Kube, str], Awaitable[T]],
+    namespace: str | None,
+    *,
+    interrupted: str = "what was asked of Kubernetes before goes on there",
+) -> T:
+    """Connect, run, and say in one sentence what Kubernetes had against it; after a Ctrl-C `interrupted`."""
+
+    async def whole() -> T:
+        kube = Kube.connect(timeout=15.0)
+        try:
+            return await work(kube, namespace or kube.namespace)
+        except NotFound as error:
+            raise Refused(f"Kubernetes does not have it: {error} Is Matriarch installed?", reason="NotFound") from error
+        except Forbidden as error:
+            raise Refused(f"You may not do this in Kubernetes: {error}", reason="Forbidden") from error
+        except Conflict as error:
+            raise Refused(f"Somebody else changed it at the same time: {error}", reason="Conflict") from error
+        finally:
+            await kube.close()
+
+    return terminal.run(whole(), interrupted=interrupted)
+
+
+def condition(obj: Object, kind: str) -> Mapping[str, Any]:
+    conditions = obj.get("status", {}).get("conditions") or []
+    return next((c for c in conditions if c.get("type") == kind), {})
+
+
+def is_true(obj: Object, kind: str) -> bool:
+    return condition(obj, kind).get("status") == "True"
+
+
+async def named(kube: Kube, namespace: str, name: str) -> Object:
+    found = await kube.get("DatabaseCluster", namespace, name)
+    if found is None:
+        raise Refused(f"There is no DatabaseCluster {name} in namespace {namespace}.", reason="NotFound")
+    return found
+
+
+def _word(obj: Object) -> str:
+    """READY, or the reason why not."""
+    ready = condition(obj, "Ready")
+    if is_true(obj, "Stalled"):
+        return f"STALLED ({condition(obj, 'Stalled').get('reason', '?')})"
+    if ready.get("status") == "True":
+        return "READY"
+    return f"NOT READY ({ready.get('reason', 'Unknown')})"
+
+
+def list_clusters(namespace: str | None, *, all_namespaces: bool, as_json: bool) -> None:
+    async def work(kube: Kube, here: str) -> list[Object]:
+        return await kube.list("DatabaseCluster", None if all_namespaces else here)
+
+    found = call(work, namespace)
+    if as_json:
+        show_json(found)
+        return
+    rows = []
+    for obj in sorted(found, key=lambda o: (o["metadata"]["namespace"], o["metadata"]["name"])):
+        status = obj.get("status", {})
+        rows.append(
+            (
+                obj["metadata"]["namespace"],
+                obj["metadata"]["name"],
+                _word(obj),
+                str(status.get("primary") or "-"),
+                f"{status.get('readyInstances', 0)}/{obj['spec'].get('instances', '?')}",
+                ago(status.get("backup", {}).get("lastSuccessAt") or "-"),
+            )
+        )
+    show(table(("NAMESPACE", "NAME", "STATE", "PRIMARY", "READY", "LAST BACKUP"), rows))
+
+
+def status(name: str, namespace: str | None, *, as_json: bool) -> None:
+    async def work(kube: Kube, here: str) -> Object:
+        return await named(kube, here, name)
+
+    obj = call(work, namespace)
+    if as_json:
+        show_json(obj)
+    else:
+        show(render_status(obj, datetime.now(UTC)))
+    if not is_true(obj, "Ready") or condition(obj, "BackupHealthy").get("status") == "False":
+        raise SystemExit(Exit.DEGRADED)
+
+
+def render_status(obj: Object, now: datetime) -> str:
+    """The page that answers: is it well, who leads, when was it backed up, what needs me."""
+    meta, spec, state = obj["metadata"], obj["spec"], obj.get("status", {})
+    seen, generation = state.get("observedGeneration", -1), meta.get("generation")
+    lines = [
+        f"{meta['name']} ({meta['namespace']})   PostgreSQL {state.get('postgresVersion') or spec.get('version')}   "
+        f"{_word(obj)}   {state.get('readyInstances', 0)}/{spec.get('instances')}   "
+        + (f"gen {generation} seen" if seen == generation else f"gen {generation}, seen {seen}")
+    ]
+    leader = state.get("primary") or (state.get("replica") or {}).get("designatedPrimary")
+    for each in state.get("instanceStatuses") or ():
+        role, ready = each.get("role") or "none", "ready" if each.get("ready") else "not ready"
+        parts = [f"{role:<9}", each["name"], each.get("node") or "-", ready, each.get("state") or ""]
+        if role == "primary":
+            parts.append(f"timeline {each.get('timeline')}")
+        elif each.get("lagBytes") is not None:
+            lag = f"lag {size(each['lagBytes'])}"
+            if each.get("lagSeconds") is not None:
+                lag += f" / {each['lagSeconds']:.1f} s"
+            parts.append(lag)
+        if (each.get("upstream") or leader) != leader:
+            parts.append(f"from {each['upstream']}")
+        if each.get("message"):
+            parts.append(each["message"])
+        lines.append("   ".join(parts))
+    lines.append("backup      " + _backup_line(obj, now))
+    switchover = state.get("switchover") or {}
+    if switchover.get("state") == "running":
+        lines.append(f"switchover  to {switchover.get('to')} is running")
+    if not is_true(obj, "Ready"):
+        lines.append(f"why         {condition(obj, 'Ready').get('message', 'nothing is known yet')}")
+    others = [c for c in state.get("conditions") or () if c["type"] not in ("Ready", "Reconciling", "Stalled")]
+    wrong = [c for c in others if c.get("status") == ("True" if c["type"] in WRONG_WHEN_TRUE else "False")]
+    lines += [f"warning     {c['type']}: {c.get('message', '')}" for c in wrong]
+    return "\n".join(terminal.printable(line).rstrip() for line in lines)
+
+
+def _backup_line(obj: Object, now: datetime) -> str:
+    last = obj.get("status", {}).get("backup") or {}
+    healthy = condition(obj, "BackupHealthy")
+    word = {"True": "ok", "False": "NOT OK"}.get(healthy.get("status", ""), "unknown")
+    when = f"last {ago(last['lastSuccessAt'], now)}" if last.get("lastSuccessAt") else "none yet"
+    return f"{word}   {when}" + (f"   {healthy['message']}" if healthy.get("status") == "False" else "")
+
+
+def list_backups(name: str, namespace: str | None, *, as_json: bool) -> None:
+    async def work(kube: Kube, here: str) -> list[Object]:
+        await named(kube, here, name)
+        return [b for b in await kube.list("Backup", here) if b["spec"].get("cluster") == name]
+
+    found = call(work, namespace)
+    found.sort(key=lambda b: b["metadata"].get("creationTimestamp") or "", reverse=True)
+    if as_json:
+        show_json(found)
+    else:
+        show(render_backups(found))
+
+
+def render_backups(found: list[Object]) -> str:
+    """Newest first. Warnings are the newest complete one's: a schedule's backups all have the same."""
+    rows = [
+        (
+            b["metadata"]["name"],
+            b.get("status", {}).get("phase") or "Pending",
+            ago(b.get("status", {}).get("finishedAt") or "-"),
+            size(b["status"]["storedBytes"]) if b.get("status", {}).get("storedBytes") else "-",
+            b.get("status", {}).get("backupName") or "-",
+        )
+        for b in found
+    ]
+    lines = [table(("NAME", "STATE", "FINISHED", "STORED", "FILE"), rows)]
+    newest = next((b for b in found if is_true(b, "Complete")), None)
+    return "\n".join(lines + (_warnings(newest) if newest is not None else []))
+
+
+def _warnings(backup: Object) -> list[str]:
+    name, said = backup["metadata"]["name"], backup.get("status", {}).get("warnings") or ()
+    return [terminal.printable(f"warning: {name}: {warning}") for warning in said]
+
+
+def make_backup(
+    name: str, namespace: str | None, *, store: str | None, method: str, jobs: int | None, max_increments: int | None,
+    max_rate: str | None, wait: bool, timeout: float, as_json: bool,
+) -> None:  # fmt: skip
+    """`jobs`: of one in a directory; None: plain, or physical."""
+    how: Object = {} if max_increments is None else {"incremental": {"maxIncrements": max_increments}}
+    if jobs is not None:
+        how |= {"format": "directory", "jobs": jobs}
+    if max_rate is not None:
+        how["maxRate"] = max_rate
+    obj: Object = {
+        "apiVersion": API,
+        "kind": "Backup",
+        "metadata": {"name": f"{name}-{datetime.now(UTC):%Y%m%d-%H%M%S}-{secrets.token_hex(2)}"},
+        "spec": {"cluster": name, "method": method, **how, **({"store": store} if store else {})},
+    }
+
+    async def work(kube: Kube, here: str) -> Object:
+        await named(kube, here, name)
+        obj["metadata"]["namespace"] = here
+        made = await kube.create(obj)
+        note(f"backup {made['metadata']['name']} is requested")
+        return await wait_for(kube, made, timeout) if wait else made
+
+    _conclude(call(work, namespace, interrupted=_deletable(obj)), wait=wait, as_json=as_json)
+
+
+def _deletable(obj: Object) -> str:
+    """Of an object that a command makes: a Backup or a Restore."""
+    kind, name = obj["kind"], obj["metadata"]["name"]
+    return f"{kind} {name} goes on in Kubernetes if it was made; `kubectl delete {kind.lower()} {name}` cancels it"
+
+
+def recovery_target(moment: Target) -> Object:
+    """As a Restore has it: the kinds that take no value are said in `to`."""
+    return {moment.kind: moment.value} if moment.value else {"to": moment.kind}
+
+
+def make_restore(
+    cluster: str, wanted: str, namespace: str | None, *, to: str, in_place: bool, skip_safety: bool,
+    moment: Target | None, application: Mapping[str, str], max_rate: str | None, wait: bool, timeout: float,
+    as_json: bool,
+) -> None:  # fmt: skip
+    """From the Backup of `cluster` that `wanted` names, into the new cluster `to` or over the one of that name.
+    `moment`: of the WAL archive.
+    `application`: labels of the workloads that are stopped meanwhile; none if empty."""
+    confirmed: Object = {
+        "confirm": to,
+        **({"skipSafetyBackup": True} if skip_safety else {}),
+        **({"applicationSelector": {"matchLabels": dict(application)}} if application else {}),
+    }
+    obj: Object = {
+        "apiVersion": API,
+        "kind": "Restore",
+        "metadata": {"name": f"{to}-{datetime.now(UTC):%Y%m%d-%H%M%S}-{secrets.token_hex(2)}"},
+        "spec": {
+            "source": {"backup": {"name": wanted}},
+            "target": {"cluster": to},
+            **({"inPlace": confirmed} if in_place else {}),
+            **({"recoveryTarget": recovery_target(moment)} if moment is not None else {}),
+            **({"maxRate": max_rate} if max_rate is not None else {}),
+        },
+    }
+
+    async def work(kube: Kube, here: str) -> Object:
+        if await kube.get("Backup", here, wanted) is None:
+            backups = [b for b in await kube.list("Backup", here) if b["spec"].get("cluster") == cluster]
+            chosen = records.named(wanted, backups)["metadata"]["name"]
+            obj["spec"]["source"]["backup"]["name"] = chosen
+            note(f"{wanted} is Backup {chosen}")
+        if not in_place and await kube.get("DatabaseCluster", here, to) is not None:
+            raise Refused(
+                f"DatabaseCluster {to} exists: give another name by --as, or --in-place to replace its data.",
+                reason="TargetNotEmpty",
+            )
+        obj["metadata"]["namespace"] = here
+        made = await kube.create(obj)
+        note(f"restore {made['metadata']['name']} is requested")
+        return await wait_for(kube, made, timeout) if wait else made
+
+    _conclude(call(work, namespace, interrupted=_deletable(obj)), wait=wait, as_json=as_json)
+
+
+async def wait_for(kube: Kube, obj: Object, timeout: float) -> Object:
+    """Until the one-shot object is complete or has failed; tells each new step. An API server that is away for a while
+    is waited for, too. Raises Unavailable at `timeout`."""
+    kind, meta = obj["kind"], obj["metadata"]
+    said, end = "", time.monotonic() + timeout
+    while time.monotonic() < end:
+        try:
+            found = await kube.get(kind, meta["namespace"], meta["name"])
+        except Unavailable as error:
+            if said != str(error):
+                said = str(error)
+                note(terminal.printable(f"{said}; it goes on without this command, which looks again"))
+            await asyncio.sleep(WAIT_EVERY)
+            continue
+        if found is None:
+            raise Refused(f"{kind} {meta['name']} was deleted.", reason="NotFound")
+        if is_true(found, "Complete") or is_true(found, "Failed"):
+            return found
+        text = terminal.printable(progress_line(found))
+        if text and text != said:
+            said = text
+            note(text)
+        await asyncio.sleep(WAIT_EVERY)
+    raise Unavailable(f"{kind} {meta['name']} is not done after {timeout:.0f} s; it goes on without this command.")
+
+
+def progress_line(obj: Object) -> str:
+    """Where the Job of a Backup or Restore is, and when its step ends; older Jobs say less."""
+    progress = obj.get("status", {}).get("progress") or {}
+    percent = f"{progress['percent']} %" if progress.get("percent") is not None else ""
+    message = progress.get("message") or condition(obj, "Ready").get("message", "")
+    end = progress.get("estimatedCompletion")
+    until = f"(until about {end[:16].replace('T', ' ')} UTC)" if end else ""
+    return " ".join(t for t in (progress.get("step"), percent, message, until) if t)
+
+
+def _conclude(obj: Object, *, wait: bool, as_json: bool) -> None:
+    if as_json:
+        show_json(obj)
+    else:
+        show(obj["metadata"]["name"])
+    if not wait:
+        return
+    verdict = condition(obj, "Failed") if is_true(obj, "Failed") else condition(obj, "Complete")
+    note(terminal.printable(f"{verdict.get('reason', '')}: {verdict.get('message', '')}"))
+    for line in _warnings(obj):
+        note(line)
+    if is_true(obj, "Failed"):
+        raise SystemExit(Exit.DEGRADED)
+
+
+def restart(name: str, namespace: str | None) -> None:
+    async def work(kube: Kube, here: str) -> None:
+        await named(kube, here, name)
+        wish = {RESTART: f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"}  # any value that the Pods do not have yet
+        await kube.patch("DatabaseCluster", here, name, {"metadata": {"annotations": wish}})
+
+    call(work, namespace)
+    show(printable(f"{name} restarts, one instance after the other; see `matriarch status {name}`."))

@@ -1,0 +1,1 @@
+"""Commands carried out directly against a store or a database, without Kubernetes."""

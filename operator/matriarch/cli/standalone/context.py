@@ -1,0 +1,192 @@
+"""Backups with nothing but a store, a key and a database: no Kubernetes; and what all such commands share.
+
+What reads a store is elsewhere (`stored`, `loading`): its imports would add to the time of each backup.
+
+Which cluster's backups a store's address leads to.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+from urllib.parse import parse_qs, unquote, urlsplit
+
+from matriarch.cli import terminal
+from matriarch.cli.terminal import note, show, show_json
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Refused
+from matriarch.common.jsonclass import encode
+from matriarch.common.progress import ProgressTracker, size
+from matriarch.common.reasons import Reason
+from matriarch.common.throttle import Throttle
+from matriarch.engines.postgresql.dump import backup as engine
+from matriarch.engines.postgresql.server import Server
+from matriarch.jobs.spec import BackupTask
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import Manifest, OpenedManifest
+from matriarch.repository.ownership import only_cluster
+from matriarch.repository.spec import GcsStore, LocalStore, S3Store, StoreSpec
+from matriarch.repository.stores.base import Store, open_store
+
+
+def parse_store(text: str, endpoint: str | None) -> StoreSpec:
+    """`s3://bucket/prefix` or `gs://bucket/prefix` with the environment of AWS or Google for credentials, or a folder.
+
+    `?as-of=2026-03-01T14:05:00Z` behind an S3 bucket's prefix reads what it held then. Raises Refused (BadSpec).
+    """
+    try:
+        parts = urlsplit(text)
+    except ValueError as error:
+        raise Refused(f"{text} is no store: {error}.", reason=Reason.BAD_SPEC) from None
+    if parts.scheme == "s3":
+        if not parts.netloc:
+            raise Refused(f"{text} names no bucket; write s3://bucket/prefix.", reason=Reason.BAD_SPEC)
+        endpoint = endpoint or os.environ.get("AWS_ENDPOINT_URL_S3") or os.environ.get("AWS_ENDPOINT_URL")
+        prefix = unquote(parts.path).strip("/")
+        asked = parse_qs(parts.query, keep_blank_values=True)
+        if set(asked) - {"as-of"}:
+            raise Refused(f"{text} asks for what no store has; write s3://bucket/prefix.", reason=Reason.BAD_SPEC)
+        moment = asked["as-of"][0].replace(" ", "+") if asked else None
+        where = S3Store(bucket=parts.netloc, prefix=prefix, endpoint=endpoint, credentials="", as_of=moment)
+        return StoreSpec(s3=where)
+    if parts.scheme == "gs":
+        return StoreSpec(gcs=_gcs(text, endpoint))
+    if parts.scheme not in ("", "file"):
+        raise Refused(
+            f"{text} is no store; write s3://bucket/prefix, gs://bucket/prefix or a folder.", reason=Reason.BAD_SPEC
+        )
+    path = unquote(parts.path) if parts.scheme == "file" else text
+    return StoreSpec(local=LocalStore(path=str(Path(path).expanduser().absolute())))
+
+
+def _gcs(text: str, endpoint: str | None) -> GcsStore:
+    parts = urlsplit(text)
+    if not parts.netloc:
+        raise Refused(f"{text} names no bucket; write gs://bucket/prefix.", reason=Reason.BAD_SPEC)
+    if "as-of" in parse_qs(parts.query, keep_blank_values=True):
+        raise Refused(
+            "An earlier state is read from S3 buckets only; leave as-of out, and see docs/backup.md for what Google "
+            "Cloud Storage keeps of deleted objects.",
+            reason=Reason.BAD_SPEC,
+        )
+    if parts.query:
+        raise Refused(f"{text} asks for what no store has; write gs://bucket/prefix.", reason=Reason.BAD_SPEC)
+    return GcsStore(
+        bucket=parts.netloc,
+        prefix=unquote(parts.path).strip("/"),
+        project=os.environ.get("GOOGLE_CLOUD_PROJECT"),
+        endpoint=endpoint or os.environ.get("STORAGE_EMULATOR_HOST"),
+        credentials="",
+    )
+
+
+def read_keys(files: list[Path]) -> tuple[Kek, ...]:
+    """Those of the files, then that of BACKUP_ENCRYPTION_KEY."""
+    found = [Kek.read(path) for path in files]
+    if (key := Kek.from_environment()) is not None:
+        found.append(key)
+    return tuple({key.id: key for key in found}.values())
+
+
+def working(max_rate: int | None) -> tuple[StopFlag, ProgressTracker]:
+    """What a long command is ended and watched by. `max_rate`: bytes a second."""
+    stop = StopFlag()
+    return stop, ProgressTracker(throttle=Throttle(max_rate, stop.sleep) if max_rate is not None else None)
+
+
+def backup(
+    url: str, store: str, *, endpoint: str | None, key_files: list[Path], unencrypted: bool, compress: bool,
+    directory: bool, jobs: int, max_rate: int | None, databases: list[str], as_json: bool,
+) -> None:  # fmt: skip
+    stop, tracker = working(max_rate)
+
+    async def work() -> tuple[OpenedManifest, tuple[str, ...], Store]:
+        keys = read_keys(key_files)
+        server = Server.from_url(url)
+        # A URL that names an application's database means that one; `postgres` or none means all of them.
+        chosen = tuple(databases) or ((server.database,) if server.database not in (None, "postgres") else ())
+        where = open_store(parse_store(store, endpoint), stop)
+        task = BackupTask(
+            databases=chosen,
+            form="directory" if directory else "plain",
+            jobs=jobs,
+            compression=compress,
+            encryption=not unencrypted,
+        )
+        request = engine.BackupRequest(
+            store=where,
+            servers=[server],
+            prefer="any",
+            key=None if unencrypted or not keys else keys[0],
+            task=task,
+            tracker=tracker,
+            stop=stop,
+        )
+        opened, warnings = await engine.backup(request)
+        return opened, warnings, where
+
+    opened, warnings, where = terminal.run(work(), line=lambda: line(tracker), stop=stop.set)
+    body = opened.body
+    for warning in warnings:
+        note(f"warning: {warning}")
+    if as_json:
+        show_json(describe(opened.manifest))
+        return
+    show(body.file)
+    note(
+        f"{body.tables} tables, {body.rows} rows, {size(body.size)} of SQL in {size(body.stored_size)}, "
+        f"in {where.address}"
+    )
+
+
+def line(tracker: ProgressTracker) -> str:
+    progress = tracker.read()
+    percent = f" {progress.percent} %" if progress.percent is not None else ""
+    return f"{progress.step}{percent}" + (f": {progress.message}" if progress.message else "")
+
+
+def describe(manifest: Manifest) -> dict[str, Any]:
+    body = manifest.body
+    return {
+        "id": body.id,
+        "type": body.kind,
+        "name": body.file,
+        "sequence": body.sequence,
+        "started": body.started,
+        "finished": body.finished,
+        "cluster": body.origin.cluster,
+        "namespace": body.origin.namespace,
+        "resource": body.resource,
+        "schedule": body.schedule,
+        "serverVersion": body.origin.server_version,
+        "systemIdentifier": body.origin.system_identifier,
+        "timeline": body.origin.timeline,
+        "snapshotLsn": body.snapshot_lsn,
+        "source": body.origin.source,
+        "encrypted": body.encryption is not None,
+        "keyId": body.encryption.slots[0]["kek"] if body.encryption else None,
+        "size": body.size,
+        "storedSize": body.stored_size,
+        "sha256": body.object.stored_sha256,
+        "manifest": manifest.key,
+        "manifestSha256": manifest.sha256,
+        "tables": body.tables,
+        "rows": body.rows,
+        "warnings": list(body.warnings),
+        **({} if body.directory is None else {"directory": encode(body.directory)}),
+        **({} if body.physical is None else {"physical": encode(body.physical), "suspect": body.suspect}),
+    }
+
+
+def cluster_store(text: str, endpoint: str | None, stop: StopFlag | None = None) -> StoreSpec:
+    """The folder that is named, or the only cluster's below it: in a bucket that Kubernetes fills each cluster has one,
+    and who lost everything knows the bucket.
+
+    Raises Refused (BadSpec; BackupNotFound where there is none, or several: it names them), Unavailable.
+    """
+    spec = parse_store(text, endpoint)
+    store = open_store(spec, stop)
+    store.check()
+    folder = only_cluster(store, "add the one that is meant to the address")
+    return spec.below(folder) if folder else spec

@@ -1,0 +1,47 @@
+"""Backups that somebody names are deleted from a store, by the rules that the engine has for it."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from matriarch.cli import terminal
+from matriarch.cli.standalone.context import parse_store, read_keys
+from matriarch.cli.terminal import ago, note, show, show_json
+from matriarch.common.progress import size
+from matriarch.repository import catalog, expire, ownership
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.stores.base import open_store
+
+
+def delete(
+    wanted: list[str], store: str, *, endpoint: str | None, key_files: list[Path], last_good: bool, yes: bool,
+    as_json: bool,
+) -> None:  # fmt: skip
+    """`last_good`: also when no good one is left after it."""
+    where, keys = open_store(parse_store(store, endpoint)), read_keys(key_files)
+
+    async def look() -> dict[str, Manifest]:
+        await asyncio.to_thread(where.check)
+        await asyncio.to_thread(ownership.require_cluster, where)
+        found = [await asyncio.to_thread(catalog.find, where, name) for name in wanted]
+        return {manifest.body.id: manifest.light for manifest in found}
+
+    chosen = terminal.run(look(), line=lambda: "reading manifests")
+    if not yes:
+        for manifest in chosen.values():
+            note(f"{manifest.body.file}, {size(manifest.body.stored_size)}, made {ago(manifest.body.finished)}")
+    terminal.confirm(f"Delete this from {where.address} for good?", yes=yes)
+
+    async def work() -> tuple[str, ...]:
+        # By their ids from here on: meanwhile another one may have become the newest.
+        return await asyncio.to_thread(expire.delete, where, tuple(chosen), keys, allow_last_good=last_good)
+
+    said = "a backup whose deletion had begun is gone; `matriarch backups` lists the others"
+    done = terminal.run(work(), line=lambda: "deleting", interrupted=said)
+    gone = [chosen[backup_id].body.file for backup_id in done]
+    if as_json:
+        show_json({"deleted": gone})
+        return
+    for name in gone:
+        show(f"{name} is deleted.")

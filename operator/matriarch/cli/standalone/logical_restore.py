@@ -1,0 +1,66 @@
+"""A logical backup of a store into a server, without Kubernetes."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+from matriarch.cli import terminal
+from matriarch.cli.standalone.context import cluster_store, line, read_keys, working
+from matriarch.cli.terminal import note, show, show_json
+from matriarch.common.jsonclass import encode
+from matriarch.engines.postgresql import subscriptions
+from matriarch.engines.postgresql.load import restore
+from matriarch.engines.postgresql.server import Server, choose
+from matriarch.jobs.spec import RestoreTask
+from matriarch.repository.names import new_id
+from matriarch.repository.stores.base import open_store
+
+
+def restore_to(
+    store: str, backup_id: str, to: str, *, endpoint: str | None, key_files: list[Path], in_place: bool, drop_old: bool,
+    databases: list[str], allow_unencrypted: bool, trust_source: bool, amcheck: bool, jobs: int, max_rate: int | None,
+    as_json: bool,
+) -> None:  # fmt: skip
+    stop, tracker = working(max_rate)
+
+    async def work() -> Any:
+        keys = read_keys(key_files)
+        server = Server.from_url(to)
+        await choose([server], "any")  # before the store is read for minutes
+        where = await asyncio.to_thread(cluster_store, store, endpoint, stop)
+        request = restore.RestoreRequest(
+            store=open_store(where, stop),
+            servers=[server],
+            keys=keys,
+            task=RestoreTask(
+                backup=backup_id,
+                mode="in-place" if in_place else "new",
+                restore_id=f"cli-{new_id()}",
+                databases=tuple(databases),
+                keep_old=not drop_old,
+                allow_unencrypted=allow_unencrypted,
+                trust_source=trust_source,
+                amcheck=amcheck,
+                jobs=jobs,
+            ),
+            tracker=tracker,
+            stop=stop,
+        )
+        return await restore.restore(request)
+
+    done = terminal.run(work(), line=lambda: line(tracker), stop=stop.set)
+    for warning in tracker.warnings:
+        note(f"warning: {terminal.printable(warning)}")
+    if as_json:
+        show_json(encode(done))
+        return
+    show(
+        f"{done.backup_name} is restored: {', '.join(map(terminal.printable, done.databases))}; "
+        f"{done.tables} tables with {done.rows} rows are equal to the backup's."
+    )
+    for name in done.kept:
+        note(f"the replaced database is kept as {terminal.printable(name)}; drop it when you are sure")
+    for warning in subscriptions.warnings(done.subscriptions, own=done.own, left=done.left):
+        note(f"warning: {terminal.printable(warning)}")

@@ -1,0 +1,194 @@
+"""Physical backups by hand, where the server's files are; and a directory filled from one."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+from matriarch.cli import terminal
+from matriarch.cli.standalone.context import cluster_store, describe, line, parse_store, read_keys, working
+from matriarch.cli.terminal import Exit, note, show, show_json
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.progress import size
+from matriarch.common.reasons import Reason
+from matriarch.decide.restore.pitr import Archive, Target
+from matriarch.engines.postgresql.basebackup import backup as engine
+from matriarch.engines.postgresql.recovery import restore as filling
+from matriarch.engines.postgresql.recovery.plan import ends_early
+from matriarch.engines.postgresql.server import Server
+from matriarch.engines.postgresql.wal_archive import main as archive
+from matriarch.engines.postgresql.wal_archive.config import ArchiveConfig
+from matriarch.engines.postgresql.wal_archive.restorable import base_of, look_for, newest_for, read_archive
+from matriarch.engines.postgresql.wal_archive.wal_directory import WalDirectory
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_body import Body
+from matriarch.repository.spec import ClusterIdentity
+from matriarch.repository.stores.base import Store, open_store
+
+
+def backup(
+    url: str, store: str, pgdata: Path, *, endpoint: str | None, key_files: list[Path], unencrypted: bool, jobs: int,
+    max_rate: int | None, level: int, max_increments: int | None, as_json: bool,
+) -> None:  # fmt: skip
+    stop, tracker = working(max_rate)
+
+    async def work() -> OpenedManifest:
+        keys = read_keys(key_files)
+        return await engine.backup(
+            engine.PhysicalBackupRequest(
+                store=open_store(parse_store(store, endpoint), stop),
+                server=Server.from_url(url),
+                pgdata=pgdata,
+                key=None if unencrypted or not keys else keys[0],
+                encryption=not unencrypted,
+                workers=jobs,
+                level=level,
+                max_increments=max_increments,
+                tracker=tracker,
+                stop=stop,
+            )
+        )
+
+    opened = terminal.run(work(), line=lambda: line(tracker), stop=stop.set)
+    body = opened.body
+    assert body.physical is not None
+    for warning in body.warnings:
+        note(f"warning: {warning}")
+    lineage = body.physical.lineage
+    if as_json:
+        show_json(describe(opened.manifest))
+    else:
+        show(body.file)
+        if lineage is not None and lineage.parent is not None:
+            note(f"incremental, number {lineage.increments} after {lineage.full}, of {size(lineage.whole_size)} in all")
+        elif lineage is not None:
+            note(f"full: {lineage.because}")
+        note(
+            f"{body.physical.files} files, {size(body.size)} in {size(body.stored_size)}, "
+            f"WAL {body.physical.start_lsn} "
+            f"to {body.physical.stop_lsn} on timeline {body.physical.timeline}, pages: {body.physical.pages}"
+        )
+    if body.suspect:
+        raise SystemExit(Exit.DEGRADED)
+
+
+def restore(
+    store: str, backup_id: str, directory: Path, *, endpoint: str | None, key_files: list[Path], target: Target,
+    restore_command: str | None, allow_unencrypted: bool, accept_suspect: bool, reuse: Path | None, jobs: int,
+    max_rate: int | None, as_json: bool,
+) -> None:  # fmt: skip
+    """`restore_command` None: without the archive. `reuse`: a data directory whose files are taken where they fit."""
+    stop, tracker = working(max_rate)
+    directory = directory.absolute()
+
+    def fill() -> OpenedManifest:
+        keys, place = read_keys(key_files), open_store(cluster_store(store, endpoint, stop), stop)
+        timeline, wanted = None, backup_id
+        if restore_command is not None:
+            archived = read_archive(place, keys)
+            body = _newest_good(place, keys, target, archived, accept_suspect) if backup_id == "latest" else None
+            # Where none is good, the newest says why, or it is taken for what was accepted of it.
+            body = body or filling.find(place, backup_id, keys, allow_unencrypted).body
+            # By its own name from here on: meanwhile another one may have become the newest.
+            way = look_for(archived, body, target, torn=True)
+            if target.kind == "latest" and (early := ends_early(way, base_of(body))):
+                note(early)
+            timeline, wanted = way.timeline, body.name
+        request = filling.PhysicalRestoreRequest(
+            store=place,
+            keys=keys,
+            backup=wanted,
+            directory=directory,
+            target=target,
+            restore_command=restore_command,
+            timeline=timeline,
+            allow_unencrypted=allow_unencrypted,
+            accept_suspect=accept_suspect,
+            reuse=reuse,
+            alone=True,
+            workers=jobs,
+            tracker=tracker,
+            stop=stop,
+        )
+        return filling.restore(request)
+
+    opened = terminal.run(in_thread(fill), line=lambda: line(tracker), stop=stop.set)
+    if as_json:
+        taken = {} if reuse is None else {"bytesTaken": tracker.reused}
+        show_json(describe(opened.manifest) | taken)
+        return
+    show(f"{opened.body.name} is in {directory}: {size(opened.body.size)}, every digest as in the backup.")
+    if reuse is not None:
+        note(f"{tracker.reused:,} bytes ({size(tracker.reused)}) were taken from {reuse}; the rest was fetched")
+    what = "the WAL of the backup" if restore_command is None else f"WAL by `{restore_command}`, up to its target,"
+    if restore_command is not None:
+        note(f"first, beside it: matriarch wal --store {store} --directory {directory}")
+    note(f"start PostgreSQL there (postgres -D {directory}): it replays {what} and begins a new timeline")
+    note(f"only you get in, by its socket: psql -h {directory} -U postgres")
+    note("to keep the server, do what the last lines of its postgresql.auto.conf say")
+
+
+def _newest_good(
+    store: Store, keys: tuple[Kek, ...], target: Target, archived: Archive, accept_suspect: bool
+) -> Body | None:
+    """The backup to take for `target`; None when no physical one is good. Raises Refused when all ended after it."""
+    try:
+        found, choice = newest_for(store, keys, target, archived, accept_suspect=accept_suspect)
+    except Refused as error:
+        if error.reason != Reason.BACKUP_NOT_FOUND:
+            raise
+        return None
+    if choice:
+        note(choice)
+    if found.body.suspect:
+        note(f"{found.body.name} is Suspect and accepted: pages failed their checksum when it was made")
+    return found.body
+
+
+def serve_wal(store: str, directory: Path, *, endpoint: str | None, key_files: list[Path], socket: Path | None) -> None:
+    """Give the recovery of `directory` its WAL, until interrupted. Read ahead lies beside it and is removed."""
+    directory = directory.absolute()
+    config = ArchiveConfig(
+        cluster=ClusterIdentity(namespace="", name="", uid=""),  # nothing is stored
+        store=parse_store(store, endpoint),
+        pgdata=str(directory),
+        socket=str(socket or wal_socket(directory)),
+        spool=f"{directory}.wal-ahead",
+        mode="fetch",
+    )
+    keys = read_keys(key_files)
+
+    async def look() -> ArchiveConfig:
+        """What the service would meet later, and only log, is said now."""
+        try:
+            system = WalDirectory(directory).system_identifier()
+        except Unavailable:
+            raise Refused(
+                f"{directory} is no data directory; fill it first: matriarch restore --store {store} "
+                f"--to-directory {directory} --wal-archive",
+                reason=Reason.BAD_SPEC,
+            ) from None
+        stop = StopFlag()
+        try:
+            found = replace(config, store=await asyncio.to_thread(cluster_store, store, endpoint, stop))
+            await asyncio.to_thread(archive.make_vault, found, system, stop, keys)
+        finally:
+            stop.set()
+        return found
+
+    config = terminal.run(look(), line=lambda: "looking at the archive")
+    note(f"start PostgreSQL in {directory} now; end this with Ctrl-C when it takes writes")
+    try:
+        terminal.run(archive.amain(config, keys))
+    finally:
+        shutil.rmtree(config.spool, ignore_errors=True)
+        Path(config.socket).unlink(missing_ok=True)
+
+
+def wal_socket(directory: Path) -> Path:
+    """Where `serve_wal` listens unless told otherwise."""
+    return directory.absolute().with_name(f"{directory.name}.wal")

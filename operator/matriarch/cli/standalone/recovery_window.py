@@ -1,0 +1,100 @@
+"""How far backups and archive reach, as people and programs read it."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any
+
+from matriarch.cli import terminal
+from matriarch.cli.terminal import note, show
+from matriarch.engines.postgresql.wal_archive.names import WalName
+from matriarch.engines.postgresql.wal_archive.restorable import Restorable
+from matriarch.postgres.lsn import format_lsn
+
+
+def tell_recovery(found: Restorable) -> None:
+    """Nothing where there is neither a physical backup nor an archive."""
+    if found.recovery.reaches:
+        head = ("BACKUP", "TIMELINE", "FROM", "TO", "FROM LSN", "TO LSN", "STATE")
+        rows = [
+            (
+                r.backup,
+                str(r.timeline),
+                _time(r.first_time),
+                _time(r.last_time),
+                format_lsn(r.first),
+                format_lsn(r.last),
+                f"gap: {r.gap}" if r.gap else "good" if r.backup in found.good else "not good",
+            )
+            for r in found.recovery.reaches
+        ]
+        show(terminal.table(head, rows))
+        note(
+            "FROM is when the backup ended, TO when the store received the last segment, by its clock: what was "
+            "committed in it is older, by the archive's delay."
+        )
+    elif found.segments:
+        note(f"There is no physical backup: the archive's {found.segments} segments cannot be restored by themselves.")
+    for first, last in windows(found):
+        show(f"Every moment from {_time(first)} to {_time(last)} can be restored.")
+    for gap in found.recovery.gaps:
+        note(f"gap: {gap}")
+    if found.recovery.reaches:
+        for timeline in found.recovery.unreachable:
+            note(f"no backup leads to the WAL of timeline {timeline}")
+    for key in found.strange[:10]:
+        note(f"not understood, and never deleted: {key}")
+
+
+def windows(found: Restorable) -> list[tuple[datetime, datetime]]:
+    """From when to when every moment can be restored, by whichever good backup."""
+    spans: list[tuple[datetime, datetime]] = []
+    for first, last in sorted((r.first_time, r.last_time) for r in found.recovery.reaches if r.backup in found.good):
+        if spans and first <= spans[-1][1]:
+            spans[-1] = (spans[-1][0], max(spans[-1][1], last))
+        else:
+            spans.append((first, last))
+    return spans
+
+
+def lost_with(name: WalName, found: Restorable) -> str:
+    """What cannot be restored because this archived file is damaged."""
+    if name.kind == "history":
+        return f"timeline {name.timeline} cannot be followed, unless a backup was made on it"
+    if name.kind != "segment":
+        return "no restore reads it"
+    cut = [r for r in found.recovery.reaches if r.gap_start == name.text]
+    if not cut:
+        return "no backup that is here leads to it, or WAL before it is missing or damaged already"
+    until = max(r.last_time for r in cut)
+    backups = list(dict.fromkeys(r.backup for r in cut))
+    more = f" and {len(backups) - 3} more" if len(backups) > 3 else ""
+    lsn = format_lsn(max(r.last for r in cut))
+    return f"points after {_time(until)} ({lsn}) of backup {', '.join(backups[:3])}{more} can't be reached"
+
+
+def recovery_json(found: Restorable) -> dict[str, Any]:
+    return {
+        "reaches": [
+            {
+                "backup": r.backup,
+                "good": r.backup in found.good,
+                "timeline": r.timeline,
+                "firstLsn": format_lsn(r.first),
+                "lastLsn": format_lsn(r.last),
+                "firstTime": _time(r.first_time),
+                "lastTime": _time(r.last_time),
+                "gap": r.gap or None,
+            }
+            for r in found.recovery.reaches
+        ],
+        "windows": [{"from": _time(first), "to": _time(last)} for first, last in windows(found)],
+        "timesFrom": "the backup's manifest and the store's clock",
+        "gaps": list(found.recovery.gaps),
+        "unreachableTimelines": list(found.recovery.unreachable),
+        "notUnderstood": list(found.strange),
+    }
+
+
+def _time(moment: datetime) -> str:
+    return f"{moment:%Y-%m-%dT%H:%M:%SZ}"

@@ -1,0 +1,134 @@
+"""What reading all of a store has found, as people and programs read it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from matriarch.cli import terminal
+from matriarch.cli.standalone.context import describe
+from matriarch.cli.standalone.recovery_window import lost_with, recovery_json, tell_recovery
+from matriarch.cli.terminal import note, show
+from matriarch.common.progress import size
+from matriarch.engines.postgresql.verify import BackupVerification
+from matriarch.engines.postgresql.wal_archive.names import ENCRYPTED, PLAIN, WalName, parse
+from matriarch.engines.postgresql.wal_archive.restorable import Restorable
+from matriarch.engines.postgresql.wal_archive.verify import ArchiveVerification
+from matriarch.repository.catalog import BrokenManifest
+from matriarch.repository.ownership import OWNER
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoreVerification:
+    """What one cluster's folder holds. `small`: objects beside backups and WAL, by their keys, each with its fault."""
+
+    address: str
+    backups: tuple[BackupVerification, ...]
+    broken: tuple[BrokenManifest, ...]
+    small: Mapping[str, str]
+    wal: ArchiveVerification
+    reach: Restorable
+
+    @property
+    def well(self) -> bool:
+        if self.broken or self.small or self.wal.damaged or self.wal.unopened or self.reach.recovery.gaps:
+            return False
+        return all(one.whole and not one.manifest.body.suspect for one in self.backups)
+
+
+def tell(found: StoreVerification, *, named: bool) -> None:
+    """`named`: it is one of several, or was not asked for by its own name."""
+    if named:
+        show(f"{found.address}:")
+    if found.backups:
+        rows = [
+            (b.name, b.kind, b.finished, size(b.stored_size), _state(one))
+            for one in found.backups
+            for b in (one.manifest.body,)
+        ]
+        show(terminal.table(("BACKUP", "TYPE", "FINISHED", "STORED", "STATE"), rows))
+    if found.backups or found.broken:
+        whole = [one for one in found.backups if one.whole]
+        read = size(sum(one.manifest.body.stored_size for one in whole))
+        total = len(found.backups) + len(found.broken)
+        show(f"{len(whole)} of {total} backups are whole: every byte of them was read, {read}.")
+    if found.wal.files:
+        whole_files = found.wal.files - len(found.wal.damaged.keys() | found.wal.unopened.keys())
+        show(f"{whole_files} of {found.wal.files} WAL files are whole: every byte of them was read.")
+    _tell_unopened(found)
+    for key, why, means in _damaged(found):
+        note(f"damaged: {key}: {why} {means[0].upper()}{means[1:]}.")
+    tell_recovery(found.reach)
+
+
+def _state(one: BackupVerification) -> str:
+    if one.fault is not None:
+        return f"damaged, can't be restored: {one.fault}"
+    if one.unopened is not None:
+        return f"not read: {one.unopened}"
+    return "Suspect: pages were bad when it was made" if one.manifest.body.suspect else "whole"
+
+
+def _tell_unopened(found: StoreVerification) -> None:
+    for why, count in Counter(one.unopened for one in found.backups if one.unopened).items():
+        note(
+            f"not checked: the content of {count} backups is {why}. The first object of each has the digest that its "
+            "manifest names, and the others have their sizes."
+        )
+    for why, count in Counter(found.wal.unopened.values()).items():
+        note(f"not checked: the content of {count} WAL files is {why}.")
+    if found.wal.unproven:
+        note(
+            f"not checked in full: {found.wal.unproven} WAL files are in the clear and from before they had "
+            "a checksum. They could be decompressed and begin as they have to."
+        )
+
+
+def _damaged(found: StoreVerification) -> list[tuple[str, str, str]]:
+    """Key, why, and what it means; backups that were read are in their table."""
+    all_of_it = [(one.key, str(one.error), "what it stood for can't be restored") for one in found.broken]
+    all_of_it += [(key, _sentence(why), _means(key)) for key, why in sorted(found.small.items())]
+    for key, why in sorted(found.wal.damaged.items()):
+        name = _wal_name(key)
+        all_of_it.append((key, _sentence(why), lost_with(name, found.reach)))
+    return all_of_it
+
+
+def _wal_name(key: str) -> WalName:
+    name = parse(key.rpartition("/")[2].removesuffix(ENCRYPTED).removesuffix(PLAIN))
+    assert name is not None  # the listing has no others
+    return name
+
+
+def _means(key: str) -> str:
+    if key == OWNER:
+        return "all can be restored by hand, but nothing is written here, and no WAL read, before it is mended"
+    if key.startswith("keys/"):
+        return "the key that it was added for opens nothing by it; add it again with `matriarch keys rotate`"
+    return "it is of a deleted backup, and nothing is lost that can be restored"
+
+
+def _sentence(why: str) -> str:
+    return why if why.endswith(".") else f"{why[0].upper()}{why[1:]}."
+
+
+def found_json(found: StoreVerification) -> dict[str, Any]:
+    return {
+        "store": found.address,
+        "whole": found.well,
+        "backups": [
+            {**describe(one.manifest), "whole": one.whole, "fault": one.fault, "notRead": one.unopened}
+            for one in found.backups
+        ],
+        "damaged": [{"manifest": one.key, "error": str(one.error)} for one in found.broken],
+        "objects": [{"key": key, "error": why, "means": means} for key, why, means in _damaged(found)],
+        "wal": {
+            "files": found.wal.files,
+            "damaged": sorted(found.wal.damaged),
+            "notRead": len(found.wal.unopened),
+            "withoutChecksum": found.wal.unproven,
+        },
+        "recovery": recovery_json(found.reach),
+    }

@@ -1,0 +1,1 @@
+"""The Backup reconciler, and the health, keys and stores of a cluster's backups."""

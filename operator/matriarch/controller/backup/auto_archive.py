@@ -1,0 +1,214 @@
+"""An archive that nobody asked for: noted in the cluster's status where its backups are looked at, and read from there
+by whoever tells agents, Jobs and people of it. The rules are in `decide/backup/auto_archive.py`.
+
+One that has worked stands on the Lease as well, which outlives the resource: WAL that is written after a resource is
+made again over its volumes must not be dropped until the next backup."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from datetime import timedelta
+from typing import Any
+
+from matriarch.api.backup.stores import BackupStore
+from matriarch.api.cluster.defaults import ClusterDefaults, WalArchiveDefaults, wal_archive
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.controller.backup import store as backup_store
+from matriarch.controller.backup.status import parse_time, rfc3339
+from matriarch.controller.backup.store import StoreLocation
+from matriarch.controller.cluster.view import ERASING
+from matriarch.controller.env import Env
+from matriarch.decide.backup.auto_archive import AutoArchiveFacts, AutoArchiveState, step, wants_to_begin
+from matriarch.decide.backup.auto_archive import store as goes_to
+from matriarch.decide.jobs import lacking
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.kube.client import Object
+from matriarch.resources import names
+
+WITHIN = timedelta(seconds=60)
+"""A physical Backup waits so long for an archive that is to begin with it, which mostly takes some seconds."""
+PODS_WITHIN = timedelta(minutes=10)
+"""And so long for Pods that are yet to be replaced so that they can archive: those that run have no credentials."""
+
+
+def settled(
+    cluster: DatabaseCluster, defaults: ClusterDefaults, notes: Mapping[str, str] | None = None
+) -> ClusterDefaults:
+    """With the archive that is in force, as the status says, or the Lease while there is no status. `notes`: the
+    Lease's annotations."""
+    return _in_force(cluster, defaults, _noted(cluster) or _on_lease(notes or {}))
+
+
+def _in_force(cluster: DatabaseCluster, defaults: ClusterDefaults, begun: AutoArchiveState | None) -> ClusterDefaults:
+    wal, spec = defaults.wal_archive, cluster.spec.backup
+    if begun is None or not begun.works:
+        return defaults
+    buckets = _buckets(cluster)
+    store = buckets.get(goes_to(begun, tuple(buckets)) or "")
+    if store is None:
+        return defaults
+    if wal is None or wal.waits:
+        return replace(defaults, wal_archive=WalArchiveDefaults(store, None, window_days=0))
+    named = spec is not None and spec.wal_archive is not None and spec.wal_archive.store is not None
+    if named or not begun.proven:
+        return defaults
+    return replace(defaults, wal_archive=replace(wal, store=store))  # whatever was put in front of it
+
+
+def for_backups(cluster: DatabaseCluster, defaults: ClusterDefaults) -> ClusterDefaults:
+    """The same for who only wants to know whether there is an archive."""
+    found = settled(cluster, defaults)
+    return replace(found, wal_archive=None) if found.wal_archive is not None and found.wal_archive.waits else found
+
+
+async def note(
+    cluster: DatabaseCluster, defaults: ClusterDefaults, open_: tuple[Object, ...], env: Env
+) -> Object | None:
+    """`status.backup.archive` as it should be now. `open_`: the cluster's Backups that are not over."""
+    asked, begun = wal_archive(cluster.spec), _noted(cluster)
+    if begun is None and _buckets(cluster):
+        lease = await env.kube.get("Lease", cluster.metadata.namespace, cluster.metadata.name)
+        begun = _on_lease((lease or {}).get("metadata", {}).get("annotations") or {})
+    wal = _in_force(cluster, replace(defaults, wal_archive=asked), begun).wal_archive
+    look = _look(cluster, wal, open_, env)
+    if asked is not None and not asked.waits:
+        # The last that worked is remembered, for when the spec says nothing of it any more.
+        found = AutoArchiveState(store=wal.name, proven=True) if look.stored and wal is not None else begun
+        return _status(found) if found is not None and found.proven else None
+    can = wants_to_begin(begun, look) and not _outdated(cluster) and await _can_begin(cluster, defaults, env)
+    found = step(begun, look, can_begin=can)
+    if found is None:
+        return None
+    if found.works and wal is not None and not await _is_read_here(cluster, defaults, wal, env):
+        why = f"the key of store {wal.name} only writes, and an archive has to compare what is stored."
+        found = AutoArchiveState(store=wal.name, gave_up=look.now, why=why)
+    return _status(found)
+
+
+async def awaited(
+    backup: Object, cluster: DatabaseCluster, defaults: ClusterDefaults, open_: tuple[Object, ...], env: Env
+) -> Verdict | None:
+    """Why this physical Backup does not begin yet: WAL from its end on would be missing."""
+    asked, made = wal_archive(cluster.spec), parse_time(backup["metadata"]["creationTimestamp"])
+    if asked is None or not asked.waits or cluster.status.wal_archive is not None or not _into(backup, cluster, asked):
+        return None
+    begun, look = _noted(cluster), _look(cluster, None, open_, env)
+    if begun is not None and begun.works and not begun.proven:
+        late = look.now - (begun.since or look.now) > WITHIN
+    else:
+        late = not wants_to_begin(begun, look) or made is None or look.now - made > PODS_WITHIN
+    if late or not await _can_begin(cluster, defaults, env):
+        return None
+    message = "The WAL archive begins first, so that nothing is missing after this backup."
+    if _outdated(cluster):
+        message += " Pods are being replaced for it, which may take some minutes."
+    return Verdict(Readiness.WORKING, "ArchiveBegins", message)
+
+
+def trouble(cluster: DatabaseCluster) -> str:
+    """Why an archive that nobody asked for was given up; empty when none was."""
+    begun, asked = _noted(cluster), wal_archive(cluster.spec)
+    if begun is None or begun.works or asked is None or not asked.waits:
+        return ""
+    return begun.why or "More was written than stored."
+
+
+def _look(
+    cluster: DatabaseCluster, wal: WalArchiveDefaults | None, open_: tuple[Object, ...], env: Env
+) -> AutoArchiveFacts:
+    """`wal`: the archive that is in force."""
+    default, told = wal_archive(cluster.spec), cluster.status.wal_archive
+    made = [
+        parse_time(b["metadata"]["creationTimestamp"])
+        for b in open_
+        if default is not None and b["spec"].get("method") == "physical" and _into(b, cluster, default)
+    ]
+    true = {c.type for c in cluster.status.conditions if c.status == "True"}
+    stored = told is not None and told.last_stored_at is not None and wal is not None and told.store == wal.name
+    idle = "ArchivingWal" in true and told is not None and not told.pending
+    return AutoArchiveFacts(
+        now=env.now(),
+        buckets=tuple(_buckets(cluster)),
+        default=default.name if default is not None else None,
+        backup=max((time for time in made if time is not None), default=None),
+        stored=stored,
+        failing=not idle and cluster.status.primary is not None and not _outdated(cluster),
+        pressure="VolumePressure" in true,
+        problem=(told.message if told is not None else None) or "",
+    )
+
+
+def _outdated(cluster: DatabaseCluster) -> bool:
+    """Whether Pods of an earlier spec or version run, which may have no credentials for an archive."""
+    rollout = cluster.status.rollout
+    if rollout is None:
+        return False
+    return bool(rollout.outdated) or (rollout.current_generation or 0) < cluster.metadata.generation
+
+
+def _buckets(cluster: DatabaseCluster) -> dict[str, BackupStore]:
+    """Where an archive could go; nowhere when it was switched off."""
+    backup = cluster.spec.backup
+    if backup is None or (backup.wal_archive is not None and backup.wal_archive.enabled is False):
+        return {}
+    return {store.name: store for store in backup.stores if store.local is None}
+
+
+def _into(backup: Object, cluster: DatabaseCluster, wanted: WalArchiveDefaults) -> bool:
+    stores = cluster.spec.backup.stores if cluster.spec.backup is not None else []
+    return (backup["spec"].get("store") or (stores[0].name if stores else "")) == wanted.name
+
+
+async def _can_begin(cluster: DatabaseCluster, defaults: ClusterDefaults, env: Env) -> bool:
+    """Whether the archiver finds what it needs, as far as that can be seen from here."""
+    wal = wal_archive(cluster.spec)
+    if wal is None:
+        return False
+    needs = await backup_store.needs(env.kube, cluster.metadata.namespace, _place(cluster, defaults, wal))
+    return all(lacking(need) is None for need in needs) and await _is_read_here(cluster, defaults, wal, env)
+
+
+async def _is_read_here(cluster: DatabaseCluster, defaults: ClusterDefaults, wal: WalArchiveDefaults, env: Env) -> bool:
+    return await backup_store.is_read_here(env.kube, cluster.metadata.namespace, _place(cluster, defaults, wal))
+
+
+def _place(cluster: DatabaseCluster, defaults: ClusterDefaults, wal: WalArchiveDefaults) -> StoreLocation:
+    return StoreLocation(store=wal.store, folder="", key=defaults.backup_keys[wal.name], cluster=cluster.metadata.name)
+
+
+def _noted(cluster: DatabaseCluster) -> AutoArchiveState | None:
+    found = cluster.status.backup.archive if cluster.status.backup is not None else None
+    if found is None:
+        told, buckets = cluster.status.wal_archive, tuple(_buckets(cluster))
+        if told is None or told.last_stored_at is None or not buckets:
+            return None
+        return AutoArchiveState(
+            store=told.store or buckets[0], proven=True
+        )  # asked for until now, by an earlier version
+    return AutoArchiveState(
+        store=found.store,
+        proven=bool(found.proven),
+        since=parse_time(found.begun_at),
+        failing_since=parse_time(found.failing_since),
+        gave_up=parse_time(found.gave_up_at),
+        why=found.message or "",
+    )
+
+
+def _on_lease(notes: Mapping[str, str]) -> AutoArchiveState | None:
+    """What is left of a resource that was deleted, or came back without its status."""
+    store = notes.get(names.ARCHIVES_TO) if ERASING not in notes else None  # its data goes, and another begins
+    return AutoArchiveState(store=store, proven=True) if store else None
+
+
+def _status(begun: AutoArchiveState) -> dict[str, Any]:
+    found = {
+        "store": begun.store,
+        "proven": begun.proven or None,
+        "begunAt": rfc3339(begun.since) if begun.since else None,
+        "failingSince": rfc3339(begun.failing_since) if begun.failing_since else None,
+        "gaveUpAt": rfc3339(begun.gave_up) if begun.gave_up else None,
+        "message": begun.why[:1024] or None,
+    }
+    return {key: value for key, value in found.items() if value is not None}

@@ -1,0 +1,233 @@
+"""How a cluster's backups stand as a whole: `status.backup` and some conditions of the DatabaseCluster.
+
+Written under a field manager of its own, so that it never meets what the cluster's reconciler writes.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any
+
+from matriarch.api.backup.schedule import BackupSchedule
+from matriarch.controller.backup import auto_archive, encryption_key, objectives, store_keys, store_maintenance
+from matriarch.controller.backup.context import OF_CLUSTER, BackupContext, cluster_place, prepare
+from matriarch.controller.backup.job import SCHEDULE_LABEL
+from matriarch.controller.backup.status import is_suspect, parse_time, rfc3339
+from matriarch.controller.env import Env
+from matriarch.controller.jobs import run_once
+from matriarch.controller.metrics.backup import figures
+from matriarch.controller.metrics.registry import METRICS
+from matriarch.controller.queue import Key
+from matriarch.controller.schedule import cron
+from matriarch.decide.backup import encryption
+from matriarch.decide.backup.health import OVERDUE_AFTER, HealthFacts, backup_health, newest
+from matriarch.decide.conditions import Condition, conditions
+from matriarch.decide.jobs import Phase
+from matriarch.kube.client import Object
+from matriarch.kube.errors import NotFound
+
+MANAGER = "matriarch-backup"
+LOOK_EVERY = 60.0
+"""Seconds: what is overdue is not told by any event."""
+TYPES = (
+    "BackupHealthy",
+    "BackupsEncrypted",
+    "BackupKeySaved",
+    encryption.TYPE,
+    "Restoring",
+    "ObjectivesMet",
+    "StoreIntact",
+    "WalExpiry",
+    "WalContinuous",
+)
+
+
+def wake(env: Env, cluster: Object) -> None:
+    """Have a cluster's backups looked at: now if its conditions are of another spec, else within a minute."""
+    metadata = cluster["metadata"]
+    key = Key(OF_CLUSTER, metadata["namespace"], metadata["name"])
+    conditions = (cluster.get("status") or {}).get("conditions") or ()
+    ours = next((c for c in conditions if c.get("type") == TYPES[0]), None)
+    if ours is None or ours.get("observedGeneration") != metadata.get("generation"):
+        env.queue.add(key)
+    else:
+        env.queue.add_after(key, LOOK_EVERY)
+
+
+async def report(env: Env, around: BackupContext) -> None:
+    """Write it if it is not what the cluster says already. Makes the encryption key, too, when the spec needs one."""
+    cluster = around.cluster_object
+    if cluster is None or around.cluster is None or cluster["metadata"].get("deletionTimestamp"):
+        METRICS.clusters.pop((around.namespace, around.name), None)
+        return
+    if (place := cluster_place(around, None)) is not None:
+        await prepare(env, around, place)
+    keys = await store_keys.look(env, around)
+    healthy = _healthy(around)
+    aims = objectives.look(around)
+    tended = await store_maintenance.tend(env, around)
+    gone = await store_keys.missed(env, around, keys, tended.stores)
+    wanted = [
+        healthy,
+        *keys.conditions,
+        *([gone] if gone else []),
+        *_restoring(around),
+        *aims.conditions,
+        *tended.conditions,
+    ]
+    status: dict[str, Any] = {"backup": _summary(around, keys)}
+    if around.defaults is not None and (
+        begun := await auto_archive.note(around.cluster, around.defaults, around.open, env)
+    ):
+        status["backup"]["archive"] = begun
+    if aims.status is not None:
+        status["objectives"] = aims.status
+    if tended.stores:
+        status["backup"]["stores"] = store_keys.noted(tended.stores, keys)
+    there = cluster.get("status") or {}
+    METRICS.clusters[around.namespace, around.name] = {
+        **figures(
+            there,
+            status["backup"],
+            around.backups,
+            (healthy.status, healthy.reason),
+            around.now,
+            key_gone=gone is not None if encryption_key.needs(around.backups) or gone else None,
+        ),
+        **aims.figures,
+    }
+    ours = [c for c in there.get("conditions") or () if c.get("type") in TYPES]
+    generation = cluster["metadata"].get("generation", 0)
+    status["conditions"] = conditions(ours, wanted, generation, rfc3339(around.now))
+    same = status["backup"] == (there.get("backup") or {}) and aims.status == there.get("objectives")
+    if same and status["conditions"] == ours:
+        return
+    metadata = {"name": around.name, "namespace": around.namespace}
+    try:
+        await env.kube.apply_status(
+            {"kind": "DatabaseCluster", "metadata": metadata, "status": status}, manager=MANAGER
+        )
+    except NotFound:
+        return  # deleted meanwhile: nothing is left to be healthy
+    if status["backup"].get("archive") != (there.get("backup") or {}).get("archive"):
+        env.queue.add(Key("DatabaseCluster", around.namespace, around.name))  # a first backup waits for the instances
+
+
+def _healthy(around: BackupContext) -> Condition:
+    failed = _newest(around, Phase.FAILED)
+    complete = _newest(around, Phase.COMPLETE)
+    suspect = _newest(around, Phase.COMPLETE, suspect=True)
+    due, broken = _due(around)
+    failure = (failed or {}).get("status") or {}
+    status, reason, message = backup_health(
+        HealthFacts(
+            configured=cluster_place(around, None) is not None,
+            now=around.now,
+            last_success=_finished(complete),
+            last_failure=_finished(failed),
+            last_failure_name=failed["metadata"]["name"] if failed else "",
+            last_failure_message=(failure.get("error") or {}).get("message") or "see its conditions.",
+            last_suspect=_finished(suspect),
+            last_suspect_name=suspect["metadata"]["name"] if suspect else "",
+            due=due,
+            broken=broken,
+            succeeded={schedule["metadata"]["name"]: _succeeded(schedule, around) for schedule in around.schedules},
+            archives=_archives(around),
+            replaced=complete is None and _replaced(around),
+        )
+    )
+    return Condition("BackupHealthy", status, reason, message)
+
+
+def _archives(around: BackupContext) -> bool | None:
+    place = cluster_place(around, None)
+    if around.defaults is None or place is None or place.store.local is not None:
+        return None
+    settings = around.cluster.spec.backup if around.cluster is not None else None
+    if settings is not None and settings.wal_archive is not None and settings.wal_archive.enabled is False:
+        return None  # somebody knows, and wants it so
+    return around.defaults.wal_archive is not None
+
+
+def _replaced(around: BackupContext) -> bool:
+    """Whether this very cluster had other data, of which there are backups."""
+    made = parse_time(around.cluster.metadata.creation_timestamp) if around.cluster is not None else None
+    own = {b["metadata"]["name"] for b in around.own}
+    ended = (_finished(b) for b in around.backups if b["metadata"]["name"] not in own)
+    return made is not None and any(time is not None and time > made for time in ended)
+
+
+def _restoring(around: BackupContext) -> list[Condition]:
+    """The doors of a new cluster open before its data is there: whoever waits for it waits for this to go."""
+    if around.restoring is None:
+        return []
+    name = around.restoring["metadata"]["name"]
+    message = f"Restore {name} is at work on this cluster's data: do not use it before that is complete."
+    return [Condition("Restoring", "True", "RestoreInProgress", message)]
+
+
+def _summary(around: BackupContext, keys: store_keys.Keys) -> dict[str, Any]:
+    complete, failed = _newest(around, Phase.COMPLETE), _newest(around, Phase.FAILED)
+    status = (complete or {}).get("status") or {}
+    place = cluster_place(around, None)
+    success, failure = _finished(complete), _finished(failed)
+    found = {
+        "lastBackup": complete["metadata"]["name"] if complete else None,
+        "lastBackupName": status.get("backupName"),
+        "lastSuccessAt": rfc3339(success) if success else None,
+        "lastFailureAt": rfc3339(failure) if failure else None,
+        "store": (status.get("store") or {}).get("name"),
+        "keyId": keys.ids.get(place.store.name) if place is not None else None,
+    }
+    return {key: value for key, value in found.items() if value is not None}
+
+
+def _newest(around: BackupContext, phase: Phase, *, suspect: bool = False) -> Object | None:
+    """By its end; records that came back without their status say nothing of how backups go."""
+    ended = [
+        b
+        for b in around.own
+        if (b.get("status") or {}).get("phase") == phase
+        and _finished(b)
+        and is_suspect(b) == suspect
+        and run_once.again(b) is None
+    ]
+    return max(ended, key=lambda b: (str(_finished(b)), b["metadata"]["name"]), default=None)
+
+
+def _finished(backup: Object | None) -> datetime | None:
+    return parse_time(((backup or {}).get("status") or {}).get("finishedAt"))
+
+
+def _due(around: BackupContext) -> tuple[dict[str, datetime | None], dict[str, str]]:
+    """The newest time at which each schedule should have made a backup that would be complete by now, and why others
+    have no such time and never will."""
+    found: dict[str, datetime | None] = {}
+    broken: dict[str, str] = {}
+    for schedule in around.schedules:
+        spec = schedule["spec"]
+        if spec.get("suspend"):
+            continue
+        fires, refusal = cron.read(spec["cron"], spec.get("timeZone"), around.now - OVERDUE_AFTER)
+        if fires.next is None:
+            broken[schedule["metadata"]["name"]] = refusal or "The cron line never fires: no date matches it."
+            continue
+        last = fires.last
+        since = cron.counts_from(BackupSchedule.model_validate(schedule), around.now)
+        found[schedule["metadata"]["name"]] = last if last is not None and last > since else None
+    return found, broken
+
+
+def _succeeded(schedule: Object, around: BackupContext) -> datetime | None:
+    """When its newest good backup ended. One made by hand, by the same method and into the same store, does as well."""
+    name, method = schedule["metadata"]["name"], schedule["spec"].get("method") or "logical"
+    place = cluster_place(around, schedule["spec"].get("store"))
+    store = place.store.name if place is not None else None
+    times = [parse_time((schedule.get("status") or {}).get("lastSuccess"))]
+    for backup in around.backups:
+        made_by = (backup["metadata"].get("labels") or {}).get(SCHEDULE_LABEL)
+        into = ((backup.get("status") or {}).get("store") or {}).get("name")
+        by_hand = made_by is None and (backup["spec"].get("method") or "logical") == method and into == store
+        if (by_hand or made_by == name) and not is_suspect(backup):
+            times.append(_finished(backup) if (backup.get("status") or {}).get("phase") == Phase.COMPLETE else None)
+    return newest(times)

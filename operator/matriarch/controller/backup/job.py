@@ -1,0 +1,65 @@
+"""Build the Job of a Backup."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from matriarch.api.quantities import quantity
+from matriarch.controller.backup import store
+from matriarch.controller.backup.context import BackupContext
+from matriarch.controller.backup.store import StoreLocation
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.template import job_template
+from matriarch.decide.backup.chain import MAX_INCREMENTS
+from matriarch.jobs import spec as jobspec
+from matriarch.kube.client import Object
+from matriarch.resources import names
+from matriarch.resources.job import PGDATA, JobTemplate, logical_memory
+
+SCHEDULE_LABEL = "matriarch.dev/schedule"
+SCHEDULED_FOR = "matriarch.dev/scheduled-for"
+RESTORE = "matriarch.dev/restore"
+"""Annotation on the safety Backup of a Restore: its name."""
+
+
+def backup_job(
+    env: Env, backup: Object, around: BackupContext, place: StoreLocation, name: str, member: str | None = None
+) -> JobTemplate:
+    """The Job that makes the backup whose name the status holds. `member`: a physical one, of this instance's files."""
+    metadata, status = backup["metadata"], backup["status"]
+    primary = backup["spec"].get("target") == "primary"
+    # Before data is replaced: a standby may not have replayed all that was acknowledged.
+    all_of_it = primary and RESTORE in (metadata.get("annotations") or {})
+    write, read = f"{around.name}-rw", f"{around.name}-ro"
+    prefer: jobspec.Prefer = "primary-only" if all_of_it else "primary" if primary else "standby"
+    server = jobspec.ServerSpec(hosts=(write,) if primary else (read, write), prefer=prefer)
+    if member is not None:
+        host = names.member_host(around.name, around.namespace, member)
+        server = jobspec.ServerSpec(hosts=(host,), prefer="primary-only" if all_of_it else "any")
+    task = jobspec.BackupTask(
+        name=status["backupName"],
+        method=backup["spec"].get("method") or "logical",
+        pgdata=None if member is None else PGDATA,
+        form=backup["spec"].get("format") or "plain",
+        jobs=backup["spec"].get("jobs") or 2,
+        max_increments=increments(backup["spec"]) if member is not None else None,
+        compression=status.get("compression") != "none",
+        encryption=place.key is not None,
+        scheduled_for=(metadata.get("annotations") or {}).get(SCHEDULED_FOR),
+        resource=metadata["name"],
+        schedule=(metadata.get("labels") or {}).get(SCHEDULE_LABEL),
+        sweep=not store.deletes_apart(place),
+    )
+    max_rate = backup["spec"].get("maxRate")
+    wish = job_template(env, around, place, task, name=name, owner=backup, server=server, max_rate=max_rate)
+    if member is None and around.cluster is not None:
+        volume, compressed = int(quantity(around.cluster.spec.storage.size)), status.get("compression") != "none"
+        wish = replace(wish, memory=max(wish.memory, logical_memory(volume, compressed=compressed), key=quantity))
+    return replace(wish, member=member)
+
+
+def increments(spec: Object) -> int | None:
+    """The most that a chain may have; None where a full backup is asked for."""
+    if (wanted := spec.get("incremental")) is None:
+        return None
+    return int(wanted.get("maxIncrements") or MAX_INCREMENTS)

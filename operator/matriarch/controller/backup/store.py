@@ -1,0 +1,263 @@
+"""A store and its key as four things: what must exist, what a Job is told, what it mounts, what a status remembers."""
+
+from __future__ import annotations
+
+import base64
+import binascii
+from dataclasses import dataclass, replace
+
+from matriarch.api.backup.spec import Backup
+from matriarch.api.backup.stores import BackupStore, EncryptionKeyRef, LocalStore, S3Store
+from matriarch.api.cluster.defaults import S3_REGION
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.common.errors import MatriarchError
+from matriarch.decide.jobs import Need, lacking
+from matriarch.kube.client import Kube, Object
+from matriarch.repository import spec as storespec
+from matriarch.repository.crypto.keys import Kek, PublicKey
+from matriarch.resources import names
+from matriarch.resources.job import LOCAL_PATH
+from matriarch.resources.store_secrets import KEY, KEY_FILE, SecretFiles, files_of
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoreLocation:
+    """One cluster's folder in one store, and the key that its backups are encrypted with."""
+
+    store: BackupStore
+    folder: str
+    """Below the store's own prefix: `prod/orders-7412345678901234567`; empty only while it is not known."""
+    key: EncryptionKeyRef | None
+    """None: not encrypted."""
+    cluster: str
+    """Whose store it is; names the claim that is made for it."""
+    as_of: str | None = None
+    """Read what the bucket held then."""
+    earlier: tuple[EncryptionKeyRef, ...] = ()
+    """Other keys that open what lies there, as far as their Secrets are still there."""
+
+
+def folder(namespace: str, cluster: str, system_identifier: str) -> str:
+    """Where a cluster's backups lie below a store's prefix.
+
+    By the identity of its data: a cluster that is deleted and adopted again goes on in its folder, another one of the
+    same name gets its own, and a person who has nothing but the store can still read whose it is.
+    """
+    return f"{namespace}/{cluster}-{system_identifier}"
+
+
+def place_of(backup: Backup) -> StoreLocation | None:
+    """Where a complete Backup lies: the store as it was then."""
+    status = backup.status
+    if status.store is None:
+        return None
+    return StoreLocation(
+        store=status.store, folder=status.folder or "", key=status.key_secret, cluster=backup.spec.cluster
+    )
+
+
+def with_archive(place: StoreLocation, cluster: DatabaseCluster | None) -> StoreLocation:
+    """For who reads the archive that lies beside the backups: WAL from before and after a change of its key."""
+    if cluster is None or place.key is None or cluster.spec.backup is None:
+        return place
+    asked = cluster.spec.backup.wal_archive
+    if asked is not None and asked.enabled is not False and asked.store not in (None, place.store.name):
+        return place  # one that was switched off, or that keeps the store which it began in, may be here
+    return replace(place, earlier=tuple(key for key in cluster.status.archive_keys or () if key != place.key))
+
+
+def claim_name(place: StoreLocation) -> str:
+    """The PersistentVolumeClaim of a local store: the user's, or the one that is made for the cluster."""
+    local = place.store.local
+    if local is None:
+        raise ValueError(f"store {place.store.name} is not local")
+    return local.claim_name or f"{place.cluster}-store-{place.store.name}"
+
+
+def spec(place: StoreLocation) -> storespec.StoreSpec:
+    """What a Job is told."""
+    return _whole(place).below(place.folder)
+
+
+def _whole(place: StoreLocation) -> storespec.StoreSpec:
+    """The store with the folders of all its clusters."""
+    if place.store.s3 is not None:
+        s3 = place.store.s3
+        return storespec.StoreSpec(
+            s3=storespec.S3Store(
+                bucket=s3.bucket,
+                prefix=s3.prefix or "",
+                region=s3.region or S3_REGION,
+                endpoint=s3.endpoint,
+                path_style=s3.force_path_style,
+                lock=_lock(s3),
+                as_of=place.as_of,
+            )
+        )
+    if (gcs := place.store.gcs) is not None:
+        return storespec.StoreSpec(
+            gcs=storespec.GcsStore(
+                bucket=gcs.bucket,
+                prefix=gcs.prefix or "",
+                project=gcs.project_id,
+                endpoint=gcs.endpoint,
+            )
+        )
+    return storespec.StoreSpec(local=storespec.LocalStore(path=LOCAL_PATH))
+
+
+def _prefix(of_store: str | None, folder: str) -> str:
+    return "/".join(part for part in ((of_store or "").strip("/"), folder) if part)
+
+
+def address(place: StoreLocation) -> str:
+    """One line that is another one for another place: bucket or claim, and folder."""
+    for scheme, bucket in (("s3", place.store.s3), ("gs", place.store.gcs)):
+        if bucket is not None:
+            where = f"{scheme}://{_prefix(bucket.bucket, _prefix(bucket.prefix, place.folder))}"
+            return where + (f" at {bucket.endpoint.rstrip('/')}" if bucket.endpoint else "")
+    return f"{claim_name(place)}:/{place.folder}"
+
+
+def key_names(place: StoreLocation) -> tuple[str, ...]:
+    """The files in a Job's key folder."""
+    return (KEY_FILE,) if place.key is not None else ()
+
+
+def _lock(s3: S3Store) -> storespec.ObjectLock | None:
+    asked = s3.object_lock
+    if asked is None:
+        return None
+    return storespec.ObjectLock(mode="GOVERNANCE" if asked.mode == "Governance" else "COMPLIANCE", days=asked.days)
+
+
+def lock_advice(store: BackupStore, days: int, what: str) -> str:
+    """Said of an object lock that ends before `what` does; empty when there is nothing to say."""
+    lock = store.s3.object_lock if store.s3 is not None else None
+    if lock is None or lock.days >= days:
+        return ""
+    return (
+        f"The object lock of store {store.name} ends after {lock.days} days, and {what} after {days}: in between, what "
+        "is to be kept can be deleted. Raise objectLock.days."
+    )
+
+
+def store_files(place: StoreLocation, *, deleting: bool = False) -> tuple[SecretFiles, ...]:
+    """The store's credentials as a Job mounts them; `deleting`: as one that deletes does."""
+    return files_of(place.store, deleting=deleting)
+
+
+def deletes_apart(place: StoreLocation) -> bool:
+    """Another identity deletes than the one that writes."""
+    return place.store.s3 is not None and place.store.s3.delete_credentials is not None
+
+
+def claim(place: StoreLocation) -> str | None:
+    """The claim that a Job mounts."""
+    return claim_name(place) if place.store.local is not None else None
+
+
+async def needs(kube: Kube, namespace: str, place: StoreLocation, *, deleting: bool = False) -> tuple[Need, ...]:
+    """Everything that a Job would wait for in vain if it were not there, with what is there now. `deleting`: one that
+    deletes."""
+    found: list[Need] = []
+    name = place.store.name
+    for files in store_files(place, deleting=deleting):
+        there = await kube.get("Secret", namespace, files.secret)
+        what = "CA" if "ca.crt" in files.files.values() else "credentials"
+        need = _secret(files.secret, f"the {what} of store {name}", tuple(files.files), there)
+        if what == "credentials" and _is_a_clusters(there):
+            need = replace(need, problem=f"Secret {files.secret} is a cluster's own: name one with {need.holds} alone.")
+        found.append(need)
+    if place.store.local is not None:
+        wanted = claim_name(place)
+        there = await kube.get("PersistentVolumeClaim", namespace, wanted)
+        found.append(
+            Need(
+                kind="PersistentVolumeClaim",
+                name=wanted,
+                holds=f"the backups of store {name}",
+                found=None if there is None else frozenset(),
+            )
+        )
+    if place.key is not None:
+        secret = await kube.get("Secret", namespace, place.key.name)
+        entry = place.key.key or KEY
+        need = _secret(place.key.name, "the key that backups are encrypted with", (entry,), secret)
+        found.append(_with_key_problem(need, entry, secret))
+    return tuple(found)
+
+
+async def is_read_here(kube: Kube, namespace: str, place: StoreLocation) -> bool:
+    """Whether what is written there can be read here: not with a public key. One that is missing or no key is none."""
+    if place.key is None:
+        return True
+    secret = await kube.get("Secret", namespace, place.key.name)
+    try:
+        return not isinstance(Kek.parse(_value(secret, place.key.key or KEY), origin=place.key.name), PublicKey)
+    except (MatriarchError, KeyError, binascii.Error):
+        return True
+
+
+async def unmet(kube: Kube, namespace: str, place: StoreLocation, *, deleting: bool = True) -> str:
+    """What a Job waits for, as a sentence; empty when all is there. Its Pod says only that a container is being
+    created."""
+    found = (lacking(need) for need in await needs(kube, namespace, place, deleting=deleting))
+    return next((verdict.message for verdict in found if verdict is not None), "")
+
+
+def key_id(secret: Object | None, entry: str) -> str | None:
+    """The fingerprint of the encryption key in a Secret; None when there is none that can be read."""
+    try:
+        return Kek.parse(_value(secret, entry), origin="").id
+    except (MatriarchError, KeyError, binascii.Error):
+        return None
+
+
+def wanted_claim(place: StoreLocation, namespace: str, labels: dict[str, str]) -> Object | None:
+    """The claim of a local store that the operator makes. It has no owner: backups outlive the cluster."""
+    local: LocalStore | None = place.store.local
+    if local is None or local.size is None:
+        return None
+    volume: Object = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": local.size}}}
+    if local.storage_class_name is not None:
+        volume["storageClassName"] = local.storage_class_name
+    return {
+        "apiVersion": "v1",
+        "kind": "PersistentVolumeClaim",
+        "metadata": {
+            "name": claim_name(place),
+            "namespace": namespace,
+            "labels": labels,
+            "annotations": dict(names.KEPT),
+        },
+        "spec": volume,
+    }
+
+
+def _is_a_clusters(secret: Object | None) -> bool:
+    """It has a password, a private key or the key of backups, and credentials are sent to the store's address, whosever
+    that is."""
+    labels = (secret or {}).get("metadata", {}).get("labels") or {}
+    return bool(labels.get(names.CLUSTER_LABEL) or labels.get(names.BACKUP_OF_LABEL))
+
+
+def _secret(name: str, holds: str, keys: tuple[str, ...], there: Object | None) -> Need:
+    entries = None if there is None else frozenset(key for key, value in (there.get("data") or {}).items() if value)
+    return Need(kind="Secret", name=name, holds=holds, keys=keys, found=entries)
+
+
+def _with_key_problem(need: Need, entry: str, secret: Object | None) -> Need:
+    if need.found is None or entry not in need.found:
+        return need
+    try:
+        Kek.parse(_value(secret, entry), origin=f"Key {entry} of Secret {need.name}")
+    except (MatriarchError, binascii.Error) as error:
+        return Need(
+            kind=need.kind, name=need.name, holds=need.holds, keys=need.keys, found=need.found, problem=str(error)
+        )
+    return need
+
+
+def _value(secret: Object | None, entry: str) -> bytes:
+    return base64.b64decode((secret or {}).get("data", {})[entry])

@@ -1,0 +1,59 @@
+"""The keys of a cluster's stores as they are now: made where they are the operator's to make, named, and missed."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from matriarch.controller.backup import encryption_key
+from matriarch.controller.backup.context import BackupContext, cluster_place
+from matriarch.controller.env import Env
+from matriarch.decide.backup import encryption
+from matriarch.decide.backup.encryption import StoreKey, protection
+from matriarch.decide.conditions import Condition
+from matriarch.kube.client import Object
+
+
+@dataclass(frozen=True, slots=True)
+class Keys:
+    ids: Mapping[str, str]
+    """Store → id of the key that new backups there get; not of one that is in the clear, or whose key is not there."""
+    conditions: tuple[Condition, ...]
+
+
+async def look(env: Env, around: BackupContext) -> Keys:
+    """Makes the operator's key as soon as any store is to have it: a copy can be kept before there is a backup."""
+    stores = around.cluster.spec.backup.stores if around.cluster and around.cluster.spec.backup else ()
+    places = [place for store in stores if (place := cluster_place(around, store.name)) is not None]
+    secrets: dict[str, Object | None] = {}
+    for place in places:
+        if place.key is not None and place.key.name not in secrets:
+            await encryption_key.ensure(env.kube, around.namespace, around.name, place, around.backups)
+            secrets[place.key.name] = await env.kube.get("Secret", around.namespace, place.key.name)
+    ids, made = {}, encryption_key.made_for(around.name)
+    for place in places:
+        if place.key is not None and (found := encryption_key.fingerprint(secrets[place.key.name], place.key.key)):
+            ids[place.store.name] = found
+    of_stores = [StoreKey(place.store.name, place.key.name if place.key is not None else None) for place in places]
+    return Keys(ids, tuple(protection(of_stores, made=made, saved=encryption_key.saved(secrets.get(made)))))
+
+
+async def missed(env: Env, around: BackupContext, keys: Keys, stores: Iterable[Mapping[str, Any]]) -> Condition | None:
+    """Whether backups need a key that is gone. `stores`: as their Jobs saw them, for `status.backup.stores`."""
+    needed = encryption_key.needs(around.backups)
+    gone = encryption.keys_present(needed, await encryption_key.present(env.kube, around.namespace, needed))
+    others = Counter[str]()
+    for store in stores:
+        others.update({other["keyId"]: other["backups"] for other in store.get("otherKeys") or ()})
+    if gone is not None or not others:
+        return gone
+    there = await encryption_key.ids(env.kube, around.namespace, around.backups)
+    return encryption.keys_open(others, there | set(keys.ids.values()))
+
+
+def noted(stores: Iterable[Mapping[str, Any]], keys: Keys) -> list[dict[str, Any]]:
+    """`status.backup.stores`, each with the id of its present key."""
+    plain = ({k: v for k, v in entry.items() if k != "keyId"} for entry in stores)
+    return [entry | ({"keyId": keys.ids[entry["name"]]} if entry["name"] in keys.ids else {}) for entry in plain]

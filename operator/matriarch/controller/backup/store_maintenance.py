@@ -1,0 +1,242 @@
+"""Stores of a cluster are tended to by Jobs: looked at after each backup and once a day, and freed of WAL that goes.
+
+What a store had is remembered in the cluster's status (`store_status.py`), outside of the store: so that one that was
+emptied or set back is seen. The decisions are in decide.backup.store_maintenance, decide.backup.integrity and
+decide.backup.wal_retention.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from matriarch.api.backup.spec import Backup
+from matriarch.api.backup.stores import BackupStore
+from matriarch.api.cluster.status import StoreStatus
+from matriarch.controller.backup import store as backup_store
+from matriarch.controller.backup import store_status
+from matriarch.controller.backup.context import BackupContext, beside_archive, cluster_place
+from matriarch.controller.backup.status import parse_time, rfc3339
+from matriarch.controller.backup.store import StoreLocation
+from matriarch.controller.backup.store_status import ACCEPT
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, read_job
+from matriarch.controller.jobs.template import identity, job_template
+from matriarch.decide.backup.health import newest
+from matriarch.decide.backup.store_maintenance import LastRun, MaintenanceFacts, due
+from matriarch.decide.conditions import Condition
+from matriarch.decide.jobs import Phase
+from matriarch.jobs import spec as jobspec
+from matriarch.repository import spec as storespec
+from matriarch.resources.job import job_name
+
+AT_MOST = 500
+"""Backups that a Job is told to look for, the newest: its task is one variable of its environment."""
+
+
+@dataclass(frozen=True, slots=True)
+class MaintenanceState:
+    stores: tuple[dict[str, Any], ...] = ()
+    """`status.backup.stores`."""
+    conditions: tuple[Condition, ...] = ()
+
+
+async def tend(env: Env, around: BackupContext) -> MaintenanceState:
+    """Look at the Jobs of all stores, and make those that are due."""
+    cluster = around.cluster
+    if cluster is None or cluster.spec.backup is None or cluster.metadata.deletion_timestamp is not None:
+        return MaintenanceState()
+    known = {entry.name: entry for entry in (cluster.status.backup.stores if cluster.status.backup else None) or ()}
+    found = []
+    for store in cluster.spec.backup.stores:
+        place = cluster_place(around, store.name)
+        if place is None or not place.folder:
+            continue
+        remembered = known.get(store.name)
+        entry = remembered.model_dump(by_alias=True, exclude_none=True) if remembered is not None else {}
+        entry = await _one(env, around, store, place, entry)
+        if entry.get("run"):
+            found.append(entry)
+    return MaintenanceState(tuple(found), tuple(store_status.conditions(around, found)))
+
+
+async def _one(
+    env: Env, around: BackupContext, store: BackupStore, place: StoreLocation, entry: dict[str, Any]
+) -> dict[str, Any]:
+    where = backup_store.address(place)
+    if entry.get("place") != where and entry:  # another bucket: what is remembered is of the old one
+        entry = {"run": entry.get("run", 0), "finishedAt": rfc3339(around.now)}
+    entry |= {"name": store.name, "place": where}
+    if entry.get("startedAt") and not entry.get("finishedAt"):
+        looked = await read_job(
+            env, around.namespace, _name(around, store.name, entry["run"]), _uid(around), around.now
+        )
+        await clean_up(env, looked)
+        entry = store_status.heard(entry, looked, around.now)
+        if not entry.get("finishedAt") and (lacks := await backup_store.unmet(env.kube, around.namespace, place)):
+            entry["error"] = lacks[:1024]
+    here = [b for b in _complete(around) if _where(b) == where]
+    if due(_facts(around, store, entry, here)):
+        entry = await _start(env, around, store, place, entry, here)
+    return entry
+
+
+def _facts(around: BackupContext, store: BackupStore, entry: Mapping[str, Any], here: list[Backup]) -> MaintenanceFacts:
+    started, wal = parse_time(entry.get("startedAt")), entry.get("wal") or {}
+    last = None
+    if started is not None:
+        last = LastRun(
+            started=started,
+            finished=parse_time(entry.get("finishedAt")),
+            again=parse_time(wal.get("nextAt")),
+            failures=int(entry.get("failures") or 0),
+            gap=any(not gap.get("until") for gap in wal.get("gaps") or ()),
+        )
+    return MaintenanceFacts(
+        now=around.now,
+        filled=bool(here) or (_archives_to(around, store) and _newest_stored(around) is not None),
+        newest_backup=newest(parse_time(b.status.finished_at) for b in here),
+        busy=_busy(around),
+        asked=_accepts(around, entry),
+        last=last,
+    )
+
+
+def _busy(around: BackupContext) -> bool:
+    begun = any((b.get("status") or {}).get("backupName") for b in around.open)
+    passes = [(s.get("status") or {}).get("retention") or {} for s in around.schedules]
+    return begun or around.restoring is not None or any(p.get("after") and not p.get("finishedAt") for p in passes)
+
+
+def _archives_to(around: BackupContext, store: BackupStore) -> bool:
+    wanted = around.defaults.wal_archive if around.defaults is not None else None
+    return wanted is not None and wanted.name == store.name
+
+
+def _newest_stored(around: BackupContext) -> str | None:
+    archive = around.cluster.status.wal_archive if around.cluster is not None else None
+    return archive.last_segment if archive is not None else None
+
+
+def _accepts(around: BackupContext, entry: Mapping[str, Any]) -> bool:
+    """Somebody looked at this very loss."""
+    annotations = around.cluster.metadata.annotations if around.cluster is not None else {}
+    since = entry.get("lostSince")
+    return bool(since) and annotations.get(ACCEPT) == f"{entry['name']}@{since}" and entry.get("accepted") != since
+
+
+def _complete(around: BackupContext) -> list[Backup]:
+    parsed = (Backup.model_validate(b) for b in around.backups)
+    return [b for b in parsed if b.status.phase == Phase.COMPLETE and b.status.store is not None and b.status.folder]
+
+
+def _where(backup: Backup) -> str:
+    status = backup.status
+    assert status.store is not None
+    return backup_store.address(
+        StoreLocation(store=status.store, folder=status.folder or "", key=None, cluster=backup.spec.cluster)
+    )
+
+
+async def _start(
+    env: Env, around: BackupContext, store: BackupStore, place: StoreLocation, entry: dict[str, Any], here: list[Backup]
+) -> dict[str, Any]:
+    """The Job first, then the status that names it: after a crash in between it is made again under its name."""
+    if _accepts(around, entry):
+        forgotten = ("sequence", "newestBackup", "manifestSha256", "newestSegment")
+        accepted = {"accepted": entry["lostSince"], "acceptedSequence": entry.get("sequence") or 0}
+        entry = {k: v for k, v in entry.items() if k not in forgotten} | accepted
+    run = int(entry.get("run") or 0) + 1
+    wanted = around.defaults.wal_archive if around.defaults is not None else None
+    archives = _archives_to(around, store) and wanted is not None
+    task = jobspec.MaintenanceTask(
+        # The first look at a place: what the status names may lie in the one of before.
+        expected=expected(entry, here, _newest_stored(around) if archives and entry.get("lookedAt") else None),
+        wal=archives,
+        window_days=wanted.window_days if archives and wanted else 0,
+        delete=archives and wanted is not None and wanted.expires,
+        sweep=backup_store.deletes_apart(place),
+        elsewhere=_elsewhere(around, place) if archives else (),
+    )
+    entry = {k: v for k, v in entry.items() if k != "finishedAt"} | {"run": run, "startedAt": rfc3339(around.now)}
+    assert around.cluster_object is not None
+    keyed = backup_store.with_archive(place, around.cluster) if archives else place
+    try:
+        name = _name(around, store.name, run)
+        await create_job(env, job_template(env, around, keyed, task, name=name, owner=around.cluster_object))
+    except REFUSALS as e:
+        return store_status.failed(entry, f"The Job could not be made: {e}", around.now)
+    return entry
+
+
+def remembered(around: BackupContext, place: StoreLocation) -> storespec.ExpectedStore:
+    """What a store is to have, for another Job that deletes from it."""
+    entry, where = _entry(around, place), backup_store.address(place)
+    here = [b for b in _complete(around) if _where(b) == where]
+    return expected(entry.model_dump(by_alias=True, exclude_none=True) if entry is not None else {}, here, None)
+
+
+def _entry(around: BackupContext, place: StoreLocation) -> StoreStatus | None:
+    """What the status remembers of it."""
+    stores = around.cluster.status.backup.stores if around.cluster and around.cluster.status.backup else None
+    return next((e for e in stores or () if e.place == backup_store.address(place)), None)
+
+
+def window_of(around: BackupContext, place: StoreLocation) -> int | None:
+    """Days of the recovery window where this place has the cluster's archive, or had it: what leads to moments in the
+    window stays where it is when the archive moves."""
+    wanted = around.defaults.wal_archive if around.defaults is not None else None
+    entry = _entry(around, place)
+    had = entry is not None and entry.wal is not None
+    return wanted.window_days if wanted is not None and (had or beside_archive(around, place)) else None
+
+
+def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | None) -> storespec.ExpectedStore:
+    """What the store is to have: the newest that was seen of it, and every backup whose record says so."""
+    head = None
+    if entry.get("manifestSha256"):
+        head = storespec.KnownManifest(
+            id=entry.get("newestBackup") or "", sha256=entry["manifestSha256"], sequence=entry.get("sequence") or 0
+        )
+    accepted = parse_time(entry.get("accepted"))
+    records = [
+        storespec.KnownManifest(id=b.status.id, sha256=b.status.manifest_sha256)
+        for b in here
+        if b.status.id
+        and b.status.manifest_sha256
+        and (accepted is None or (done := parse_time(b.status.finished_at)) is None or done > accepted)
+    ]
+    # The archiver's word counts where it is newer than the last look: names sort by timeline, then by LSN.
+    segments = [s for s in (entry.get("newestSegment"), stored if accepted is None else None) if s and len(s) == 24]
+    return storespec.ExpectedStore(
+        head=head,
+        wal=max(segments, default=None),
+        backups=tuple(records[-AT_MOST:]),
+        accepted=entry.get("acceptedSequence") or 0,
+    )
+
+
+def _elsewhere(around: BackupContext, place: StoreLocation) -> tuple[str, ...]:
+    """Where physical backups in other stores begin: whoever restores one may go on with this archive's WAL.
+
+    Those from before an in-place restore go on with the archive of the system that they are of.
+    """
+    where, system = backup_store.address(place), identity(around).system_identifier
+    starts = (
+        b.status.physical.start_lsn
+        for b in _complete(around)
+        if b.status.physical and b.status.system_identifier in (None, system) and _where(b) != where
+    )
+    return tuple(sorted({start or "" for start in starts}))
+
+
+def _name(around: BackupContext, store: str, run: int) -> str:
+    """One for each run of each store."""
+    digest = hashlib.sha256(f"{_uid(around)}/{store}".encode()).hexdigest()
+    return job_name(around.name, "tend", digest, run)
+
+
+def _uid(around: BackupContext) -> str:
+    return around.cluster.metadata.uid if around.cluster is not None else ""

@@ -1,0 +1,164 @@
+"""What a cluster's status says of its stores: what the Jobs that tend to them found, and the conditions. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any
+
+from matriarch.common.progress import size
+from matriarch.controller.backup.context import BackupContext
+from matriarch.controller.backup.status import parse_time, rfc3339
+from matriarch.controller.jobs.status import JobStatus
+from matriarch.decide.backup.store_maintenance import Expiry, expiry_verdict
+from matriarch.decide.conditions import Condition
+from matriarch.decide.jobs import JobState
+from matriarch.decide.restore import wal_gaps
+from matriarch.decide.restore.wal_gaps import WalGap
+from matriarch.jobs import result
+
+ACCEPT = "matriarch.dev/accept-store"
+"""Annotation of the cluster: `<store>@<lostSince>` says that somebody looked at what this store lost."""
+
+
+def heard(entry: dict[str, Any], looked: JobStatus, now: datetime) -> dict[str, Any]:
+    """The entry after a look at the Job it names."""
+    found = looked.job
+    if found is None:
+        return failed(entry, "The Job vanished before its word was heard.", now)
+    report = looked.report
+    if found.state is JobState.ACTIVE:
+        return entry | {"error": found.waiting[:1024]} if found.waiting else entry
+    if report is None or not report.ok or report.tend is None:
+        said = report.message if report is not None else f"Job {found.name} ended without a word ({found.reason})."
+        return failed(entry, said, now)
+    return _succeeded(entry, report.tend, now)
+
+
+def failed(entry: dict[str, Any], why: str, now: datetime) -> dict[str, Any]:
+    return entry | {
+        "finishedAt": rfc3339(now),
+        "failures": int(entry.get("failures") or 0) + 1,
+        "error": why[:1024],
+    }
+
+
+def _succeeded(entry: dict[str, Any], found: result.MaintenanceResult, now: datetime) -> dict[str, Any]:
+    at = rfc3339(now)
+    new = {k: v for k, v in entry.items() if k not in ("failures", "error", "lost", "otherKeys")}
+    new |= {"finishedAt": at, "lookedAt": at, "backups": found.backups}
+    if found.other_keys:
+        new["otherKeys"] = [{"keyId": key, "backups": count} for key, count in found.other_keys.items()]
+    if found.lost:  # what was remembered stays what is looked for
+        since = entry.get("lostSince")
+        if since is None or since == entry.get("accepted"):  # more than what was accepted: to be accepted by itself
+            since = at
+        new |= {"lost": [text[:1024] for text in found.lost[:20]], "lostSince": since}
+        if found.head is not None:  # whoever accepts the loss accepts every gap up to here
+            new["sequence"] = max(entry.get("sequence") or 0, found.head.sequence)
+    else:
+        new.pop("lostSince", None)
+        if found.head is not None:
+            new |= {
+                "sequence": found.head.sequence,
+                "newestBackup": found.head.id,
+                "manifestSha256": found.head.sha256,
+            }
+        if found.wal is not None and found.wal.newest is not None:
+            new["newestSegment"] = found.wal.newest
+    if found.wal is not None:
+        new["wal"] = _wal(entry.get("wal") or {}, found.wal, at)
+    elif "wal" in new:  # nothing is there any more to look at
+        new["wal"] = {k: v for k, v in new["wal"].items() if k not in ("gaps", "gapsUnknown")}
+    return new
+
+
+def _wal(before: Mapping[str, Any], found: result.WalResult, at: str) -> dict[str, Any]:
+    status: dict[str, Any] = {
+        "step": found.step,
+        "goingFiles": found.going,
+        "goingBytes": found.going_bytes,
+        "keptFiles": found.kept,
+        "keptBytes": found.kept_bytes,
+        "keptFrom": found.before,
+        "keptFor": found.because[:256] or None,
+        "nextAt": rfc3339(datetime.fromisoformat(found.again)) if found.again else None,
+        "frozen": found.frozen[:1024] if found.frozen else None,
+        "frozenSince": (before.get("frozenSince") or at) if found.frozen else None,
+        "gaps": None if found.gaps is None else [_gap(gap) for gap in found.gaps],
+        "gapsUnknown": found.unsure,
+    }
+    deletion = {k: before[k] for k in ("deletedFiles", "deletedBytes", "deletedAt") if k in before}
+    if found.deleted:
+        deletion = {"deletedFiles": found.deleted, "deletedBytes": found.deleted_bytes, "deletedAt": at}
+    return {k: v for k, v in status.items() if v is not None} | deletion
+
+
+def _gap(found: result.GapResult) -> dict[str, Any]:
+    since, until = (rfc3339(datetime.fromisoformat(t)) if t else None for t in (found.since, found.until))
+    return {"since": since, "lacking": found.lacking[:256]} | ({"until": until} if until else {})
+
+
+def conditions(around: BackupContext, stores: list[dict[str, Any]]) -> list[Condition]:
+    found = []
+    if stores:
+        found.append(_intact(around.name, stores))
+    wanted = around.defaults.wal_archive if around.defaults is not None else None
+    if wanted is not None:
+        entry = next((e for e in stores if e["name"] == wanted.name), {})
+        wal = entry.get("wal") or {}
+        status, reason, message = expiry_verdict(
+            Expiry(
+                now=around.now,
+                automatic=wanted.expires,
+                ran=bool(wal),
+                frozen=wal.get("frozen"),
+                frozen_since=parse_time(wal.get("frozenSince")),
+                failures=int(entry.get("failures") or 0),
+                error=entry.get("error") or "",
+                outcome=_outcome(wal),
+            )
+        )
+        found.append(Condition("WalExpiry", status, reason, message[:4096]))
+        if (gaps := _holes(wal)) is not None:
+            found.append(wal_gaps.condition(gaps))
+    return found
+
+
+def _holes(wal: Mapping[str, Any]) -> list[WalGap] | str | None:
+    """None: nobody has looked yet."""
+    if wal.get("gaps") is None:
+        return wal.get("gapsUnknown")
+    return [
+        WalGap(since=since, until=parse_time(gap.get("until")), lacking=gap["lacking"])
+        for gap in wal["gaps"]
+        if (since := parse_time(gap["since"])) is not None
+    ]
+
+
+def _outcome(wal: Mapping[str, Any]) -> str:
+    kept = f"{wal.get('keptFiles', 0)} files stay, of which the oldest is needed by {wal.get('keptFor') or 'nothing'}."
+    if not wal.get("goingFiles"):
+        return kept
+    when = f" and go after {wal['nextAt']}" if wal.get("nextAt") else ""
+    return f"{wal['goingFiles']} files ({size(wal.get('goingBytes') or 0)}) are needed by nothing{when}; {kept}"
+
+
+def _intact(cluster: str, stores: list[dict[str, Any]]) -> Condition:
+    for entry in stores:
+        if entry.get("lost"):
+            more = f" And {len(entry['lost']) - 1} more." if len(entry["lost"]) > 1 else ""
+            message = (
+                f"Store {entry['name']} lacks what it had: {entry['lost'][0]}{more} It was emptied, set back or "
+                "tampered with; nothing is deleted from it now. docs/runbooks/MatriarchBackupStoreLost.md says what to "
+                f"do. When it was looked at: kubectl annotate dbc {cluster} --overwrite "
+                f"{ACCEPT}={entry['name']}@{entry['lostSince']}"
+            )
+            return Condition("StoreIntact", "False", "BackupsLost", message[:4096])
+    for entry in stores:
+        if entry.get("failures"):
+            message = f"Store {entry['name']} could not be looked at: {entry.get('error', '')}"
+            return Condition("StoreIntact", "Unknown", "NotChecked", message[:4096])
+    if not all(entry.get("lookedAt") for entry in stores):
+        return Condition("StoreIntact", "Unknown", "FirstLook", "Stores are being looked at for the first time.")
+    return Condition("StoreIntact", "True", "Intact", "Every store has all that was seen in it.")

@@ -1,0 +1,353 @@
+"""The actions of a plan, each as it is carried out: small, and repeatable.
+
+Every deletion names the uid that was looked at, every change of the Lease the version it was read at. Their order, and
+what holds up nothing else when it fails, is in `execute.py`.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.pki import new_password
+from matriarch.controller.agent_client import AgentTimeout
+from matriarch.controller.cluster import certificates as cluster_certificates
+from matriarch.controller.cluster import ownership, passwords, quota
+from matriarch.controller.cluster.claims import delete_claim
+from matriarch.controller.cluster.desired import credentials
+from matriarch.controller.cluster.drift import leads_nowhere
+from matriarch.controller.cluster.view import ERASING, ClusterView
+from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.queue import Key
+from matriarch.decide.cluster.actions import (
+    Action,
+    Announce,
+    Apply,
+    BeginSwitchover,
+    Certify,
+    CreateClaim,
+    CreateLease,
+    CreatePod,
+    DeleteClaim,
+    DeletePod,
+    FinishErasure,
+    ForgetErasure,
+    GrowClaim,
+    KeepPasswords,
+    Label,
+    MakePassword,
+    MoveBootstrap,
+    NotePolicy,
+    Own,
+    Remove,
+    RestartPostgres,
+    RestoreLease,
+    Resume,
+    SetLeaving,
+    TakeOver,
+)
+from matriarch.decide.cluster.facts import Ref, SavedState
+from matriarch.decide.cluster.volume_growth import size_text
+from matriarch.decide.ha import lease_changes, lease_codec
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.replica_cluster import following
+from matriarch.kube.client import Object
+from matriarch.kube.errors import ApiError, Conflict, Forbidden, Invalid
+from matriarch.resources import names
+from matriarch.resources.claim import claim, lease_notes
+from matriarch.resources.pod import pod
+
+log = logging.getLogger(__name__)
+
+
+async def step(action: Action, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
+    namespace = view.blueprint.namespace
+    if not isinstance(action, Announce | Apply):
+        log.info("%s/%s: %s", namespace, view.blueprint.name, action)
+    match action:
+        case Apply(ref):
+            await _apply(view.wanted[ref], ref, view, env)
+        case Label(Ref(kind, name)):
+            labels = {"metadata": {"labels": ownership.labels(view, action.ref)}}
+            view.existing[action.ref] = await env.kube.patch(kind, namespace, name, labels)
+        case Own(instance):
+            await _own(instance, view, env)
+        case Remove(Ref(kind, name)):
+            there = view.existing.get(action.ref)
+            uid = there["metadata"]["uid"] if there is not None else None
+            await env.kube.delete(kind, namespace, name, uid=uid)
+        case Certify(certificates):
+            await cluster_certificates.carry_out(certificates, view, env)
+        case MakePassword(secret, told):
+            password = passwords.kept(view, secret) or new_password()
+            await _apply(credentials(view, secret, password), Ref("Secret", secret), view, env)
+            if told is not None:
+                return await step(told, view, env, memory)
+        case KeepPasswords():
+            await passwords.keep(view, env)
+        case CreateLease(bootstrap, follow, restore):
+            begun = following.initial(bootstrap) if follow else lease_changes.initial(bootstrap, restore)
+            await _create_lease(begun, view, env)
+        case RestoreLease(state):
+            await _restore_lease(state, view, env)
+        case Resume(restore):
+            await _swap(lambda state: lease_changes.resumed(state, restore), view, env)
+        case NotePolicy():
+            assert view.lease_object is not None
+            await _note_policy(view.lease_object["metadata"]["uid"], view, env)
+        case MoveBootstrap(instance):
+            await _swap(lambda state: replace(state, bootstrap=instance), view, env)
+        case SetLeaving(instances):
+            await _swap(lambda state: lease_changes.leaving_set(state, instances), view, env)
+        case ForgetErasure():
+            await _mark_lease(view, env, None)
+        case FinishErasure():
+            await _finish_erasure(view, env)
+        case CreateClaim(instance, size):
+            # created, not applied: the apply that later keeps its annotations would drop the spec with it
+            made = await env.kube.create(claim(view.blueprint, instance, size_text(size)))
+            view.existing[Ref("PersistentVolumeClaim", instance)] = made
+        case GrowClaim(instance):
+            wanted = view.blueprint.cluster.spec.storage.size
+            merge = {"spec": {"resources": {"requests": {"storage": wanted}}}}
+            await env.kube.patch("PersistentVolumeClaim", namespace, instance, merge)
+        case CreatePod(instance):
+            with suppress(Conflict):  # made by an earlier round whose answer was lost; the next look tells
+                uid = view.existing[Ref("PersistentVolumeClaim", instance)]["metadata"]["uid"]
+                await env.kube.create(pod(view.blueprint, instance, uid))
+        case DeletePod(instance, uid, why, replaced, upgrade):
+            if replaced:
+                if not _could_begin(instance, view):
+                    return memory  # that it was refused is told already, and the next Pod could not begin
+                await _would_be_taken(instance, view, env)
+                if upgrade:
+                    await env.upgrades.recall(env.kube, env.settings.watch_namespace)
+                if not await _begins(view, env, upgrade=upgrade):
+                    if upgrade:  # others began since the look: the next one finds that it waits, and is Ready
+                        raise Unavailable(f"others are updated first: Pod {instance} stays until it is its turn")
+                    return memory
+                if upgrade:
+                    memory = replace(memory, updating_since=memory.updating_since or view.now)
+            with suppress(Conflict):  # it is another one by now
+                await env.kube.delete("Pod", namespace, instance, uid=uid)
+            await env.recorder.record(view.resource, "PodDeleted", f"Pod {instance}: {why}.", kind="Normal")
+        case DeleteClaim(instance, uid):
+            await _delete_claim(instance, uid, view, env)
+        case RestartPostgres(instance, in_place):
+            await _restart(instance, view, env, in_place=in_place)
+        case BeginSwitchover():
+            return await _switchover(action, view, env, memory)
+        case TakeOver():
+            return await _take_over(action, view, env, memory)
+        case Announce(reason, message, warning):
+            await env.recorder.record(view.resource, reason, message, kind="Warning" if warning else "Normal")
+    return memory
+
+
+def _could_begin(instance: str, view: ClusterView) -> bool:
+    """Whether what its next Pod needs is there. The volume may have been deleted under the one that runs.
+
+    A stranger's Secret in the place of the application's will do: the Pod that runs has that one, too.
+    """
+    app = Ref("Secret", names.app_secret(view.blueprint.name))
+    own = (Ref("PersistentVolumeClaim", instance), Ref("Secret", names.instance_tls(instance)))
+    return all(ref in view.existing for ref in own) and (app in view.existing or app in view.facts.taken)
+
+
+async def _begins(view: ClusterView, env: Env, *, upgrade: bool) -> bool:
+    """Looked at once more, for others look at the same time: no place may be left, or the image be tried by another."""
+    if len(view.blueprint.instances) == 1 and view.facts.serving:  # one that is down has nothing to lose
+        await env.trials.pass_on(view.blueprint.image, view.now, env.kube, env.settings)
+    key = Key("DatabaseCluster", view.blueprint.namespace, view.blueprint.name)
+    if upgrade and env.upgrades.crowded(key, view.now, env.settings.updates_at_once):
+        return False
+    if not env.trials.begin(key, view.blueprint.image, view.now):
+        return False
+    if upgrade:
+        env.upgrades.begin(key, view.now)
+    return True
+
+
+async def _would_be_taken(instance: str, view: ClusterView, env: Env) -> None:
+    """Ask before the Pod that is there goes: a priority class that does not exist, or a rule of the namespace, would
+    leave the cluster with one instance less. Raises Forbidden, Invalid or WebhookAway."""
+    uid = view.existing[Ref("PersistentVolumeClaim", instance)]["metadata"]["uid"]
+    try:
+        await env.kube.create(pod(view.blueprint, instance, uid), dry_run=True)
+    except Conflict:
+        return  # that it exists is found last
+    except Forbidden as e:
+        # the one that is there still counts
+        if not quota.fits_instead(str(e), view.existing[Ref("Pod", instance)]):
+            raise
+    except Invalid as e:
+        if "dry run" not in str(e):  # said of a webhook that can't be asked like this
+            raise
+
+
+async def _apply(obj: Object, ref: Ref, view: ClusterView, env: Env) -> None:
+    """What was not there is only made: somebody else's may have come since, and the next look says so."""
+    write = env.kube.apply if ref in view.existing else env.kube.apply_new
+    view.existing[ref] = await write(obj, manager=MANAGER)
+    if leads_nowhere(obj, view.existing[ref]):  # keys that somebody else owns too, who put the Secret back from a copy
+        stale = {k: None for k in view.existing[ref]["data"] if k.startswith("pooler") and k not in obj["data"]}
+        view.existing[ref] = await env.kube.patch(ref.kind, view.blueprint.namespace, ref.name, {"data": stale})
+    env.rewritten.applied(obj, view.existing[ref], view.now)
+
+
+async def _create_lease(begun: LeaseState, view: ClusterView, env: Env) -> None:
+    made = await env.kube.create(_lease(begun, view))
+    await _note_policy(made["metadata"]["uid"], view, env)
+
+
+async def _note_policy(uid: str, view: ClusterView, env: Env) -> None:
+    b = view.blueprint
+    note = {"metadata": {"uid": uid, "annotations": lease_notes(b, uid)}}
+    view.lease = lease_codec.from_manifest(await env.kube.patch("Lease", b.namespace, b.name, note))
+
+
+async def _restore_lease(state: LeaseState, view: ClusterView, env: Env) -> None:
+    """In place of the very object that was looked at, or of none: what was written meanwhile makes this a conflict."""
+    made = _lease(state, view)
+    if (old := view.lease_object) is None:
+        view.lease = lease_codec.from_manifest(await env.kube.create(made))
+        return
+    meta = old["metadata"]
+    made["metadata"] |= {k: meta[k] for k in ("uid", "resourceVersion", "finalizers", "ownerReferences") if meta.get(k)}
+    made["metadata"]["labels"] = {**(meta.get("labels") or {}), **made["metadata"]["labels"]}
+    made["metadata"]["annotations"] = {**(meta.get("annotations") or {}), **made["metadata"]["annotations"]}
+    view.lease = lease_codec.from_manifest(await env.kube.replace(made))
+
+
+def _lease(state: LeaseState, view: ClusterView) -> Object:
+    made = lease_codec.to_manifest(
+        state,
+        cluster=view.blueprint.name,
+        namespace=view.blueprint.namespace,
+        renew_time=f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%f}Z",
+        labels=names.labels(view.blueprint.name),
+        resource_version="",
+    )
+    made["metadata"]["annotations"] |= lease_notes(view.blueprint)
+    return made
+
+
+async def _swap(derive: Callable[[LeaseState], LeaseState], view: ClusterView, env: Env) -> None:
+    """Once: on a conflict the next round decides again, by what the Lease says then."""
+    read = view.lease
+    assert read is not None
+    state = lease_changes.revised(read.state, derive(read.state))
+    manifest = {**read.manifest, "metadata": {**read.manifest["metadata"]}}
+    annotations = manifest["metadata"].get("annotations") or {}
+    manifest["metadata"]["annotations"] = {**annotations, lease_codec.ANNOTATION: lease_codec.encode(state)}
+    view.lease = lease_codec.from_manifest(await env.kube.replace(manifest))
+
+
+async def _mark_lease(view: ClusterView, env: Env, value: str | None) -> None:
+    merge: Object = {"metadata": {"annotations": {ERASING: value}}}
+    await env.kube.patch("Lease", view.blueprint.namespace, view.blueprint.name, merge)
+
+
+async def _finish_erasure(view: ClusterView, env: Env) -> None:
+    """The data is gone, as was asked: what belonged to it follows. The backup key stays, for the backups do."""
+    namespace, cluster = view.blueprint.namespace, view.blueprint.name
+    await delete_kept_secrets(namespace, cluster, env)
+    await env.kube.delete("Lease", namespace, cluster)
+
+
+async def delete_kept_secrets(namespace: str, cluster: str, env: Env) -> None:
+    """Those that outlive the resource, but not its data. One that lost our label may be somebody else's by now."""
+    for secret in (names.app_secret(cluster), names.superuser_secret(cluster), names.authority(cluster)):
+        there = await env.kube.get("Secret", namespace, secret)
+        if there is not None and (there["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL) == cluster:
+            await env.kube.delete("Secret", namespace, secret, uid=there["metadata"]["uid"])
+
+
+async def _delete_claim(instance: str, uid: str, view: ClusterView, env: Env) -> None:
+    """Data: so the Lease is read once more, at the last moment."""
+    namespace, cluster = view.blueprint.namespace, view.blueprint.name
+    lease = await env.kube.get("Lease", namespace, cluster)
+    state = lease_codec.from_manifest(lease).state if lease is not None else None
+    kept = replace(view.facts, lease=state).short_of_copies
+    if state is None or state.names_instance(instance) or instance not in state.leaving or kept:
+        raise Unavailable(f"the Lease {cluster} changed: the volume of {instance} stays for now")
+    with suppress(Conflict):
+        await delete_claim(namespace, cluster, instance, uid, env)
+    message = f"Volume {instance} deleted: the instance was removed and the cluster does not need its copy."
+    await env.recorder.record(view.resource, "VolumeDeleted", message, kind="Normal")
+
+
+async def _own(instance: str, view: ClusterView, env: Env) -> None:
+    """Nothing but a drain needs it, and the next Pod has it from the start: so whatever refuses it holds up nothing."""
+    uid = view.existing[Ref("Pod", instance)]["metadata"]["uid"]
+    merge = {"metadata": {"uid": uid, "ownerReferences": view.blueprint.owners}}
+    try:
+        await env.kube.patch("Pod", view.blueprint.namespace, instance, merge)
+    except ApiError as e:
+        log.warning("%s/%s has no owner: %s", view.blueprint.namespace, instance, e)
+
+
+async def _restart(instance: str, view: ClusterView, env: Env, *, in_place: bool) -> None:
+    door, ip = view.door, _address(view, instance)
+    if door is None or not ip:
+        raise Unavailable(f"{instance} has no address")
+    try:
+        await env.agents.restart(door, instance, ip, in_place=in_place)
+    except Refused as e:
+        message = f"{instance} did not restart: {e}"
+        await env.recorder.record(view.resource, "RestartRefused", message, kind="Warning")
+        return
+    await env.recorder.record(view.resource, "Restarting", f"{instance} restarts PostgreSQL.", kind="Normal")
+
+
+async def _switchover(action: BeginSwitchover, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
+    door, ip = view.door, _address(view, action.holder)
+    problem: Exception
+    try:
+        if door is None or not ip:
+            raise Unavailable(f"{action.holder} has no address")
+        await env.agents.switchover(door, action.holder, ip, action.to)
+    except AgentTimeout:  # the switchover may have started; later reconciles see it in the Lease
+        return memory
+    except (Refused, Unavailable) as e:
+        problem = e
+    else:
+        message = f"Switching over from {action.holder} to {action.to} ({action.why})."
+        await env.recorder.record(view.resource, "SwitchingOver", message, kind="Normal")
+        return memory
+    text = f"Switchover to {action.to} ({action.why}) was not begun: {problem}"
+    await env.recorder.record(view.resource, "SwitchoverRefused", text, kind="Warning")
+    return _aborted(memory, problem, view)
+
+
+def _aborted(memory: SavedState, problem: Exception, view: ClusterView) -> SavedState:
+    assert memory.switchover is not None
+    failed = replace(memory.switchover, state="aborted", finished=view.now, message=str(problem))
+    return replace(memory, switchover=failed)
+
+
+async def _take_over(action: TakeOver, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
+    door, ip = view.door, _address(view, action.to)
+    try:
+        if door is None or not ip:
+            raise Unavailable(f"{action.to} has no address")
+        await env.agents.take_over(door, action.to, ip, action.epoch)
+    except AgentTimeout:  # the takeover may have happened; later reconciles see it in the Lease
+        return memory
+    except (Refused, Unavailable) as e:
+        text = f"Forced takeover by {action.to}: {e}"
+        await env.recorder.record(view.resource, "TakeoverRefused", text, kind="Warning")
+        return _aborted(memory, e, view)
+    lost = "its former volume" if action.to == view.facts.holder else view.facts.holder
+    text = f"{action.to} took over from {lost} by force. PossibleLoss says what may be lost."
+    await env.recorder.record(view.resource, "TakenOver", text, kind="Warning")
+    return memory
+
+
+def _address(view: ClusterView, instance: str) -> str:
+    found = view.facts.get(instance)
+    return found.pod.ip if found is not None and found.pod is not None else ""

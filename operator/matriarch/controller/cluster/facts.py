@@ -1,0 +1,279 @@
+"""Kubernetes objects and agents' answers, turned into the facts that decisions are made from. Pure."""
+
+from __future__ import annotations
+
+import re
+import signal
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
+from typing import Any, Literal
+
+from matriarch.api.quantities import quantity
+from matriarch.decide.cluster.facts import (
+    Agent,
+    Archive,
+    Claim,
+    Pod,
+    Pooler,
+    ReplicaFault,
+    SavedState,
+    Site,
+    Stream,
+    Switchover,
+)
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.lease_codec import decode
+from matriarch.postgres.lsn import parse_lsn
+from matriarch.resources import names
+from matriarch.resources.claim import VERSION
+from matriarch.resources.pod import CONTAINER
+
+Object = Mapping[str, Any]
+
+LONG_BACK_OFF = 40
+"""Seconds that the kubelet waits before it starts a container again. A new Pod is there sooner."""
+TOKEN_RENEWED = timedelta(hours=1)
+"""The kubelet brings a Pod another token when four fifths of that hour are over, whatever became of the old one."""
+
+_ROLES: dict[str, Literal["primary", "replica", "none"]] = {"primary": "primary", "replica": "replica"}
+_PROMOTIONS: dict[str, Literal["wait", "refuse"]] = {"wait": "wait", "refuse": "refuse"}
+_STATES: dict[str, Literal["running", "done", "aborted"]] = {"running": "running", "done": "done"}
+
+
+def pod(obj: Object, agent: Agent | None = None) -> Pod:
+    """Of one Pod. `agent`: what its agent says, where it was asked.
+
+    Its probe fails also while a replica that serves has yet to catch up, for the sake of drains (`agent/status.py`):
+    that replica is as ready as it was. Since when is not known then: the condition changed when its copy began.
+    """
+    metadata, status = obj["metadata"], obj.get("status") or {}
+    annotations = metadata.get("annotations") or {}
+    conditions = {c["type"]: c for c in status.get("conditions") or ()}
+    own = own_container(status)
+    state = own.get("state") or {}
+    serves = agent is not None and agent.ready and own.get("ready") is False
+    others_unready = any(c["name"] != CONTAINER and not c.get("ready") for c in status.get("containerStatuses") or ())
+    container: Object = next((c for c in obj["spec"].get("containers") or () if c["name"] == CONTAINER), {})
+    return Pod(
+        uid=metadata["uid"],
+        hash=annotations.get(names.POD_HASH, ""),
+        restart=annotations.get(names.RESTART),
+        terminating="deletionTimestamp" in metadata,
+        finished=status.get("phase") in {"Failed", "Succeeded"},
+        running="running" in state,
+        ready=is_ready(status) or serves,
+        # The time is of the whole Pod and of its probe: nothing of another container, or of what its agent alone says.
+        ready_changed=None
+        if serves or others_unready
+        else instant((conditions.get("Ready") or {}).get("lastTransitionTime")),
+        created=instant(metadata.get("creationTimestamp")),
+        node=obj["spec"].get("nodeName") or "",
+        ip=status.get("podIP") or "",
+        waiting=_waiting(state, conditions.get("PodScheduled") or {}),
+        killed=_waits_after_a_kill(own),
+        cpu_limit=str(((container.get("resources") or {}).get("limits") or {}).get("cpu") or ""),
+    )
+
+
+def locked_out(pod: Object, account: Object | None, answer: Object | None, now: datetime) -> bool:
+    """Whether its token may still be of a ServiceAccount that was deleted; `account` is the present one. `answer`: what
+    its agent says, who knows whether the API server answers him."""
+    if answer is not None and answer.get("api_away") is False:
+        return False
+    made = instant(account["metadata"].get("creationTimestamp")) if account is not None else None
+    began = instant(pod["metadata"].get("creationTimestamp"))
+    return made is not None and began is not None and began < made and now - made < TOKEN_RENEWED
+
+
+def own_container(status: Object) -> Object:
+    """What a Pod's status says of PostgreSQL's container. Others may have been injected, and are listed by name."""
+    return next((c for c in status.get("containerStatuses") or () if c["name"] == CONTAINER), {})
+
+
+def is_ready(status: Object) -> bool:
+    """Whether the Pod is ready, or would be without a container that was injected.
+
+    On a lost node the kubelet's last word of each container stays, so the Pod's own conditions come first.
+    """
+    conditions = {c["type"]: c.get("status") for c in status.get("conditions") or ()}
+    if conditions.get("ContainersReady") == "False":
+        return bool(own_container(status).get("ready"))
+    return conditions.get("Ready") == "True"
+
+
+def _waits_after_a_kill(container: Object) -> bool:
+    """Whether somebody ended it by SIGKILL and the kubelet waits before it starts it again. One that ended by itself,
+    or for want of memory, is not meant: it would do so again."""
+    waiting = (container.get("state") or {}).get("waiting") or {}
+    last = (container.get("lastState") or {}).get("terminated") or {}
+    if last.get("exitCode") != 128 + signal.SIGKILL or last.get("reason") == "OOMKilled":
+        return False
+    told = re.search(r"back-off (?:(\d+)m)?(?:(\d+)s)?", waiting.get("message") or "")
+    seconds = int(told[1] or 0) * 60 + int(told[2] or 0) if told is not None else 0
+    return waiting.get("reason") == "CrashLoopBackOff" and seconds >= LONG_BACK_OFF
+
+
+def _waiting(state: Object, scheduled: Object) -> str:
+    for key in ("waiting", "terminated"):
+        if found := state.get(key):
+            return ": ".join(t for t in (found.get("reason"), (found.get("message") or "")[:200]) if t)
+    return (scheduled.get("message") or "")[:300] if scheduled.get("status") == "False" else ""
+
+
+def claim(obj: Object) -> Claim:
+    """Of one PersistentVolumeClaim."""
+    metadata, status = obj["metadata"], obj.get("status") or {}
+    capacity = (status.get("capacity") or {}).get("storage")
+    return Claim(
+        uid=metadata["uid"],
+        requested=int(quantity(obj["spec"]["resources"]["requests"]["storage"])),
+        version=(metadata.get("annotations") or {}).get(VERSION, ""),
+        bound=status.get("phase") == "Bound",
+        terminating="deletionTimestamp" in metadata,
+        capacity=int(quantity(capacity)) if capacity else None,
+        resizing="; ".join(
+            f"{c['type']}{': ' if c.get('message') else ''}{(c.get('message') or '')[:300]}"
+            for c in status.get("conditions") or ()
+            if c.get("status") == "True"
+        ),
+    )
+
+
+def pooler(obj: Object) -> Pooler:
+    """Of one Deployment."""
+    status = obj.get("status") or {}
+    seen = status.get("observedGeneration") == obj["metadata"].get("generation")
+    return Pooler(
+        name=obj["metadata"]["name"],
+        wanted=int(obj["spec"].get("replicas") or 0),
+        ready=int(status.get("readyReplicas") or 0),
+        current=int(status.get("updatedReplicas") or 0) if seen else 0,
+    )
+
+
+def agent(answer: Object) -> Agent:
+    """Of an InstanceStatus (docs/architecture.md). What an older agent leaves out has its quiet value."""
+    told = answer.get("switchover") or {}
+    pending = answer.get("pending_restart") or {}
+    ill, disk = answer.get("illness") or {}, answer.get("disk") or {}
+    return Agent(
+        role=_ROLES.get(answer.get("role", ""), "none"),
+        state=str(answer.get("state") or "unknown"),
+        ready=bool(answer.get("ready")),
+        reason=str(answer.get("reason") or ""),
+        door_open=answer.get("door") == "open",
+        door_reason=str(answer.get("door_reason") or ""),
+        incarnation=str(answer.get("incarnation") or ""),
+        voter=bool(answer.get("voter")),
+        streaming=bool(answer.get("streaming")),
+        to_replay=int(answer.get("lag_bytes") or 0),
+        outdated=str(answer.get("outdated") or ""),
+        starved_since=instant(answer.get("starved_since")),
+        lsn=parse_lsn(answer.get("lsn") or "0/0"),
+        replayed_lsn=parse_lsn(answer.get("replayed_lsn") or "0/0"),
+        lag_seconds=float(answer.get("lag_seconds") or 0.0),
+        config_generation=int(answer.get("config_generation") or 0),
+        pending={str(k): (str(v.get("from", "")), str(v.get("to", ""))) for k, v in pending.items()},
+        streams=tuple(
+            Stream(str(s["instance"]), str(s.get("incarnation")), str(s.get("state")), s.get("lag_bytes"))
+            for s in answer.get("streams") or ()
+        ),
+        switchover=(str(told["to"]), str(told.get("state")), str(told.get("message") or ""))
+        if told.get("to")
+        else None,
+        site=_site(answer.get("site")),
+        warnings=tuple(map(str, answer.get("warnings") or ())),
+        illness=ReplicaFault(*(str(ill.get(k) or "") for k in ("ailment", "why", "remedy", "note"))) if ill else None,
+        volume=str(disk.get("state") or "ok"),
+        writes_stopped=bool(disk.get("writes_stopped")),
+        read_only=bool(disk.get("read_only")),
+        lease=_known_lease(answer.get("lease")),
+        kept_data=tuple(map(str, answer.get("kept_data") or ()))[:32],
+        promised=int(answer.get("promised") or 0),
+        fenced=int(answer.get("fenced") or 0),
+        refusal=str(answer.get("refusal") or "")[:512],
+        stuck=str(answer.get("stuck") or "")[:512],
+        free_bytes=disk.get("free_bytes") if disk.get("total_bytes") else None,
+        total_bytes=disk.get("total_bytes") or None,
+        archive=_archive(answer.get("archive")),
+        claim=str(answer.get("claim_uid") or ""),
+    )
+
+
+def _archive(told: Object | None) -> Archive | None:
+    if not told:
+        return None
+    return Archive(
+        pending=int(told.get("pending") or 0),
+        oldest_pending=float(told.get("oldest_pending") or 0.0),
+        last_segment=str(told.get("last_name") or ""),
+        last_lsn=str(told.get("last_lsn") or ""),
+        last_stored=told.get("last_at"),
+        error=str(told.get("error") or "")[:1024],
+        reason=str(told.get("reason") or ""),
+        store=str(told.get("store") or ""),
+    )
+
+
+def _site(told: Object | None) -> Site | None:
+    if not told:
+        return None
+    return Site(
+        streaming=bool(told.get("streaming")),
+        replays=bool(told.get("replays")),
+        last_commit=instant(told.get("last_commit")),
+        problem=str(told.get("problem") or ""),
+        promotion=_PROMOTIONS.get(str(told.get("promotion") or "")),
+        message=str(told.get("message") or ""),
+    )
+
+
+def _known_lease(text: Any) -> LeaseState | None:
+    try:
+        return decode(text) if isinstance(text, str) and text else None
+    except ValueError:
+        return None
+
+
+def memory(status: Object) -> SavedState:
+    """What the last status remembers."""
+    handled, last = status.get("handled") or {}, status.get("switchover") or {}
+    rollout = status.get("rollout") or {}
+    said = {c.get("type"): c for c in status.get("conditions") or ()}
+    ready, available = said.get("Ready") or {}, said.get("Available") or {}
+    started = instant(last.get("startedAt"))
+    switchover = None
+    if last.get("to") and started is not None:
+        switchover = Switchover(
+            to=last["to"],
+            state=_STATES.get(last.get("state", ""), "aborted"),
+            started=started,
+            why=last.get("why") or "",
+            message=last.get("message") or "",
+            finished=instant(last.get("finishedAt")),
+        )
+    return SavedState(
+        primary_handled=handled.get("primary"),
+        request_handled=handled.get("switchover"),
+        takeover_handled=handled.get("forcedTakeover"),
+        switchover=switchover,
+        system_identifier=status.get("systemIdentifier") or "",
+        holder=(status.get("leadership") or {}).get("holder"),
+        failed_over=instant(status.get("lastFailoverAt")),
+        not_ready_since=instant(ready.get("lastTransitionTime")) if ready.get("status") == "False" else None,
+        down_since=instant(available.get("lastTransitionTime")) if available.get("status") == "False" else None,
+        # Versions before did not say it: what they had seen is taken for carried out.
+        current_generation=rollout.get("currentGeneration", status.get("observedGeneration")),
+        updating_since=instant(rollout.get("beganAt")),
+        placed=frozenset(i["name"] for i in status.get("instanceStatuses") or () if i.get("node")),
+    )
+
+
+def instant(text: str | None) -> datetime | None:
+    """RFC 3339, as Kubernetes writes it."""
+    return datetime.fromisoformat(text) if text else None
+
+
+def timestamp(at: datetime | None) -> str | None:
+    """The reverse, to the second."""
+    return f"{at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}" if at is not None else None

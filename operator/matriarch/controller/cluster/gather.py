@@ -1,0 +1,260 @@
+"""Reads everything that a decision about one DatabaseCluster needs, once, and puts it side by side with what is wanted.
+
+All lists are consistent reads: a decision to delete or to initialise must not rest on something old. The agents are
+asked at the same time, each with the time limit that the spec gives.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from matriarch.api.cluster.defaults import fill
+from matriarch.api.model import refusals
+from matriarch.common.errors import MatriarchError, Unavailable
+from matriarch.controller.backup import auto_archive
+from matriarch.controller.cluster import facts as cluster_facts
+from matriarch.controller.cluster import ownership, passwords
+from matriarch.controller.cluster.certificates import certificates_of
+from matriarch.controller.cluster.desired import credential_secrets, password_of, surplus_of, wanted_of
+from matriarch.controller.cluster.drift import comparable, gives_more, is_there, leads_nowhere
+from matriarch.controller.cluster.spec import against_source, against_volumes, findings, larger_volumes, parse, wish_of
+from matriarch.controller.cluster.view import ERASING, ClusterView
+from matriarch.controller.env import Env
+from matriarch.controller.queue import Key
+from matriarch.controller.restore.holds import hold
+from matriarch.decide.cluster.certificates import plan_certificates
+from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, Ref
+from matriarch.decide.ha.lease_codec import from_manifest
+from matriarch.decide.ha.lease_recovery import is_behind
+from matriarch.kube.client import Object
+from matriarch.kube.errors import NotFound
+from matriarch.resources import names
+from matriarch.resources.blueprint import Blueprint
+from matriarch.resources.claim import lease_notes
+from matriarch.resources.config import ACCEPTED, KEY, generation_of
+from matriarch.resources.pod import pod_hash
+
+LISTED = (
+    "Pod",
+    "PersistentVolumeClaim",
+    "Service",
+    "Secret",
+    "ConfigMap",
+    "EndpointSlice",
+    "ServiceAccount",
+    "Role",
+    "RoleBinding",
+    "PodDisruptionBudget",
+    "Deployment",
+)
+
+
+async def resource_of(key: Key, env: Env) -> Object | None:
+    """The DatabaseCluster, or None when it is certain that there is none.
+
+    While the definition itself is missing or not served every single one seems to be gone: then nothing is known.
+    """
+    found = await env.kube.get("DatabaseCluster", key.namespace, key.name)
+    if found is not None:
+        return found
+    try:
+        others = await env.kube.list("DatabaseCluster", key.namespace)
+    except NotFound as e:
+        raise Unavailable("the API server does not serve DatabaseClusters now; is the definition installed?") from e
+    return next((o for o in others if o["metadata"]["name"] == key.name), None)
+
+
+async def owned(key: Key, env: Env) -> dict[Ref, Object]:
+    """Every labelled object of the cluster."""
+    labels = {names.CLUSTER_LABEL: key.name}
+    lists = await asyncio.gather(*(env.kube.list(kind, key.namespace, labels) for kind in LISTED))
+    return {Ref(o["kind"], o["metadata"]["name"]): o for objects in lists for o in objects}
+
+
+async def gather(resource: Object, env: Env, *, closed_by: tuple[str, str] = ("", "")) -> ClusterView:
+    """The view of one cluster. `closed_by`: uid and name of the Restore for which clients are refused.
+
+    Where the spec is refused, by the last one that was not: a lost Pod can't wait for people.
+
+    Raises as `_gather`.
+    """
+    view = await _gather(resource, env, closed_by)
+    refused = view.facts.refusals
+    if refused and (accepted := _accepted(view)) is not None:
+        before = await _gather({**resource, "spec": accepted}, env, closed_by, accepted=True)
+        if not before.facts.refusals:
+            before.facts = replace(before.facts, rejected=refused)
+            return before
+    return view
+
+
+def _accepted(view: ClusterView) -> Object | None:
+    """The last spec of this very resource that was carried out."""
+    found = view.existing.get(Ref("ConfigMap", names.config(view.blueprint.name))) or {}
+    data = found.get("data") or {}
+    try:
+        published, spec = json.loads(data.get(KEY) or "null"), json.loads(data.get(ACCEPTED) or "null")
+    except ValueError:
+        return None
+    same = isinstance(published, dict) and published.get("uid") == view.resource["metadata"]["uid"]
+    if not same or not isinstance(spec, dict):
+        return None
+    if spec.get("deletionPolicy") == "Delete" and view.blueprint.defaults.deletion_policy == "Retain":
+        spec["deletionPolicy"] = "Retain"  # whoever deletes the resource next must not lose the data
+    return spec
+
+
+async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, accepted: bool = False) -> ClusterView:
+    """The view by the spec in `resource`. `accepted`: it was carried out already, so no rule that came since may leave
+    its cluster without care.
+
+    Raises:
+        Refused: the resource cannot even be read as one.
+        Unavailable: the API server did not answer.
+    """
+    metadata = resource["metadata"]
+    key = Key("DatabaseCluster", metadata["namespace"], metadata["name"])
+    now = env.now()
+    existing, lease = await asyncio.gather(owned(key, env), env.kube.get("Lease", key.namespace, key.name))
+    cluster = parse(resource)
+    refused = [] if accepted else refusals(cluster)
+    if cluster.status.system_identifier is not None:  # born before the rule, and nobody can change it any more
+        refused = [r for r in refused if not r.startswith("spec.bootstrap.")]
+    defaults = auto_archive.settled(cluster, fill(key.name, cluster.spec), _notes(lease))
+    image = cluster.spec.image or env.settings.postgres_images.get(defaults.version, "")
+    if not image:
+        known = ", ".join(sorted(env.settings.postgres_images))
+        refused.append(f"spec.version: this operator has no image for {defaults.version}; it has {known}")
+    if not accepted:
+        refused += [f.message for f in findings(defaults, own_image=cluster.spec.image is not None)]
+    own = env.settings.postgres_images.get(defaults.version, image)
+    blueprint = Blueprint(cluster, defaults, image, env.settings.slice_family, own)
+    refused += against_source(blueprint)
+    facts = ClusterSnapshot(
+        wish=wish_of(blueprint), instances=(), memory=cluster_facts.memory(resource.get("status") or {})
+    )
+    view = ClusterView(resource, now, blueprint, facts, {}, existing)
+    problem = _take_in(lease, view)
+    taken = await ownership.look(view, env)
+    restore_problem = await hold(view, env)
+    view.closed_by, closed_for = closed_by
+    env.upgrades.seen(key, facts.memory.updating_since)
+    blueprint = view.blueprint
+    view.answers = await _ask(view, env)
+    instances = _instances(view, taken)
+    pods = (obj for ref, obj in view.existing.items() if ref.kind == "Pod")
+    env.trials.seen(pods, {i.name for i in instances if i.pod is not None and i.pod.ready})
+    if is_behind(view.lease.state if view.lease is not None else None, instances):
+        # Mostly it moved on while the agents were asked.
+        lease = await env.kube.get("Lease", key.namespace, key.name)
+        problem = _take_in(lease, view)
+    refused += against_volumes(blueprint, instances)
+    if larger := larger_volumes(blueprint, instances):
+        facts = replace(facts, wish=replace(facts.wish, advice=(*facts.wish.advice, larger)))
+    without = tuple(s for s in credential_secrets(blueprint) if not password_of(existing.get(Ref("Secret", s))))
+    wanted = wanted_of(view, instances, valid=not refused)
+    authority, leaves = certificates_of(view, now)
+    view.wanted = wanted
+    view.facts = replace(
+        facts,
+        instances=instances,
+        lease=view.lease.state if view.lease is not None else None,
+        lease_problem=problem,
+        erasing=ERASING in _notes(lease),
+        refusals=tuple(refused),
+        missing=tuple(
+            ref
+            for ref, obj in wanted.items()
+            if not (is_there(comparable(obj), existing.get(ref)) or env.rewritten.expected(obj, existing.get(ref), now))
+            or leads_nowhere(obj, existing.get(ref))
+            or gives_more(obj, existing.get(ref))
+        ),
+        surplus=tuple(surplus_of(view)),
+        taken=taken,
+        unlabelled=ownership.unlabelled(view),
+        unowned=ownership.unowned(view),
+        certificates=plan_certificates(authority, leaves, now),
+        poolers=tuple(cluster_facts.pooler(obj) for ref, obj in existing.items() if ref.kind == "Deployment"),
+        config_generation=generation_of(wanted[Ref("ConfigMap", names.config(key.name))]),
+        restore_problem=restore_problem,
+        restore_name=view.restore_name or view.facts.wish.restore_name,
+        closed_for=closed_for,
+        generation=metadata["generation"],
+        crowded=env.upgrades.crowded(key, view.now, env.settings.updates_at_once),
+        tried_by=env.trials.tried_by(key, view.blueprint.image, view.now),
+        policy_noted=lease is None
+        or _notes(lease).items() >= lease_notes(view.blueprint, lease["metadata"]["uid"]).items(),
+        passwords=without,
+        kept_passwords=tuple(s for s in without if passwords.kept(view, s)),
+        passwords_changed=bool(passwords.due(view, taken)),
+    )
+    return view
+
+
+def _notes(lease: Object | None) -> Mapping[str, str]:
+    return (lease["metadata"].get("annotations") or {}) if lease is not None else {}
+
+
+def _take_in(lease: Object | None, view: ClusterView) -> str:
+    """The Lease into the view; why its state can't be read, empty when it can."""
+    view.lease, view.lease_object = None, lease
+    if lease is None:
+        return ""
+    try:
+        view.lease = from_manifest(lease)
+    except ValueError as e:
+        return str(e)
+    return ""
+
+
+async def _ask(view: ClusterView, env: Env) -> dict[str, Mapping[str, Any]]:
+    """The answers of the agents that can be expected to answer."""
+    door = view.door
+    if door is None:
+        return {}
+    limit = view.blueprint.defaults.health_timeout_milliseconds / 1000
+    targets = {
+        name: pod.ip
+        for (kind, name), obj in view.existing.items()
+        if kind == "Pod" and (pod := cluster_facts.pod(obj)).ip and pod.running
+    }
+
+    async def one(instance: str, ip: str) -> Mapping[str, Any] | None:
+        try:
+            return await env.agents.status(door, instance, ip, limit=limit)
+        except MatriarchError:
+            return None  # not answering is a fact, too
+
+    with env.places.waiting():
+        answers = await asyncio.gather(*(one(i, ip) for i, ip in targets.items()))
+    return {i: a for i, a in zip(targets, answers, strict=True) if a is not None}
+
+
+def _instances(view: ClusterView, taken: tuple[Ref, ...]) -> tuple[Instance, ...]:
+    """The wanted instances and those that are there."""
+    b = view.blueprint
+    account = view.existing.get(Ref("ServiceAccount", b.name))
+    found = []
+    for name in sorted({*b.instances, *view.there}, key=names.ordinal):
+        pod, claim = view.existing.get(Ref("Pod", name)), view.existing.get(Ref("PersistentVolumeClaim", name))
+        answer = view.answers.get(name)
+        agent = cluster_facts.agent(answer) if answer is not None else None
+        found.append(
+            Instance(
+                name=name,
+                wanted_hash=pod_hash(b, name),
+                pod=replace(
+                    cluster_facts.pod(pod, agent), locked_out=cluster_facts.locked_out(pod, account, answer, view.now)
+                )
+                if pod is not None
+                else None,
+                claim=cluster_facts.claim(claim) if claim is not None else None,
+                agent=agent,
+                taken=any(ref in taken for ref in ownership.needs(b.name, name)),
+            )
+        )
+    return tuple(found)

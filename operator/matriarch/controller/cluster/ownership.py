@@ -1,0 +1,116 @@
+"""Whose an object is that has a name which a cluster wants.
+
+Lists by label find what is a cluster's own. What they miss is asked for by name: it is not there, or somebody took our
+label away, or it is a stranger's, which is never written to and never deleted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from matriarch.controller.cluster.certificates import leaf_secrets
+from matriarch.controller.cluster.desired import credential_secrets
+from matriarch.controller.cluster.view import ClusterView
+from matriarch.controller.env import MANAGER, Env
+from matriarch.decide.cluster.facts import Ref
+from matriarch.decide.ha.lease_codec import ANNOTATION
+from matriarch.kube.client import Object
+from matriarch.resources import names
+from matriarch.resources.claim import disruption_budget
+from matriarch.resources.pooler import pooler
+from matriarch.resources.rbac import access
+from matriarch.resources.services import services, slices
+
+_WITHOUT_OWNER = frozenset({"Pod", "PersistentVolumeClaim", "Secret"})
+
+
+def belongs(obj: Object, cluster: str, uid: str) -> bool:
+    """By its label or its owner. What outlives the resource has no owner: there it counts that we wrote it."""
+    metadata = obj["metadata"]
+    if any(o.get("uid") == uid for o in metadata.get("ownerReferences") or ()):
+        return True
+    if (label := (metadata.get("labels") or {}).get(names.CLUSTER_LABEL)) is not None:
+        return bool(label == cluster)
+    return obj["kind"] in _WITHOUT_OWNER and any(
+        f.get("manager") == MANAGER for f in metadata.get("managedFields") or ()
+    )
+
+
+def names_of(view: ClusterView) -> list[Ref]:
+    """Every object that the cluster has or is to have, but its Lease."""
+    b = view.blueprint
+    instances = tuple(sorted({*b.instances, *view.there}))
+    drawn = [*access(b, ()), *services(b), *slices(b, instances), *pooler(b)]
+    if (budget := disruption_budget(b)) is not None:
+        drawn.append(budget)
+    return [
+        *(Ref(o["kind"], o["metadata"]["name"]) for o in drawn),
+        Ref("ConfigMap", names.config(b.name)),
+        *(Ref("Secret", s) for s in (names.authority(b.name), *credential_secrets(b), *leaf_secrets(view))),
+        *(Ref(kind, i) for kind in ("PersistentVolumeClaim", "Pod") for i in b.instances),
+    ]
+
+
+async def look(view: ClusterView, env: Env) -> tuple[Ref, ...]:
+    """Takes into the view what is ours without its label, and returns the names that strangers' objects have."""
+    b = view.blueprint
+    unseen = [ref for ref in names_of(view) if ref not in view.existing]
+    found = await asyncio.gather(*(env.kube.get(kind, b.namespace, name) for kind, name in unseen))
+    taken = []
+    for ref, obj in zip(unseen, found, strict=True):
+        if obj is not None and belongs(obj, b.name, b.cluster.metadata.uid):
+            view.existing[ref] = obj
+        elif obj is not None:
+            taken.append(ref)
+    if view.lease_object is not None and _is_strange(view.lease_object, b.name):
+        taken.append(Ref("Lease", b.name))
+    return tuple(taken)
+
+
+def _is_strange(lease: Object, cluster: str) -> bool:
+    metadata = lease["metadata"]
+    return (metadata.get("labels") or {}).get(names.CLUSTER_LABEL) != cluster and ANNOTATION not in (
+        metadata.get("annotations") or {}
+    )
+
+
+def needs(cluster: str, instance: str) -> tuple[Ref, ...]:
+    """What must be the cluster's own before a Pod of this instance is made."""
+    return (
+        Ref("ServiceAccount", cluster),
+        Ref("Secret", names.instance_tls(instance)),
+        Ref("PersistentVolumeClaim", instance),
+        Ref("Pod", instance),
+    )
+
+
+def unlabelled(view: ClusterView) -> tuple[Ref, ...]:
+    """What is ours and lacks the label by which everybody finds it; what is applied gets it back by that."""
+    return tuple(
+        ref
+        for ref, obj in view.existing.items()
+        if ref not in view.wanted
+        and (obj["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL) != view.blueprint.name
+    )
+
+
+def unowned(view: ClusterView) -> tuple[str, ...]:
+    """Instances whose Pods do not have this resource for their controller, nor anything but one of its kind."""
+    b = view.blueprint
+    return tuple(
+        ref.name
+        for ref, obj in view.existing.items()
+        if ref.kind == "Pod" and names.is_instance(b.name, ref.name) and _lacks_owner(obj, b.cluster.metadata.uid)
+    )
+
+
+def _lacks_owner(pod: Object, uid: str) -> bool:
+    owners = pod["metadata"].get("ownerReferences") or ()
+    return all(o["kind"] == "DatabaseCluster" and o["uid"] != uid for o in owners)
+
+
+def labels(view: ClusterView, ref: Ref) -> dict[str, str]:
+    """Those that an object of the cluster has."""
+    cluster = view.blueprint.name
+    instance = next((i for i in names.instances(cluster, 9) if ref.name in (i, names.instance_tls(i))), None)
+    return names.labels(cluster, instance)

@@ -1,0 +1,87 @@
+"""Reconciles a DatabaseCluster: gather → decide → execute → report."""
+
+from __future__ import annotations
+
+import logging
+
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.controller.backup import archive_key, encryption_key, health
+from matriarch.controller.backup.context import OF_CLUSTER
+from matriarch.controller.cluster.cleanup import sweep
+from matriarch.controller.cluster.execute import NotGrown, execute
+from matriarch.controller.cluster.gather import gather, resource_of
+from matriarch.controller.cluster.spec import Unreadable
+from matriarch.controller.cluster.status import refuse, report
+from matriarch.controller.cluster.view import ClusterView
+from matriarch.controller.env import Env
+from matriarch.controller.queue import Key
+from matriarch.controller.reconcile import reconciles
+from matriarch.controller.restore import client_access
+from matriarch.decide.cluster.actions import Plan
+from matriarch.decide.cluster.facts import Ref
+from matriarch.decide.cluster.plan import decide
+from matriarch.decide.cluster.volume_growth import not_grown
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.kube.errors import ApiError, Conflict, Forbidden, Invalid, WebhookUnavailable
+from matriarch.resources.names import labels
+
+log = logging.getLogger(__name__)
+
+
+REFUSED_AGAIN = 30.0  # seconds; whatever else changes is looked at when it does
+MEANWHILE = 5.0
+
+
+@reconciles("DatabaseCluster")
+async def reconcile_cluster(key: Key, env: Env) -> float | None:
+    """Look at one cluster and do what it needs next."""
+    resource = await resource_of(key, env)
+    if resource is None or "deletionTimestamp" in resource["metadata"]:
+        env.enqueue(OF_CLUSTER, key.namespace, key.name)  # the figures of its backups go with it
+        env.upgrades.seen(key, None)
+        return await sweep(key, env)
+    closed_by = await client_access.settle(key.namespace, key.name, env)
+    try:
+        view = await gather(resource, env, closed_by=closed_by)
+    except Unreadable as e:
+        await refuse(resource, Verdict(Readiness.STALLED, "InvalidSpec", str(e)), env)
+        return None
+    health.wake(env, resource)
+    plan = decide(view.facts, view.now)
+    try:
+        if (without := await archive_key.ensure(view, env)) is not None:
+            plan = archive_key.held_back(plan, view)
+        unkept = await encryption_key.keep(env.kube, view.authority, labels(key.name)) if view.authority else None
+        memory, refused = await execute(plan, view, env)
+        refused = refused or without or unkept
+    except Conflict:
+        raise  # somebody was faster; nothing to tell anybody about
+    except (ApiError, Corrupt, Refused) as e:
+        await report(view, plan, view.facts.memory, env, failed=_failure(e))
+        raise
+    failed = None
+    if refused is not None:
+        failed = _not_grown(refused, plan, view) if isinstance(refused, NotGrown) else _failure(refused)
+    if await report(view, plan, memory, env, failed=failed):
+        env.enqueue(OF_CLUSTER, key.namespace, key.name)  # how its backups stand is told beside it
+    if isinstance(refused, NotGrown) and plan.verdict.standing is Readiness.WORKING:
+        return MEANWHILE  # a volume may never grow, and something else is under way
+    if isinstance(refused, WebhookUnavailable):
+        return MEANWHILE  # mostly it only restarts
+    return plan.requeue if refused is None else REFUSED_AGAIN
+
+
+def _not_grown(error: NotGrown, plan: Plan, view: ClusterView) -> Verdict:
+    claim = view.existing.get(Ref("PersistentVolumeClaim", error.instance)) or {"spec": {}}
+    return not_grown(view.facts, plan.verdict, error.instance, claim["spec"].get("storageClassName") or "", error.said)
+
+
+def _failure(error: MatriarchError) -> Verdict:
+    """A step that the API server or a check refused: it is tried again, and people can read why."""
+    if isinstance(error, Forbidden):
+        reason = "Forbidden"
+    elif isinstance(error, Invalid | WebhookUnavailable):
+        reason = "ObjectRefused"
+    else:
+        reason = getattr(error, "reason", "") or "StepFailed"
+    return Verdict(Readiness.WORKING, reason, f"{error}. It is tried again; correct what the message names.")

@@ -1,0 +1,177 @@
+"""What a DatabaseCluster asks for: read, refused, and put into the words that decisions use."""
+
+from __future__ import annotations
+
+import re
+from decimal import Decimal
+
+from pydantic import ValidationError
+
+from matriarch.api.backup.stores import BackupStore
+from matriarch.api.cluster.defaults import ClusterDefaults
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.api.quantities import quantity
+from matriarch.common.errors import MatriarchError
+from matriarch.controller.backup import auto_archive
+from matriarch.controller.backup import store as backup_store
+from matriarch.decide.cluster.facts import DesiredCluster, Instance
+from matriarch.decide.conditions import LOSS_SEEN
+from matriarch.kube.client import Object
+from matriarch.postgres.config import parameters
+from matriarch.postgres.config.settings import SHARED_DEFAULTS
+from matriarch.resources import names
+from matriarch.resources.blueprint import Blueprint
+
+_RESERVED = 10  # connections that the superuser and the agent take
+
+
+def parse(resource: Object) -> DatabaseCluster:
+    try:
+        return DatabaseCluster.model_validate(resource)
+    except ValidationError as e:
+        said = "; ".join(f"{'.'.join(map(str, d['loc']))}: {d['msg']}" for d in e.errors()[:5])
+        raise Unreadable(f"the resource cannot be read ({said}); correct it") from e
+
+
+class Unreadable(MatriarchError):  # noqa: N818 - reads as the outcome it is
+    """A stored resource that today's schema would not let in."""
+
+
+def findings(defaults: ClusterDefaults, *, own_image: bool) -> list[parameters.Finding]:
+    try:
+        return parameters.validate(defaults.parameters, defaults.version, own_image=own_image)
+    except MatriarchError:
+        return []  # an unknown version, which the rules have refused already
+
+
+def _noted(annotation: str | None) -> str | None:
+    """As much of it as the status has room for, which remembers that it was looked at."""
+    return annotation if annotation is None else annotation[:256]
+
+
+def wish_of(b: Blueprint) -> DesiredCluster:
+    d, spec, annotations = b.defaults, b.cluster.spec, b.cluster.metadata.annotations
+    restore_name, _, restore = annotations.get(names.FILLED_BY, "").partition("/")
+    return DesiredCluster(
+        cluster=b.name,
+        instances=b.instances,
+        number=d.sync.number,
+        required=d.sync.durability == "required",
+        asynchronous=d.sync.mode == "async",
+        loss_seen=annotations.get(LOSS_SEEN),
+        primary=spec.primary,
+        request=_noted(annotations.get(names.SWITCHOVER)),
+        takeover=_noted(annotations.get(names.TAKEOVER)),
+        restart=annotations.get(names.RESTART) or None,  # a Pod can't tell an empty one from none
+        priorities=d.priorities,
+        nonvoting=tuple(sorted((*d.delays, *d.cascading))),
+        storage=int(quantity(spec.storage.size)),
+        health_interval=d.health_interval_milliseconds / 1000,
+        advice=tuple(filter(None, _advice(b))),
+        cpu_limit=str(((spec.resources.limits if spec.resources else None) or {}).get("cpu", "")),
+        poolers=tuple(names.pooler_door(b.name, door) for door in d.pooler.doors) if d.pooler is not None else (),
+        replica=d.replica is not None and d.replica.enabled,
+        source=d.replica.source if d.replica is not None else "",
+        archives=d.wal_archive is not None and not d.wal_archive.waits,
+        archive_trouble=auto_archive.trouble(b.cluster),
+        restore_name=restore_name,
+        restore=restore,
+    )
+
+
+def against_source(b: Blueprint) -> list[str]:
+    """A copy has its source's system identifier, so with its name too it would write among the source's own files."""
+    archive = b.defaults.replica.archive if b.defaults.replica is not None else None
+    system = re.search(r"-(\d+)$", archive.folder) if archive is not None else None
+    if archive is None or system is None:
+        return []
+    own = backup_store.folder(b.namespace, b.name, system[1])
+    followed = _address(archive.store, archive.folder)
+    return [
+        f"spec.backup.stores: {store.name} leads to {archive.folder}, where the source writes, because this cluster has"
+        " the source's name and namespace; give the store another prefix"
+        for store in (b.cluster.spec.backup.stores if b.cluster.spec.backup else ())
+        if store.local is None and _address(store, own) == followed
+    ]
+
+
+def _address(store: BackupStore, folder: str) -> str:
+    return backup_store.address(backup_store.StoreLocation(store=store, folder=folder, key=None, cluster=""))
+
+
+def _buffers(defaults: ClusterDefaults) -> Decimal:
+    """shared_buffers in bytes; 0 where it is no amount, which is said elsewhere."""
+    try:
+        known = parameters.catalogue(defaults.version)["shared_buffers"]
+        return known.number(defaults.parameters.get("shared_buffers", "0")) * 8192  # its unit is a block
+    except (MatriarchError, ValueError):
+        return Decimal(0)
+
+
+def _advice(b: Blueprint) -> list[str]:
+    found = []
+    if len(b.instances) == 2 and b.defaults.sync.durability == "required":
+        found.append("With two instances and durability required, writes wait whenever either instance is away.")
+    if b.cluster.spec.resources is not None and "cpu" in (b.cluster.spec.resources.limits or {}):
+        found.append(
+            "A CPU limit stops an instance in the middle of its heartbeats and can cause failovers; remove it."
+        )
+    limits = (b.cluster.spec.resources.limits if b.cluster.spec.resources is not None else None) or {}
+    if "memory" in limits and _buffers(b.defaults) >= quantity(limits["memory"]) * 3 / 4:
+        found.append(
+            f"shared_buffers takes most of the memory limit of {limits['memory']}, or more than that: the kernel ends"
+            " PostgreSQL when they fill. A quarter is usual."
+        )
+    if (archive := b.defaults.wal_archive) is not None and not archive.waits:
+        found.append(backup_store.lock_advice(archive.store, archive.window_days, "the recovery window"))
+        found.append(_apart(b, archive.name))
+    if (d := b.defaults.pooler) is not None:
+        most = d.instances * d.max_connections
+        limit = b.defaults.parameters.get("max_connections", str(SHARED_DEFAULTS["max_connections"]))
+        if limit.isdigit() and most > int(limit) - _RESERVED:
+            found.append(
+                f"{d.instances} poolers may open {most} connections for each user of each database, and max_connections"
+                f" is {limit}: lower maxConnections or raise it."
+            )
+        if d.pool_mode == "session":
+            found.append("With poolMode session a switchover ends the clients' connections.")
+    return found
+
+
+def _apart(b: Blueprint, archive: str) -> str:
+    """Said while nobody has said that WAL is to go elsewhere than backups: another store was put in front."""
+    settings = b.cluster.spec.backup
+    if settings is None or (settings.wal_archive is not None and settings.wal_archive.store is not None):
+        return ""
+    first = settings.stores[0]
+    if first.local is not None or first.name == archive:
+        return ""
+    return (
+        f"WAL is archived in store {archive} and backups go to {first.name} unless they name another one, but a restore"
+        f" to a moment reads one store. Set spec.backup.walArchive.store to {first.name} and make a physical Backup, or"
+        f" set it to {archive} and name {archive} in the BackupSchedules of physical backups."
+    )
+
+
+def larger_volumes(b: Blueprint, instances: tuple[Instance, ...]) -> str:
+    """Of a resource that was made again: its volumes had grown meanwhile. They serve as well."""
+    size = int(quantity(b.cluster.spec.storage.size))
+    larger = [i.name for i in instances if i.claim is not None and i.claim.bound and i.claim.requested > size]
+    if not larger:
+        return ""
+    return (
+        f"The volumes of {', '.join(larger)} are larger than spec.storage.size, {b.cluster.spec.storage.size}, and stay"
+        " so, because no volume can shrink: write their size there."
+    )
+
+
+def against_volumes(b: Blueprint, instances: tuple[Instance, ...]) -> list[str]:
+    """What a spec may not ask of volumes that are there already (the schema guards only changes of one resource)."""
+    found = []
+    other = {i.claim.version for i in instances if i.claim is not None and i.claim.version} - {b.defaults.version}
+    if other:
+        found.append(
+            f"spec.version: the volumes hold data of PostgreSQL {', '.join(sorted(other))}, "
+            f"which {b.defaults.version} cannot read; set that version"
+        )
+    return found

@@ -1,0 +1,113 @@
+"""An image with which no Pod was ready yet is tried by one cluster alone.
+
+After an upgrade all clusters are out of date at once. A tag that is mistyped, or was never pushed, would end a Pod of
+each of them before anybody sees it. A cluster with a replica begins, for a single instance would be away until somebody
+corrects the tag. What is known here is the process's own: whoever takes over looks anew.
+
+Which clusters an upgrade of the operator updates now (`decide/cluster/upgrade.py` says who has to wait for them).
+
+Each one's status says since when it is at it, so that a process that takes over knows them before it begins another.
+Who waits looks every few seconds, and the first that looks gets a place that became free. None is passed over for ever:
+every cluster needs one turn.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+
+from matriarch.controller.cluster.facts import instant, is_ready
+from matriarch.controller.queue import Key
+from matriarch.controller.settings import Settings
+from matriarch.kube.client import Kube, Object
+from matriarch.resources.names import IMAGE
+from matriarch.resources.pod import CONTAINER
+
+LONGEST = timedelta(minutes=30)
+"""A cluster that has trouble of its own holds up the others for no longer."""
+
+
+@dataclass(slots=True)
+class ImageCanary:
+    _proven: set[str] = field(default_factory=set)
+    _first: dict[str, tuple[Key, datetime]] = field(default_factory=dict)
+
+    def seen(self, pods: Iterable[Object], serving: Collection[str] = ()) -> None:
+        """Their images are proven where they are ready. `serving`: names of instances that are, also while their probe
+        fails because they catch up."""
+        for pod in pods:
+            if is_ready(pod.get("status") or {}) or pod["metadata"]["name"] in serving:
+                asked = (pod["metadata"].get("annotations") or {}).get(IMAGE)
+                self._proven.add(asked or next(c["image"] for c in pod["spec"]["containers"] if c["name"] == CONTAINER))
+
+    async def pass_on(self, image: str, now: datetime, kube: Kube, settings: Settings) -> None:
+        """A single instance is to begin: have a cluster with a replica do it, if one that is well wants the image.
+
+        Raises what `Kube.list` raises.
+        """
+        if image in self._proven or image in self._first:
+            return
+
+        def able(cluster: Object) -> Object | None:
+            spec, status = cluster["spec"], cluster.get("status") or {}
+            wanted = spec.get("image") or settings.postgres_images.get(str(spec["version"]))
+            fits = wanted == image and spec["instances"] > 1 and status.get("phase") == "Ready"
+            return {"metadata": cluster["metadata"]} if fits else None
+
+        for found in await kube.list("DatabaseCluster", settings.watch_namespace or None, keep=able):
+            first = Key("DatabaseCluster", found["metadata"]["namespace"], found["metadata"]["name"])
+            self._first.setdefault(image, (first, now))
+
+    def tried_by(self, key: Key, image: str, now: datetime) -> str:
+        """The other cluster that tries it, as `namespace/name`; empty when `key` may use it."""
+        first = self._first.get(image)
+        if image in self._proven or first is None or first[0] == key or now - first[1] >= LONGEST:
+            return ""
+        return f"{first[0].namespace}/{first[0].name}"
+
+    def begin(self, key: Key, image: str, now: datetime) -> bool:
+        """Whether `key` may replace a Pod by one of this image; it is the one that tries it then."""
+        if self.tried_by(key, image, now):
+            return False
+        if image not in self._proven and self._first.get(image, (None,))[0] != key:
+            self._first[image] = (key, now)
+        return True
+
+
+"""A cluster that comes to no end goes on, and takes no place away from the others any more."""
+
+
+@dataclass(slots=True)
+class Upgrades:
+    """Of one process."""
+
+    _since: dict[Key, datetime] = field(default_factory=dict)
+    _recalled: bool = False
+
+    def seen(self, key: Key, since: datetime | None) -> None:
+        """What the status of a cluster says; None: it is not being updated, or is gone."""
+        if since is None:
+            self._since.pop(key, None)
+        else:
+            self._since[key] = since
+
+    async def recall(self, kube: Kube, namespace: str) -> None:
+        """Ask once who had begun. Raises what `Kube.list` raises."""
+        if self._recalled:
+            return
+        for found in await kube.list("DatabaseCluster", namespace or None):
+            metadata, rollout = found["metadata"], (found.get("status") or {}).get("rollout") or {}
+            if since := instant(rollout.get("beganAt")):
+                self._since.setdefault(Key("DatabaseCluster", metadata["namespace"], metadata["name"]), since)
+        self._recalled = True
+
+    def crowded(self, key: Key, now: datetime, at_once: int) -> bool:
+        """Whether `key` has to wait for others; never once it has begun."""
+        if key in self._since:
+            return False
+        return sum(now - since < LONGEST for since in self._since.values()) >= at_once
+
+    def begin(self, key: Key, now: datetime) -> None:
+        """It is updated from now on, until its status says otherwise."""
+        self._since.setdefault(key, now)

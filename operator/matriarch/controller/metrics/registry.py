@@ -1,0 +1,158 @@
+"""The controller's own figures, those of each cluster and of its backups, in the text format that Prometheus reads."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Container, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import TypeVar
+
+from prometheus_client import Metric, generate_latest
+
+from matriarch.controller.metrics.cluster import ClusterMetrics, Place
+from matriarch.controller.queue import Key
+
+FORMAT = "text/plain; version=0.0.4; charset=utf-8"
+"""The content type of what `text` gives; Prometheus 3 takes nothing whose format is not named."""
+HELP: Mapping[str, str] = {
+    "matriarch_controller_active": "1 on the one controller that acts, 0 on those that stand by.",
+    "matriarch_controller_active_since_timestamp_seconds": "When the one controller that acts began to.",
+    "matriarch_controller_events_total": "Watch events seen, by kind.",
+    "matriarch_controller_oldest_reconcile_seconds": "How long the oldest reconcile that runs has been running.",
+    "matriarch_controller_queue_length": "Resources that wait for a reconcile.",
+    "matriarch_controller_reconciles_total": "Reconciles by kind and result (ok, conflict, unavailable, error).",
+    "matriarch_reconcile_failing_seconds": "For how long every reconcile of a resource has failed.",
+    "matriarch_cluster_condition": "1 for each condition of a DatabaseCluster, with the status and reason that it has.",
+    "matriarch_cluster_epoch": "Rises each time that an instance becomes primary.",
+    "matriarch_cluster_instances_ready": "Instances of a DatabaseCluster that are ready.",
+    "matriarch_cluster_instances_wanted": "Instances that the spec asks for.",
+    "matriarch_cluster_new": "1 until a DatabaseCluster lets clients in for the first time.",
+    "matriarch_cluster_replica_lag_seconds": "How far replay is behind; of the worst replica not delayed on purpose.",
+    "matriarch_backup_failed": "Failed Backups that are still there.",
+    "matriarch_backup_key_gone": "1: the key of a backup that is still kept is gone from its Secret.",
+    "matriarch_backup_last_failure_timestamp_seconds": "When the newest failed backup ended.",
+    "matriarch_backup_last_success_timestamp_seconds": "When the newest complete backup ended.",
+    "matriarch_backup_running": "Backups that are being made.",
+    "matriarch_backup_schedule_stalled": "1: a schedule makes no backups until somebody corrects it.",
+    "matriarch_backup_store_look_failures": "How many looks at a store failed in a row; of the worst store.",
+    "matriarch_backup_store_lost": "1: a store lacks backups or WAL that it had.",
+    "matriarch_backup_unhealthy": "1: the condition BackupHealthy is False.",
+    "matriarch_wal_archive_failing": "1: the condition ArchivingWal is not True.",
+    "matriarch_wal_archive_last_stored_timestamp_seconds": "When the newest file of WAL was stored.",
+    "matriarch_wal_archive_oldest_pending_seconds": "How long the oldest file of WAL has waited for the store.",
+    "matriarch_wal_archive_pending_files": "Files of WAL that are finished and not stored yet.",
+    "matriarch_wal_archive_gap": "1: WAL is missing in the archive, and no physical backup is from after it.",
+    "matriarch_wal_expiry_frozen_seconds": "For how long no old WAL has been deleted though it should be; 0: it is.",
+    "matriarch_wal_summaries_behind_bytes": "WAL not summarized for incremental backups; of the worst instance.",
+    "matriarch_drill_check_seconds": "How long the checks of the latest good drill took.",
+    "matriarch_drill_download_seconds": "How long the download of the latest good drill took.",
+    "matriarch_drill_failed": "1: the latest drill failed.",
+    "matriarch_drill_last_success_timestamp_seconds": "When the latest good drill ended.",
+    "matriarch_drill_overdue": "1: a drill was not made at its time.",
+    "matriarch_drill_replay_seconds": "How long the replay of WAL of the latest good drill took.",
+    "matriarch_drill_rpo_seconds": "What the latest good drill would have lost.",
+    "matriarch_drill_rto_seconds": "How long the latest good drill took until its data could be used.",
+    "matriarch_objective_rpo_seconds": "The RPO that the spec asks for.",
+    "matriarch_objective_rto_seconds": "The RTO that the spec asks for.",
+    "matriarch_objectives_missed": "1: the condition ObjectivesMet is False.",
+    "matriarch_rpo_exposure_seconds": "What would be lost if the cluster and its volumes were lost now.",
+}
+"""What each figure is. Whoever adds one adds its line here; without one it is shown all the same."""
+
+_Sample = tuple[dict[str, str], float]  # labels and value
+_LabelValues = TypeVar("_LabelValues", bound=tuple[str, ...])
+
+
+@dataclass(slots=True)
+class Metrics:
+    """Counts since the process started."""
+
+    reconciles: Counter[tuple[str, str]] = field(default_factory=Counter)
+    """By kind and result (ok, conflict, unavailable, error)."""
+    events: Counter[str] = field(default_factory=Counter)
+    """Watch events seen, by kind."""
+    clusters: dict[tuple[str, str], dict[str, float]] = field(default_factory=dict)
+    """By namespace and name: gauges by full name, as the cluster's backups were last looked at (once a minute)."""
+
+    schedules: dict[tuple[str, str, str], dict[str, float]] = field(default_factory=dict)
+    """By namespace, cluster and schedule: whether it can make backups, and what its drills say."""
+
+    seen: dict[Place, ClusterMetrics] = field(default_factory=dict)
+    """Every DatabaseCluster, as the watch showed it last: also while no worker has time for it. Written on the watch's
+    own thread."""
+
+    def forget_missing(self, before: Mapping[Place, ClusterMetrics], there: Container[Place]) -> None:
+        """A watch that was away is not told of what was deleted meanwhile. `before`: `seen` as it was when the list
+        `there` was asked for; what was seen since then is newer than the list."""
+        for place, cluster in before.items():
+            if place not in there and self.seen.get(place) is cluster:
+                self.seen.pop(place, None)
+
+    def forget_schedule(self, namespace: str, name: str) -> None:
+        """Of whatever cluster it was: that is not known any more when the resource is gone or was changed."""
+        for key in [k for k in self.schedules if (k[0], k[2]) == (namespace, name)]:
+            del self.schedules[key]
+
+    def text(self, gauges: dict[str, float], failing: Mapping[Key, float]) -> str:
+        """All figures; `gauges`: values of this moment by full name; `failing`: seconds by kind, namespace and name."""
+        return generate_latest(_Scrape(list(self._families(gauges, failing)))).decode()
+
+    def _families(self, gauges: dict[str, float], failing: Mapping[Key, float]) -> Iterator[Metric]:
+        yield _family(
+            "matriarch_controller_reconciles_total",
+            (({"kind": kind, "result": result}, n) for (kind, result), n in sorted(self.reconciles.items())),
+            "counter",
+        )
+        yield _family(
+            "matriarch_controller_events_total",
+            (({"kind": kind}, n) for kind, n in sorted(self.events.items())),
+            "counter",
+        )
+        yield from _gauges((), {(): gauges})
+        yield _family(
+            "matriarch_reconcile_failing_seconds",
+            (
+                ({"kind": kind, "namespace": namespace, "name": name}, seconds)
+                for (kind, namespace, name), seconds in sorted(failing.items())
+            ),
+        )
+        seen = sorted(self.seen.copy().items())  # at once, for another thread writes it
+        yield _family(
+            "matriarch_cluster_condition",
+            (
+                ({"namespace": place[0], "cluster": place[1], "type": kind, "status": status, "reason": reason}, 1)
+                for place, cluster in seen
+                for kind, status, reason in cluster.conditions
+            ),
+        )
+        yield from _gauges(("namespace", "cluster"), {place: cluster.gauges for place, cluster in seen})
+        yield from _gauges(("namespace", "cluster"), self.clusters)
+        yield from _gauges(("namespace", "cluster", "schedule"), self.schedules)
+
+
+@dataclass(frozen=True, slots=True)
+class _Scrape:
+    """The metrics of one request, as a collector for prometheus_client."""
+
+    families: list[Metric]
+
+    def collect(self) -> list[Metric]:
+        return self.families
+
+
+def _gauges(labels: tuple[str, ...], values: Mapping[_LabelValues, Mapping[str, float]]) -> Iterator[Metric]:
+    """Regroup gauges from "by label values, then by name" into one family per name."""
+    rows = [(dict(zip(labels, key, strict=True)), values[key]) for key in sorted(values)]
+    for name in sorted({name for _, gauges in rows for name in gauges}):
+        yield _family(name, ((labelled, gauges[name]) for labelled, gauges in rows if name in gauges))
+
+
+def _family(name: str, samples: Iterable[_Sample], kind: str = "gauge") -> Metric:
+    # prometheus_client names a counter's family without the suffix of its samples.
+    family = Metric(name.removesuffix("_total") if kind == "counter" else name, HELP.get(name, ""), kind)
+    for labels, value in samples:
+        family.add_sample(name, labels, value)
+    return family
+
+
+METRICS = Metrics()

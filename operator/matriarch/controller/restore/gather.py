@@ -1,0 +1,242 @@
+"""Reads everything that a decision about one Restore needs, and turns it into the facts that it is made from."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from matriarch.api.restore import Restore
+from matriarch.controller.backup import store
+from matriarch.controller.backup.context import BackupContext, order, over
+from matriarch.controller.backup.status import is_suspect, parse_time
+from matriarch.controller.env import Env
+from matriarch.controller.jobs import run_once
+from matriarch.controller.jobs.status import JobStatus
+from matriarch.controller.restore import in_place, physical
+from matriarch.controller.restore import source as restore_source
+from matriarch.controller.restore.new_cluster import RESTORED_BY
+from matriarch.controller.restore.source import RestoreSourceState
+from matriarch.decide.jobs import Need, Phase
+from matriarch.decide.restore.facts import (
+    NO_JOB,
+    STEPS,
+    HoldFacts,
+    Mode,
+    RestoreFacts,
+    SafetyFacts,
+    Step,
+    StepJob,
+    StepState,
+    TargetFacts,
+)
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.kube.client import Object
+from matriarch.resources import names
+
+
+def current_step(restore: Restore, mode: Mode) -> Step | None:
+    known = in_place.steps_of(restore, mode)
+    return next((s for s in STEPS[mode] if known.get(s) is not StepState.DONE), None)
+
+
+async def facts(
+    found: Object,
+    restore: Restore,
+    mode: Mode,
+    around: BackupContext,
+    source: RestoreSourceState,
+    job_of_step: str | None,
+    looked: JobStatus,
+    env: Env,
+) -> RestoreFacts:
+    status, namespace = restore.status, around.namespace
+    step = current_step(restore, mode)
+    checking = step is Step.CHECK
+    needs: tuple[Need, ...] = ()
+    if checking and source.place is not None:
+        needs = await store.needs(env.kube, namespace, source.place)
+    safety_name = safety_backup_name(restore)
+    safety = next((b for b in around.backups if b["metadata"]["name"] == safety_name), None)
+    started = next((s.started_at for s in status.steps if s.state == "running"), None)
+    made = parse_time(restore.metadata.creation_timestamp)
+    assert made is not None
+    verdict = source.verdict
+    if checking and mode in (Mode.RECOVER, Mode.REPLACE):
+        verdict = physical.wrong_moment(restore) or verdict
+    skips = _skips_safety(restore)
+    if checking and mode.in_place:
+        verdict = verdict or _not_in_place(around, safety=not skips)
+    if checking:
+        verdict = run_once.again(found) or verdict or await restore_source.expiring(source, namespace, env)
+    seen = await in_place.look(env, restore, around, mode, step)
+    rival, gives_way = _rival(found, around)
+    busy, work = _busy(around, safety_name), NO_JOB
+    if job_of_step is not None:
+        work = StepJob(
+            made=status.attempt or 0,
+            noted=status.job == job_of_step,
+            job=looked.job,
+            suspended=looked.suspended,
+            result=looked.result,
+            began=_began(found, parse_time(started)),
+        )
+    return RestoreFacts(
+        name=restore.metadata.name,
+        uid=restore.metadata.uid,
+        now=around.now,
+        created=made,
+        mode=mode,
+        confirmation=restore.spec.in_place.confirm if restore.spec.in_place else None,
+        target_name=around.name,
+        phase=Phase(status.phase) if status.phase else None,
+        steps=in_place.steps_of(restore, mode),
+        step_started=parse_time(started),
+        source=verdict,
+        needs=needs,
+        target=_target(around),
+        target_uid=status.target_uid,
+        leftover=await _leftover(around, env) if checking and not mode.in_place else None,
+        rival=rival,
+        rival_gives_way=gives_way,
+        later=_later(found, around),
+        busy=busy["metadata"]["name"] if busy is not None else None,
+        busy_heard=_heard(busy) if busy is not None else _last_end(around),
+        safety_name=safety_name,
+        safety=_safety(safety),
+        work=work,
+        hold=seen.hold,
+        system=status.recovered.system_identifier if status.recovered is not None else None,
+        skip_safety=skips,
+        pods=seen.pods.there,
+        stopping_since=seen.pods.stopping_since,
+        unaware=seen.unaware,
+        doors=seen.pods.doors,
+        selects=seen.selects,
+        workloads=seen.workloads,
+        room=seen.pods.room,
+        refused=seen.refused,
+        left=_left(around, seen.hold),
+        size=max((status.checked.size_bytes or 0) if status.checked is not None else 0, source.size),
+    )
+
+
+def _began(restore: Object, since: datetime | None) -> bool:
+    """Whether a Job has said how far it is in the step that began then; what the one before said stays there."""
+    said = parse_time(((restore.get("status") or {}).get("progress") or {}).get("updatedAt"))
+    return said is not None and since is not None and said > since
+
+
+def _skips_safety(restore: Restore) -> bool:
+    return restore.spec.in_place is not None and bool(restore.spec.in_place.skip_safety_backup)
+
+
+def _not_in_place(around: BackupContext, *, safety: bool) -> Verdict | None:
+    """A replica cluster has its source's data. Without a store there is no safety backup, and without that nothing is
+    replaced."""
+    cluster, replica = around.cluster, around.defaults.replica if around.defaults is not None else None
+    if replica is not None and replica.enabled:
+        message = (
+            f"DatabaseCluster {around.name} is a replica cluster, and its data is that of {replica.source}: restore the"
+            " source, or promote this cluster first."
+        )
+        return Verdict(Readiness.STALLED, "ReplicaCluster", message)
+    if not safety or cluster is None or (cluster.spec.backup is not None and cluster.spec.backup.stores):
+        return None
+    message = (
+        f"DatabaseCluster {around.name} has no backup store, and its data is replaced only after a safety backup: set "
+        "its spec.backup.stores, or restore into a new cluster."
+    )
+    return Verdict(Readiness.STALLED, "NoStore", message)
+
+
+def _target(around: BackupContext) -> TargetFacts | None:
+    if around.cluster is None:
+        return None
+    metadata, status = around.cluster.metadata, around.cluster.status
+    available = any(c.type == "Available" and c.status == "True" for c in status.conditions)
+    return TargetFacts(
+        uid=metadata.uid,
+        deleting=metadata.deletion_timestamp is not None,
+        ready=available and status.system_identifier is not None,
+        made_by=metadata.annotations.get(RESTORED_BY),
+        system=status.system_identifier,
+    )
+
+
+async def _leftover(around: BackupContext, env: Env) -> str | None:
+    """What a deleted cluster of the target's name left: its data would be adopted, not restored into."""
+    for kind in ("PersistentVolumeClaim", "Lease"):
+        found = await env.kube.list(kind, around.namespace, {names.CLUSTER_LABEL: around.name})
+        if found:
+            return f"{kind} {found[0]['metadata']['name']}"
+    return None
+
+
+def _left(around: BackupContext, hold: HoldFacts | None) -> str:
+    stores = around.cluster is not None and around.cluster.spec.backup is not None and around.cluster.spec.backup.stores
+    if hold is None or not hold.replaced or not stores:
+        return ""
+    return store.folder(around.namespace, around.name, hold.replaced)
+
+
+def _rival(restore: Object, around: BackupContext) -> tuple[str | None, bool]:
+    """The first come is served; the others are refused rather than kept for later: the world has changed by then. And
+    whether it gives way, since the backup that it names is not there: this one may be its correction."""
+    ahead = [
+        other
+        for other in sorted(around.restores, key=order)
+        if other["metadata"]["uid"] != restore["metadata"]["uid"]
+        and not over(other)
+        and (order(other) < order(restore) or (other.get("status") or {}).get("phase") == Phase.RUNNING)
+    ]
+    stays = [other for other in ahead if not _lacks_backup(other)]
+    found = next(iter(stays or ahead), None)
+    return (str(found["metadata"]["name"]), not stays) if found is not None else (None, False)
+
+
+def _later(restore: Object, around: BackupContext) -> str | None:
+    later = (str(r["metadata"]["name"]) for r in around.restores if not over(r) and order(r) > order(restore))
+    return next(later, None)
+
+
+def _lacks_backup(restore: Object) -> bool:
+    status = restore.get("status") or {}
+    said = (c.get("reason") for c in status.get("conditions") or () if c.get("type") == "Ready")
+    return status.get("phase") == Phase.PENDING and "MissingBackup" in said
+
+
+def _busy(around: BackupContext, safety_name: str) -> Object | None:
+    begun = (b for b in around.open if (b.get("status") or {}).get("backupName"))
+    return next((b for b in begun if b["metadata"]["name"] != safety_name), None)
+
+
+def _heard(backup: Object) -> datetime | None:
+    status = backup["status"]
+    return parse_time((status.get("progress") or {}).get("updatedAt") or status.get("startedAt"))
+
+
+def _last_end(around: BackupContext) -> datetime | None:
+    ends = (parse_time((b.get("status") or {}).get("finishedAt")) for b in around.backups)
+    return max((end for end in ends if end is not None), default=None)
+
+
+def safety_backup_name(restore: Restore) -> str:
+    return f"{restore.spec.target.cluster}-before-{restore.metadata.uid.replace('-', '')[:10]}"
+
+
+def _safety(backup: Object | None) -> SafetyFacts | None:
+    if backup is None:
+        return None
+    status = backup.get("status") or {}
+    error = status.get("error") or {}
+    phase = Phase(status.get("phase") or Phase.PENDING)
+    ready: Object = next((c for c in status.get("conditions") or () if c.get("type") == "Ready"), {})
+    idle = phase is Phase.PENDING or ready.get("reason") in ("PodWaiting", "NoMember", "JobRefused")
+    progress: Object = status.get("progress") or {}
+    return SafetyFacts(
+        at_work=parse_time(progress.get("updatedAt")),
+        phase=phase,
+        reason=error.get("reason") or "",
+        message=error.get("message") or "",
+        waiting=(ready.get("message") or "It is not begun.") if idle else "",
+        suspect=is_suspect(backup),
+    )

@@ -1,0 +1,233 @@
+"""Restores: gathered, decided, carried out, each once."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from matriarch.api.restore import CheckedBackup, Restore
+from matriarch.controller.backup.context import OF_CLUSTER, BackupContext, gather, over
+from matriarch.controller.backup.job import RESTORE
+from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.jobs import run_once
+from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_absent, create_job, read_job, resume_job
+from matriarch.controller.jobs.status import ABSENT
+from matriarch.controller.jobs.template import job_template
+from matriarch.controller.queue import Key
+from matriarch.controller.reconcile import reconciles
+from matriarch.controller.restore import application, credentials, recovery_target, verification
+from matriarch.controller.restore import gather as restore_gather
+from matriarch.controller.restore import physical as restore_physical
+from matriarch.controller.restore.new_cluster import wanted_cluster
+from matriarch.controller.restore.source import RestoreSourceState, begun_physical, source_of
+from matriarch.controller.restore.status import restore_status
+from matriarch.decide.jobs import Phase
+from matriarch.decide.restore.facts import Mode, RestorePlan, Step
+from matriarch.decide.restore.plan import plan_restore
+from matriarch.jobs import spec as jobspec
+from matriarch.kube.client import Object
+from matriarch.resources import names
+from matriarch.resources.job import JobTemplate, job_name
+
+_JOB_STEPS = (Step.VERIFY, Step.RESTORE)
+
+
+@reconciles("Restore")
+async def reconcile_restore(key: Key, env: Env) -> float | None:
+    """Look at one Restore and do its next step."""
+    found = await env.kube.get("Restore", key.namespace, key.name)
+    if found is None or found["metadata"].get("deletionTimestamp"):
+        await _let_go(key, env)
+        return None
+    target = found["spec"]["target"]["cluster"]
+    found = await run_once.mark(env, found)
+    if over(found):
+        await _end_job(env, found)  # left by a controller that ended before it did so
+        await credentials.revoke(env, found, target)
+        if found["spec"].get("inPlace"):
+            await application.start_again(env, key.namespace)
+        return None
+    restore = Restore.model_validate(found)
+    around = await gather(key.namespace, target, env)
+    source = await source_of(restore, env)
+    mode = _mode(restore, source)
+    step = restore_gather.current_step(restore, mode)
+    name = job_name(target, str(step), restore.metadata.uid, restore.status.attempt or 1)
+    looked = ABSENT
+    if step in _JOB_STEPS:
+        looked = await read_job(env, key.namespace, name, restore.metadata.uid, around.now)
+    facts = await restore_gather.facts(
+        found, restore, mode, around, source, name if step in _JOB_STEPS else None, looked, env
+    )
+    if step is Step.VERIFY and mode in (Mode.RECOVER, Mode.REPLACE) and looked.job is None and not facts.work.noted:
+        restore, unsettled = await recovery_target.settle(env, restore, source)
+        facts = replace(facts, unsettled=unsettled)
+    plan = plan_restore(facts)
+    status = restore_status(
+        found,
+        plan,
+        mode,
+        now=around.now,
+        job=name,
+        safety=facts.safety_name,
+        report=looked.report,
+        gone=source.cluster is None,
+    )
+    if restore.status.source_wal is not None:
+        status["sourceWal"] = restore.status.source_wal.model_dump(by_alias=True)
+    await _write(env, found, status)
+    await _tell(env, found, plan, step)
+    try:
+        await _act(env, found, restore, mode, around, source, plan, name)
+    except REFUSALS as e:
+        plan = plan_restore(replace(facts, refused=str(e)))
+        status = restore_status(found, plan, mode, now=around.now, job=name, safety=facts.safety_name, report=None)
+        await _write(env, found, status)
+        await _tell(env, found, plan, step)
+    await clean_up(env, looked, delete=plan.finished and plan.phase is Phase.FAILED and looked.active)
+    if plan.finished:
+        await credentials.revoke(env, found, target)
+    if plan.step is not step or plan.finished:
+        env.enqueue(OF_CLUSTER, key.namespace, target)
+        env.enqueue("DatabaseCluster", key.namespace, target)
+    if plan.finished and mode.in_place:  # last: one workload that cannot be started keeps nothing else back
+        await application.start_again(env, key.namespace, done=restore.metadata.uid)
+    return plan.requeue.total_seconds() if plan.requeue is not None else None
+
+
+async def _end_job(env: Env, restore: Object) -> None:
+    """Of a Restore that has failed: what it would still do is not wanted any more."""
+    metadata, status = restore["metadata"], restore.get("status") or {}
+    if status.get("phase") != Phase.FAILED or not status.get("job"):
+        return
+    looked = await read_job(env, metadata["namespace"], status["job"], metadata["uid"], env.now())
+    await clean_up(env, looked, delete=looked.active)
+
+
+async def _let_go(key: Key, env: Env) -> None:
+    """Whatever a Restore that is gone had stopped goes on; which cluster that was is not known any more."""
+    await application.start_again(env, key.namespace)
+    for cluster in await env.kube.list("DatabaseCluster", key.namespace):
+        env.enqueue("DatabaseCluster", key.namespace, cluster["metadata"]["name"])
+
+
+def _mode(restore: Restore, source: RestoreSourceState) -> Mode:
+    """What was begun goes on, also when the Backup that said so is gone by now."""
+    begun = begun_physical(restore)
+    physical = source.physical if begun is None else begun
+    if restore.spec.in_place is not None:
+        return Mode.REPLACE if physical else Mode.IN_PLACE
+    return Mode.RECOVER if physical else Mode.NEW
+
+
+async def _act(
+    env: Env,
+    found: Object,
+    restore: Restore,
+    mode: Mode,
+    around: BackupContext,
+    source: RestoreSourceState,
+    plan: RestorePlan,
+    name: str,
+) -> None:
+    namespace = around.namespace
+    if plan.create_cluster:
+        checked = restore.status.checked or CheckedBackup()
+        await create_if_absent(env, wanted_cluster(restore, source.cluster, checked, physical=mode is Mode.RECOVER))
+    elif plan.create_safety:
+        await create_if_absent(env, _safety_backup(restore, around, mode))
+    elif plan.make_job is not None and source.place is not None:
+        recovers = mode in (Mode.RECOVER, Mode.REPLACE)
+        if recovers and plan.make_job is Step.VERIFY:
+            wish = restore_physical.check_job(env, found, restore, around, source, name)
+        elif recovers:
+            wish = await restore_physical.recover_job(env, found, restore, around, source, name)
+        elif plan.make_job is Step.VERIFY:
+            wish = _verify_job(env, found, restore, around, source, name)
+        else:
+            await credentials.grant(env, found, around.name, around.now)
+            wish = _restore_job(env, found, restore, mode, around, source, name)
+        await create_job(env, wish)
+    elif plan.resume_job:
+        await resume_job(env, namespace, name)
+    elif plan.suspend:
+        await restore_physical.suspend(env, around, restore, plan.suspend)
+    elif plan.lift:
+        await restore_physical.lift(env, around, restore)
+    elif plan.start:
+        await application.start_again(env, namespace, done=restore.metadata.uid)
+    for workload in plan.scale:
+        await application.stop(env, namespace, workload, restore.metadata.uid)
+
+
+def _safety_backup(restore: Restore, around: BackupContext, mode: Mode) -> Object:
+    return {
+        "kind": "Backup",
+        "metadata": {
+            "name": restore_gather.safety_backup_name(restore),
+            "namespace": around.namespace,
+            "labels": {names.BACKUP_OF_LABEL: around.name},
+            "annotations": {RESTORE: restore.metadata.name},
+        },
+        "spec": {
+            "cluster": around.name,
+            "target": "primary",  # a replica may not have replayed all that was acknowledged
+            **({"method": "physical"} if mode is Mode.REPLACE else {}),
+        },
+    }
+
+
+def _verify_job(
+    env: Env, found: Object, restore: Restore, around: BackupContext, source: RestoreSourceState, name: str
+) -> JobTemplate:
+    assert source.place is not None
+    verify = jobspec.VerifyTask(backup=source.backup, method="logical", allow_unencrypted=source.place.key is None)
+    return verification.check_job(env, found, restore, around, source, name, verify)
+
+
+def _restore_job(
+    env: Env, found: Object, restore: Restore, mode: Mode, around: BackupContext, source: RestoreSourceState, name: str
+) -> JobTemplate:
+    assert source.place is not None
+    assert source.identity is not None
+    status = restore.status
+    checked = status.checked or CheckedBackup()
+    task = jobspec.RestoreTask(
+        backup=status.backup_name or source.backup,
+        mode="in-place" if mode is Mode.IN_PLACE else "new",
+        restore_id=restore.metadata.uid,
+        manifest_sha256=checked.manifest_sha256 or source.manifest_sha256,
+        allow_unencrypted=source.place.key is None,
+    )
+    return job_template(
+        env,
+        around,
+        source.place,
+        task,
+        name=name,
+        owner=found,
+        source=source.identity,
+        server=jobspec.ServerSpec(hosts=(f"{around.name}-rw",), user="postgres", prefer="primary"),
+        max_rate=restore.spec.max_rate,
+    )
+
+
+async def _write(env: Env, restore: Object, status: Mapping[str, Any]) -> None:
+    previous = {k: v for k, v in (restore.get("status") or {}).items() if k != "progress"}
+    if status == previous:
+        return
+    metadata = {"name": restore["metadata"]["name"], "namespace": restore["metadata"]["namespace"]}
+    if [s.get("state") for s in status.get("steps") or ()] != [s.get("state") for s in previous.get("steps") or ()]:
+        # By its version: one that was deleted and made again meanwhile has done none of these steps.
+        metadata["resourceVersion"] = restore["metadata"]["resourceVersion"]
+    await env.kube.apply_status({"kind": "Restore", "metadata": metadata, "status": dict(status)}, manager=MANAGER)
+
+
+async def _tell(env: Env, restore: Object, plan: RestorePlan, step: Step | None) -> None:
+    if plan.phase is Phase.FAILED:
+        await env.recorder.record(restore, plan.verdict.reason, plan.verdict.message, kind="Warning")
+    elif plan.phase is Phase.COMPLETE:
+        await env.recorder.record(restore, "RestoreComplete", plan.verdict.message, kind="Normal")
+    elif plan.step is not step and plan.step is not None:
+        await env.recorder.record(restore, "StepBegins", f"Step {plan.step} begins.", kind="Normal")

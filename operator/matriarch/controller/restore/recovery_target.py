@@ -1,0 +1,78 @@
+"""What the source of a Restore says of the moment that is asked for: up to where its WAL has to be archived.
+
+An archive alone can't tell whether anything was committed between its last commit and that moment, nor whether WAL of
+it is still to come. The source's primary can, and finishes the segment in which it lies. So too for a restore point, a
+transaction or an LSN of a moment ago, and for the newest there is: whatever was there when the Restore was made is in
+WAL by the time that anybody asks.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Any
+
+from matriarch.api.restore import Restore, SourceWal
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.controller.backup.context import beside_archive, gather
+from matriarch.controller.cluster.view import door_of
+from matriarch.controller.env import Env
+from matriarch.controller.restore.source import RestoreSourceState
+from matriarch.decide.ha import lease_codec
+from matriarch.decide.restore.recovery_target import BRIEFLY, is_settled, wait_for
+from matriarch.decide.verdict import Verdict
+from matriarch.resources import names
+
+
+async def settle(env: Env, restore: Restore, source: RestoreSourceState) -> tuple[Restore, Verdict | None]:
+    """The Restore with what was said, once; or why to wait for it."""
+    if restore.status.source_wal is not None:
+        return restore, None
+    said = await _ask(env, restore, source)
+    if said is None or isinstance(said, Verdict):
+        return restore, said
+    status = restore.status.model_copy(update={"source_wal": said})
+    return restore.model_copy(update={"status": status}), None
+
+
+async def _ask(env: Env, restore: Restore, source: RestoreSourceState) -> SourceWal | Verdict | None:
+    """A Verdict: wait. None: the source is gone, archives elsewhere or not at all, and the archive is what there is."""
+    wanted, now = restore.spec.recovery_target, env.now()
+    if wanted is None or wanted.to == "immediate" or source.cluster is None or source.place is None:
+        return None
+    moment = datetime.fromisoformat(wanted.time) if wanted.time is not None else None
+    if moment is not None and moment > now:
+        return None
+    around = await gather(restore.metadata.namespace, source.cluster.metadata.name, env)
+    if around.cluster is None or around.cluster.metadata.deletion_timestamp or not beside_archive(around, source.place):
+        return None
+    unheard = wait_for(moment, now) if moment is not None else wait_for(_made(restore), now, BRIEFLY)
+    if moment is not None and not is_settled(moment, now):
+        return unheard
+    try:
+        told = await _end_segment(env, around.namespace, around.name)
+    except (Refused, Unavailable):  # a switchover, an archiver that starts again: asked anew for a while
+        return unheard
+    if moment is None or is_settled(moment, datetime.fromtimestamp(float(told["at"]), UTC)):
+        return SourceWal(timeline=int(told["timeline"]), lsn=str(told["lsn"]))
+    return unheard
+
+
+def _made(restore: Restore) -> datetime:
+    return datetime.fromisoformat(restore.metadata.creation_timestamp or "")
+
+
+async def _end_segment(env: Env, namespace: str, cluster: str) -> dict[str, Any]:
+    lease = await env.kube.get("Lease", namespace, cluster)
+    authority = await env.kube.get("Secret", namespace, names.authority(cluster))
+    door = door_of(namespace, cluster, authority)
+    try:
+        holder = lease_codec.from_manifest(lease).state.holder if lease is not None else None
+    except ValueError:
+        holder = None
+    if holder is None or door is None:
+        raise Unavailable(f"{cluster} has no primary")
+    pod = await env.kube.get("Pod", namespace, holder.instance)
+    ip = ((pod or {}).get("status") or {}).get("podIP")
+    if not ip:
+        raise Unavailable(f"{holder.instance} has no address")
+    return await env.agents.end_segment(door, holder.instance, ip)

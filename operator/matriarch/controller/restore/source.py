@@ -1,0 +1,290 @@
+"""What a Restore is to bring back: where it lies, what is wrong with it, and whose it was."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
+
+from matriarch.api.backup.spec import Backup
+from matriarch.api.backup.stores import BackupStore
+from matriarch.api.cluster.defaults import fill
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.api.restore import RecoveryTarget, Restore
+from matriarch.controller.backup import auto_archive
+from matriarch.controller.backup.job import SCHEDULE_LABEL
+from matriarch.controller.backup.status import is_suspect, parse_time, restored_size
+from matriarch.controller.backup.store import StoreLocation, address, place_of, with_archive
+from matriarch.controller.env import Env
+from matriarch.decide.jobs import Phase
+from matriarch.decide.restore.facts import Step, StepState
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.kube.client import Object
+from matriarch.postgres.lsn import parse_lsn
+from matriarch.repository import spec as storespec
+from matriarch.resources.job import job_name
+
+_FOLDER = re.compile(r"(?:(?P<namespace>[^/]+)/)?(?P<cluster>[^/]+?)-(?P<system>\d{10,20})")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RestoreSourceState:
+    """The source of one Restore as it stands now."""
+
+    verdict: Verdict | None = None
+    """What is wrong with it; None: it can be looked at."""
+    place: StoreLocation | None = None
+    backup: str = "latest"
+    """The backup's name in the store, or another form that a person gave."""
+    manifest_sha256: str | None = None
+    """What its manifest has to be, where a Backup remembers that."""
+    version: str | None = None
+    """Major version of PostgreSQL, where it is known."""
+    cluster: DatabaseCluster | None = None
+    """The backed-up cluster, if it still exists."""
+    identity: storespec.ClusterIdentity | None = None
+    physical: bool = False
+    size: int = 0
+    """Bytes of its files, where that is known."""
+
+
+async def source_of(restore: Restore, env: Env) -> RestoreSourceState:
+    """Read the source of a Restore."""
+    namespace, asked = restore.metadata.namespace, restore.spec.source
+    if asked.backup is not None:
+        return await _from_backup(restore, asked.backup.name, env)
+    if asked.schedule is not None:
+        return await _from_schedule(restore, asked.schedule.name, env)
+    store = asked.store
+    assert store is not None  # the schema asks for exactly one
+    # The check looks for the cluster that was not named; from then on it is this one.
+    found = restore.status.checked.folder if restore.status.checked is not None else None
+    folder = "/".join(part for part in ((store.cluster or "").strip("/"), found) if part)
+    match = _FOLDER.fullmatch(folder)
+    return RestoreSourceState(
+        place=StoreLocation(
+            store=BackupStore(name="source", s3=store.s3, gcs=store.gcs, local=store.local),
+            folder=folder,
+            key=store.key_secret,
+            cluster=restore.spec.target.cluster,
+            as_of=store.as_of,
+        ),
+        backup=store.backup_id or "latest",
+        physical=store.method == "physical" or (store.method is None and restore.spec.recovery_target is not None),
+        identity=storespec.ClusterIdentity(
+            namespace=(match["namespace"] if match else None) or namespace,
+            name=match["cluster"] if match else restore.spec.target.cluster,
+            uid="",
+            system_identifier=match["system"] if match else None,
+        ),
+    )
+
+
+async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSourceState:
+    """The newest good Backup; for a target the newest physical one that ended before it; once one was checked, that
+    one. Where no Backup is known to have done so, only the store can tell: its manifests and its WAL say where a
+    transaction or a restore point lies, and it keeps backups for longer than their objects. Then the Job chooses, among
+    all that lie beside the newest."""
+    namespace, wanted, begun = restore.metadata.namespace, restore.spec.recovery_target, begun_physical(restore)
+    found = [b for b in await env.kube.list("Backup", namespace, {SCHEDULE_LABEL: name}) if _is_good(b)]
+    chosen = restore.status.backup_name
+    if known := [b for b in found if chosen is not None and b["status"].get("backupName") == chosen]:
+        found = known  # wherever the schedule points by now
+    else:
+        schedule = await env.kube.get("BackupSchedule", namespace, name)
+        if schedule is None and not found:
+            message = (
+                f"There is no BackupSchedule {name} in this namespace, and no good Backup of it. Create it, or make a "
+                "new Restore with another source."
+            )
+            return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message), physical=True)
+        clusters = {b["spec"]["cluster"] for b in found}
+        if schedule is None and len(clusters) > 1:
+            message = (
+                f"BackupSchedule {name} is gone, and its Backups are of several clusters "
+                f"({', '.join(sorted(clusters))}): name a Backup in a new Restore."
+            )
+            return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message), physical=True)
+        if schedule is not None:  # it may have been another cluster's
+            found = [b for b in found if b["spec"]["cluster"] == schedule["spec"]["cluster"]]
+    good = [b for b in found if (wanted is None and begun is None) or _is_physical(b) == (begun is not False)]
+    if found and not good and begun is None:
+        message = (
+            f"BackupSchedule {name} makes logical Backups, and WAL is replayed onto physical ones only: leave "
+            "recoveryTarget out, in a new Restore."
+        )
+        return RestoreSourceState(verdict=Verdict(Readiness.STALLED, "LogicalBackup", message), physical=True)
+    fit = known if chosen is not None else [b for b in good if _ended_before(b, wanted)]
+    as_it_ended = wanted is None or wanted.to == "immediate"
+    if chosen is None and as_it_ended and restore.spec.in_place is not None:
+        # What it waited for may hold the very damage that it is to undo.
+        fit = [b for b in fit if b["status"]["finishedAt"] <= restore.metadata.creation_timestamp] or fit
+    by_store = not fit and wanted is not None
+    able = good if by_store else fit
+    if not able:
+        message = (
+            f"BackupSchedule {name} has no good Backup of its cluster here. Name a Backup or a store in a new Restore."
+        )
+        return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message), physical=True)
+    newest = max(able, key=lambda b: (b["status"]["finishedAt"], b["metadata"]["name"]))
+    source = await _from_backup(restore, newest["metadata"]["name"], env)
+    # A moment is before or after the Restore that replaced it; LSNs and transaction numbers were used twice.
+    by_number = wanted is not None and wanted.time is None and wanted.to != "immediate"
+    if source.verdict is None and begun is None and by_number:
+        source = replace(source, verdict=_replaced_since(newest, source.cluster))
+    # Its size is not that of the one that the Job chooses: the check says that.
+    return replace(source, backup=chosen or "latest", manifest_sha256=None, size=0) if by_store else source
+
+
+def _replaced_since(backup: Object, cluster: DatabaseCluster | None) -> Verdict | None:
+    """Whether the cluster goes on with other data than the newest Backup is of, as after a physical Restore in place:
+    the end of that WAL is what was given up. Where the cluster is gone it is the newest there is."""
+    name, was = backup["metadata"]["name"], backup["status"].get("systemIdentifier")
+    if cluster is None or None in (was, cluster.status.system_identifier) or was == cluster.status.system_identifier:
+        return None
+    made, ended = parse_time(cluster.metadata.creation_timestamp), parse_time(backup["status"].get("finishedAt"))
+    if made is not None and ended is not None and ended < made:
+        return None  # made again since: it is the newest of what was lost
+    message = (
+        f"DatabaseCluster {cluster.metadata.name} has other data since Backup {name}, the newest of this schedule that "
+        "fits, and this would bring back what was replaced. Name a physical Backup that was made since in a new "
+        f"Restore, or {name} if that data is wanted."
+    )
+    return Verdict(Readiness.STALLED, "DataReplaced", message)
+
+
+def _ended_before(backup: Object, wanted: RecoveryTarget | None) -> bool:
+    """Whether its status says that it ended before what is asked for; of a transaction or a restore point none does."""
+    status = backup["status"]
+    if wanted is None or wanted.to is not None:
+        return True
+    if wanted.time is not None:
+        try:
+            moment = datetime.fromisoformat(wanted.time)
+        except ValueError:  # a 31st of June, which the check refuses
+            return False
+        # The status has whole seconds, cut off.
+        return datetime.fromisoformat(status["finishedAt"]) + timedelta(seconds=1) <= moment
+    return wanted.lsn is not None and parse_lsn(status.get("lsn") or "0/0") <= parse_lsn(wanted.lsn)
+
+
+def begun_physical(restore: Restore) -> bool | None:
+    """Whether a Restore is one of a physical backup, once its check has said so; None before."""
+    steps = {step.name: step.state for step in restore.status.steps}
+    if steps.get(Step.CHECK) != StepState.DONE:
+        return None
+    return Step.PREPARE in steps or Step.STOP in steps
+
+
+async def expiring(source: RestoreSourceState, namespace: str, env: Env) -> Verdict | None:
+    """Retention that is at work may be about to delete this very backup: its Job was told what to keep before. The
+    newest good one of a schedule never goes, and waits for nothing."""
+    if source.backup is None or source.backup == "latest":
+        return None
+    found = [b for b in await env.kube.list("Backup", namespace) if _is_good(b)]
+    chosen = next((b for b in found if b["status"].get("backupName") == source.backup), None)
+    name = (chosen["metadata"].get("labels") or {}).get(SCHEDULE_LABEL) if chosen is not None else None
+    schedule = await env.kube.get("BackupSchedule", namespace, name) if name is not None else None
+    if schedule is None:
+        return None
+    its = [b for b in found if (b["metadata"].get("labels") or {}).get(SCHEDULE_LABEL) == name]
+    at_work = (schedule.get("status") or {}).get("retention") or {}
+    if max(its, key=lambda b: str(b["status"]["finishedAt"])) is chosen:
+        return None
+    if not at_work.get("after") or at_work.get("finishedAt"):
+        return None
+    job = await env.kube.get("Job", namespace, job_name(schedule["spec"]["cluster"], "retain", at_work["after"], 1))
+    if not ((job or {}).get("status") or {}).get("ready"):
+        return None  # one that has not begun is told of this Restore, too
+    message = (
+        f"Waits until the retention of BackupSchedule {name} is through, which could delete this backup meanwhile."
+    )
+    return Verdict(Readiness.WORKING, "RetentionInProgress", message)
+
+
+def _is_physical(backup: Object) -> bool:
+    return bool(backup["spec"].get("method") == "physical")
+
+
+def _is_good(backup: Object) -> bool:
+    status = backup.get("status") or {}
+    return status.get("phase") == Phase.COMPLETE and bool(status.get("finishedAt")) and not is_suspect(backup)
+
+
+async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceState:
+    namespace = restore.metadata.namespace
+    found = await env.kube.get("Backup", namespace, name)
+    if found is None:
+        message = f"There is no Backup {name} in this namespace. Create it, or make a new Restore with another source."
+        return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message))
+    backup = Backup.model_validate(found)
+    status = backup.status
+    if status.phase == Phase.FAILED:
+        message = f"Backup {name} failed and holds nothing to restore. Make a new Restore with another source."
+        return RestoreSourceState(verdict=Verdict(Readiness.STALLED, "BackupFailed", message))
+    if status.phase != Phase.COMPLETE or status.store is None or not status.backup_name:
+        message = f"Backup {name} is not complete yet."
+        return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "BackupNotComplete", message))
+    cluster = await env.kube.get("DatabaseCluster", namespace, backup.spec.cluster)
+    physical, source = _is_physical(found), DatabaseCluster.model_validate(cluster) if cluster is not None else None
+    place = StoreLocation(
+        store=status.store, folder=status.folder or "", key=status.key_secret, cluster=backup.spec.cluster
+    )
+    return RestoreSourceState(
+        verdict=_unfit(restore, found, source, physical=physical),
+        physical=physical,
+        size=restored_size(status),
+        place=with_archive(place, source) if physical else place,
+        backup=status.backup_name,
+        manifest_sha256=status.manifest_sha256,
+        version=major(status.postgres_version),
+        cluster=source,
+        identity=storespec.ClusterIdentity(
+            namespace=namespace,
+            name=backup.spec.cluster,
+            uid=cluster["metadata"]["uid"] if cluster is not None else "",
+            system_identifier=status.system_identifier,
+        ),
+    )
+
+
+def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *, physical: bool) -> Verdict | None:
+    """Why a complete Backup does not do for what is asked."""
+    name, wanted = backup["metadata"]["name"], restore.spec.recovery_target
+    if not physical:
+        if wanted is None:
+            return None
+        message = f"Backup {name} is logical, and WAL is replayed onto physical ones only: leave recoveryTarget out."
+        return Verdict(Readiness.STALLED, "LogicalBackup", message)
+    if is_suspect(backup):
+        message = f"Pages of Backup {name} failed their checksum. Make a new Restore from another Backup."
+        return Verdict(Readiness.STALLED, "Suspect", message)
+    place, archive = place_of(Backup.model_validate(backup)), _archive(cluster)
+    to_latest = wanted is not None and wanted.to == "latest"  # other moments may be of before the archive moved
+    if to_latest and place is not None and archive is not None and _differ(archive, place):
+        message = (
+            f"Backup {name} is in store {place.store.name} and the WAL archive in {archive.name}, and a recovery reads "
+            f"one store. Make a new Restore from a Backup in {archive.name}, or to a `time` from before the archive "
+            "was moved there."
+        )
+        return Verdict(Readiness.STALLED, "ArchiveElsewhere", message)
+    return None
+
+
+def _archive(cluster: DatabaseCluster | None) -> BackupStore | None:
+    """The store of the source's WAL archive, as far as there is one."""
+    if cluster is None:
+        return None
+    archive = auto_archive.for_backups(cluster, fill(cluster.metadata.name, cluster.spec)).wal_archive
+    return archive.store if archive is not None else None
+
+
+def _differ(archive: BackupStore, place: StoreLocation) -> bool:
+    """Whatever they are called: a store may have been renamed."""
+    return address(replace(place, store=archive)) != address(place)
+
+
+def major(version: str | None) -> str | None:
+    """`17.11 (Debian 17.11-1)` → `17`."""
+    match = re.match(r"\d+", version or "")
+    return match[0] if match else None

@@ -1,0 +1,167 @@
+"""The status of a Restore as it is written: steps with their times, what the check found, what the comparison said."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from datetime import datetime
+from typing import Any
+
+from matriarch.api.restore import CheckedBackup, Restore
+from matriarch.controller.backup.context import created
+from matriarch.controller.backup.status import JOBS_OWN, one_shot_conditions, parse_time, rfc3339
+from matriarch.controller.restore.new_cluster import unnamed
+from matriarch.controller.restore.physical import reached
+from matriarch.decide.jobs import Phase
+from matriarch.decide.restore.facts import STEPS, Mode, RestorePlan, Step, StepState
+from matriarch.decide.verdict import Verdict
+from matriarch.jobs import result
+from matriarch.kube.client import Object
+
+
+def restore_status(
+    restore: Object,
+    plan: RestorePlan,
+    mode: Mode,
+    *,
+    now: datetime,
+    job: str | None,
+    safety: str | None,
+    report: result.Result | None,
+    gone: bool = False,
+) -> dict[str, Any]:
+    """The whole status that the controller applies. `report` is of the step that was at work before this plan.
+
+    `gone`: there is no backed-up cluster any more that says what the new one has to be like.
+    """
+    previous = restore.get("status") or {}
+    generation = restore["metadata"].get("generation", 0)
+    status = {key: value for key, value in previous.items() if key not in JOBS_OWN}
+    status.setdefault("startedAt", rfc3339(now))
+    status |= {
+        "observedGeneration": generation,
+        "phase": str(plan.phase),
+        "steps": _steps(previous.get("steps") or (), plan, mode, rfc3339(now)),
+    }
+    if plan.step is not None:
+        status["step"] = str(plan.step)
+    if plan.note_target is not None:
+        status["targetUid"] = plan.note_target
+    _job(status, plan, job)
+    if safety is not None and plan.steps.get(Step.SAFETY) is not None:
+        status["safetyBackup"] = safety
+    if report is not None and report.ok:
+        status |= _reported(restore, report)
+        _warned(status["steps"], report, _unnamed(restore, status) if gone and not mode.in_place else "")
+    verdict = _with_warning(plan, status["steps"])
+    status["conditions"] = one_shot_conditions(previous, plan.phase, verdict, generation, rfc3339(now))
+    if plan.finished:
+        status["finishedAt"] = rfc3339(now)
+    if plan.phase is Phase.COMPLETE:
+        status["rtoSeconds"] = round((now - created(restore)).total_seconds())
+        taken = parse_time((status.get("checked") or {}).get("takenAt"))
+        if taken is not None and "rpoSeconds" not in status:  # no moment was asked for: what the backup has
+            status["rpoSeconds"] = max(0, round((created(restore) - taken).total_seconds()))
+    if plan.phase is Phase.FAILED:
+        status["error"] = {"reason": plan.verdict.reason, "message": plan.verdict.message[:4096]}
+    return status
+
+
+def _job(status: dict[str, Any], plan: RestorePlan, job: str | None) -> None:
+    """`job` and `attempt` are of the step at work; the next step begins without."""
+    if plan.jobs_made:
+        status["attempt"] = plan.jobs_made
+    elif not plan.finished:
+        status.pop("attempt", None)
+    if plan.job_noted and job is not None:
+        status["job"] = job
+    elif not plan.finished:
+        status.pop("job", None)
+
+
+def _steps(previous: Any, plan: RestorePlan, mode: Mode, now: str) -> list[dict[str, Any]]:
+    before = {step["name"]: step for step in previous}
+    made = []
+    for name in STEPS[mode]:
+        state = plan.steps.get(name, StepState.PENDING)
+        step: dict[str, Any] = {**before.get(str(name), {}), "name": str(name), "state": str(state)}
+        if state is not StepState.PENDING:
+            step.setdefault("startedAt", now)
+        if name is plan.step and plan.lift:
+            step["startedAt"] = now  # the cluster's time to start counts from when it may, however late that is
+        if state in (StepState.DONE, StepState.FAILED):
+            step.setdefault("finishedAt", now)
+        if name is plan.step and plan.message:
+            step["message"] = plan.message[:1024]
+        elif state is StepState.DONE and before.get(name, {}).get("state") != StepState.DONE:
+            step.pop("message", None)
+            if plan.remark:
+                step["message"] = plan.remark
+        made.append(step)
+    return made
+
+
+def _warned(steps: list[dict[str, Any]], report: result.Result, also: str) -> None:
+    """What a Job wants to be known of its success stays with its step."""
+    asked = Step.VERIFY if report.task == "verify" else Step.RESTORE
+    said = " ".join(filter(None, (*report.warnings, also if asked is Step.VERIFY else "")))
+    for step in steps:
+        if step["name"] == asked and said:
+            step["message"] = said[:1024]
+
+
+def _with_warning(plan: RestorePlan, steps: list[dict[str, Any]]) -> Verdict:
+    """Whoever waits for the end reads there what is left to do."""
+    said = next((step.get("message") for step in steps if step["name"] == Step.RESTORE), None)
+    if plan.phase is not Phase.COMPLETE or not said:
+        return plan.verdict
+    return replace(plan.verdict, message=f"{plan.verdict.message} {said}")
+
+
+def _unnamed(restore: Object, status: Mapping[str, Any]) -> str:
+    return unnamed(Restore.model_validate(restore), CheckedBackup.model_validate(status.get("checked") or {}))
+
+
+def _taken(backup: result.BackupResult) -> str:
+    """The moment whose data it holds: a logical one has that of its begin, a physical one that of its end."""
+    return rfc3339(datetime.fromisoformat(backup.started if backup.physical is None else backup.finished))
+
+
+def _applications(found: Iterable[result.DatabaseResult]) -> result.DatabaseResult | None:
+    """The application's database, as far as a backup tells: that which a cluster has by default, else the largest."""
+    found = tuple(found)
+    usual = next((d for d in found if d.name == d.owner == "app"), None)
+    return usual or max(found, key=lambda d: d.size, default=None)
+
+
+def _reported(restore: Object, report: result.Result) -> Mapping[str, Any]:
+    if report.task == "recover" and report.recover is not None:
+        return reached(Restore.model_validate(restore), report.recover)
+    if report.task == "verify" and report.backup is not None:
+        backup = report.backup
+        likely = _applications(backup.databases)
+        checked = {
+            "manifestSha256": backup.manifest_sha256,
+            "takenAt": _taken(backup),
+            "postgresVersion": backup.server_version,
+            "sizeBytes": backup.size,
+            "database": likely.name if likely else None,
+            "owner": likely.owner if likely else None,
+            "folder": backup.folder,
+        }
+        return {
+            "backupName": backup.name,
+            "location": backup.location,
+            "checked": {key: value for key, value in checked.items() if value is not None},
+        }
+    if report.task == "restore" and report.restore is not None:
+        done = report.restore
+        return {
+            "verification": {
+                "tables": done.tables,
+                "rows": done.rows,
+                "differing": [],
+                "amcheck": "ok" if done.amcheck else "not run",
+            }
+        }
+    return {}

@@ -1,0 +1,53 @@
+"""The Job that looks at a backup before a Restore changes anything."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from matriarch.api.restore import Restore
+from matriarch.controller.backup.context import BackupContext
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.template import job_template, memory_limit
+from matriarch.controller.restore.source import RestoreSourceState
+from matriarch.jobs import spec as jobspec
+from matriarch.kube.client import Object
+from matriarch.resources import names
+from matriarch.resources.job import JobTemplate
+
+
+def check_job(
+    env: Env,
+    found: Object,
+    restore: Restore,
+    around: BackupContext,
+    source: RestoreSourceState,
+    name: str,
+    verify: jobspec.VerifyTask,
+) -> JobTemplate:
+    """Reads and changes nothing. A new cluster has no account yet: that of the backed-up one may write the progress."""
+    assert source.place is not None
+    assert source.identity is not None
+    wish = job_template(
+        env,
+        around,
+        source.place,
+        verify,
+        name=name,
+        owner=found,
+        source=source.identity,
+        max_rate=restore.spec.max_rate,
+        version=source.version,
+        account=names.backup_account(source.cluster.metadata.name) if source.cluster is not None else None,
+    )
+    return wish if around.cluster is not None else _as_in_new(wish, restore, source)
+
+
+def _as_in_new(wish: JobTemplate, restore: Restore, source: RestoreSourceState) -> JobTemplate:
+    """With what the new cluster's spec will say. Its image has to come from where its Pods will get it: a registry may
+    know the operator's own Secrets alone."""
+    given = [restore.spec.target.overrides, source.cluster.spec if source.cluster is not None else None]
+    secrets = next((g.image_pull_secrets for g in given if g is not None and g.image_pull_secrets is not None), [])
+    image = next((g.image for g in given if g is not None and g.image), wish.image)
+    backup = next((g.backup for g in given if g is not None and g.backup is not None), None)
+    memory = memory_limit(wish.memory, backup)
+    return replace(wish, image=image, pull_secrets=tuple(s.name for s in secrets), memory=memory)

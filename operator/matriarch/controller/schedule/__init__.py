@@ -1,0 +1,1 @@
+"""The BackupSchedule reconciler: scheduled backups, retention and drills."""

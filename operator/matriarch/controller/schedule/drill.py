@@ -1,0 +1,185 @@
+"""Drills of one schedule: gathered, decided, and the Job of the one that was written down in an earlier round."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
+from functools import partial
+from typing import Any
+
+from matriarch.api.backup.drill import ANNOTATION
+from matriarch.api.backup.schedule import BackupSchedule
+from matriarch.api.backup.spec import Backup
+from matriarch.common.errors import Refused
+from matriarch.controller.backup import store
+from matriarch.controller.backup.context import OF_CLUSTER, BackupContext
+from matriarch.controller.backup.job import SCHEDULE_LABEL
+from matriarch.controller.backup.status import is_suspect, parse_time
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, expire_soon, read_job
+from matriarch.controller.jobs.status import ABSENT, JobStatus
+from matriarch.controller.schedule import cron
+from matriarch.controller.schedule import drill_job as schedule_drill_job
+from matriarch.controller.schedule.drill_status import drill_status, latest
+from matriarch.decide.conditions import Condition
+from matriarch.decide.cron import NEVER
+from matriarch.decide.jobs import Phase, lacking
+from matriarch.decide.restore.drill import ActiveDrill, DrillCandidate, DrillFacts, DrillPlan, LastDrill, plan_drill
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.kube.client import Object
+from matriarch.resources.drill_job import drill_job, has_claim
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrillState:
+    """What was decided, and what the schedule's status says of it."""
+
+    plan: DrillPlan
+    status: Mapping[str, Any]
+    """`drill`, `lastDrill`, `drills`: the parts of the status that are drills'."""
+    conditions: tuple[Condition, ...]
+    backup: Object | None
+    """The Backup that the drill at work restores."""
+    job: JobStatus
+
+    @property
+    def requeue(self) -> timedelta | None:
+        return self.plan.requeue
+
+
+async def look(
+    found: Object, schedule: BackupSchedule, around: BackupContext, env: Env, resumed: datetime | None
+) -> DrillState:
+    """Read and decide; writes nothing."""
+    active = schedule.status.drill.active if schedule.status.drill else None
+    looked = ABSENT
+    if active is not None:
+        looked = await read_job(env, around.namespace, active.job, schedule.metadata.uid, around.now)
+    backup = _newest_good(around, schedule.metadata.name)
+    facts = _facts(schedule, around, backup, looked, resumed)
+    if latest(found.get("status") or {}, asked=facts.asked) is None:
+        facts = replace(facts, last=None)
+    plan = plan_drill(facts)
+    if plan.begin is not None and backup is not None:
+        plan = plan_drill(replace(facts, blocked=await _blocked(env, schedule, around, backup)))
+    restored = next((b for b in around.backups if active and b["metadata"]["name"] == active.backup), None)
+    chosen = backup if plan.begin is not None else restored
+    status = drill_status(found, plan, around, looked.report, chosen)
+    conditions: tuple[Condition, ...] = ()
+    if plan.restorable is not None:
+        said = plan.restorable
+        conditions = (Condition("Restorable", said.status, said.reason, said.message[:4096]),)
+    return DrillState(plan=plan, status=status, conditions=conditions, backup=restored, job=looked)
+
+
+def _facts(
+    schedule: BackupSchedule,
+    around: BackupContext,
+    backup: Object | None,
+    looked: JobStatus,
+    resumed: datetime | None,
+) -> DrillFacts:
+    spec, status, last = schedule.spec, schedule.status.drill, schedule.status.last_drill
+    fires, refusal = cron.read(spec.drill.cron, spec.time_zone, around.now) if spec.drill else (NEVER, None)
+    active = status.active if status else None
+    return DrillFacts(
+        now=around.now,
+        asked=spec.drill is not None,
+        refusal=refusal,
+        fires=fires,
+        suspended=bool(spec.suspend),
+        since=cron.drill_timed(schedule, around.now),
+        resumed=resumed,
+        last_run=parse_time(status.last_run) if status else None,
+        request=(schedule.metadata.annotations.get(ANNOTATION) or "")[:256] or None,
+        handled=status.handled if status else None,
+        newest=_good(backup),
+        active=ActiveDrill(
+            backup=active.backup,
+            started=parse_time(active.started_at) or around.now,
+            scheduled=parse_time(active.scheduled_for),
+            seen=bool(active.job_seen),
+        )
+        if active is not None
+        else None,
+        job=looked.job,
+        result=looked.result,
+        last=LastDrill(
+            passed=last.result == "Passed", backup=last.backup or "", reason=last.reason, message=last.message
+        )
+        if last is not None
+        else None,
+    )
+
+
+def _newest_good(around: BackupContext, schedule: str) -> Object | None:
+    """The Backup that retention would keep whatever happens."""
+    good = [
+        b
+        for b in around.backups
+        if (b["metadata"].get("labels") or {}).get(SCHEDULE_LABEL) == schedule
+        and (b.get("status") or {}).get("phase") == Phase.COMPLETE
+        and b["status"].get("finishedAt")
+        and b["status"].get("backupName")
+        and not is_suspect(b)
+    ]
+    return max(good, key=lambda b: (b["status"]["finishedAt"], b["metadata"]["name"]), default=None)
+
+
+def _good(backup: Object | None) -> DrillCandidate | None:
+    finished = parse_time(backup["status"]["finishedAt"]) if backup is not None else None
+    if backup is None or finished is None:
+        return None
+    return DrillCandidate(name=backup["metadata"]["name"], finished=finished)
+
+
+async def _blocked(env: Env, schedule: BackupSchedule, around: BackupContext, backup: Object) -> Verdict | None:
+    """Why no Job could restore it, said before one is made."""
+    if around.cluster is None:
+        message = f"DatabaseCluster {schedule.spec.cluster} is not there, whose image and settings a drill uses."
+        return Verdict(Readiness.STALLED, "MissingCluster", message)
+    place = store.place_of(Backup.model_validate(backup))
+    if place is None:
+        message = f"Backup {backup['metadata']['name']} does not say in which store it lies."
+        return Verdict(Readiness.STALLED, "UnknownStore", message)
+    for need in await store.needs(env.kube, around.namespace, place):
+        if (verdict := lacking(need)) is not None:
+            return verdict
+    try:
+        schedule_drill_job.wish(env, schedule, around, backup, place, "", backup)
+    except Refused as error:
+        return Verdict(Readiness.STALLED, error.reason, str(error))
+    return None
+
+
+async def act(env: Env, found: Object, schedule: BackupSchedule, around: BackupContext, seen: DrillState) -> None:
+    """Make the Job, tell the story's turns. After the status was written."""
+    plan, active = seen.plan, schedule.status.drill.active if schedule.status.drill else None
+    await clean_up(env, seen.job)
+    if plan.begin is not None:
+        message = f"A drill of Backup {plan.begin.backup} begins."
+        await env.recorder.record(found, "DrillStarted", message, kind="Normal")
+    if plan.make_job and active is not None:
+        await _make(env, found, schedule, around, seen, active.job)
+    if plan.ended is not None:
+        if plan.ended.passed:
+            await env.recorder.record(found, "DrillPassed", plan.ended.message, kind="Normal")
+        else:
+            await env.recorder.record(found, "DrillFailed", plan.ended.message, kind="Warning")
+        env.enqueue(OF_CLUSTER, around.namespace, schedule.spec.cluster)  # its objectives may be met now, or missed
+        if seen.job.manifest is not None and has_claim(seen.job.manifest):
+            await expire_soon(env, seen.job.manifest)  # its volume stays allocated for as long as the Job exists
+
+
+async def _make(
+    env: Env, found: Object, schedule: BackupSchedule, around: BackupContext, seen: DrillState, name: str
+) -> None:
+    place = store.place_of(Backup.model_validate(seen.backup)) if seen.backup is not None else None
+    try:
+        if seen.backup is None or place is None:
+            raise Refused("The Backup that was to be drilled is gone.", reason="MissingBackup")
+        wish, drill = schedule_drill_job.wish(env, schedule, around, seen.backup, place, name, found)
+        await create_job(env, wish, partial(drill_job, drill=drill))
+    except REFUSALS as e:  # reported, and retried for a while
+        await env.recorder.record(found, "JobRefused", f"The drill's Job cannot be made: {e}", kind="Warning")

@@ -1,0 +1,132 @@
+"""The Job of a drill from a schedule and the Backup that it restores."""
+
+from __future__ import annotations
+
+import hashlib
+
+from matriarch.api.backup.drill import Drill
+from matriarch.api.backup.schedule import BackupSchedule
+from matriarch.api.backup.spec import Backup
+from matriarch.common.errors import Refused
+from matriarch.controller.backup import store
+from matriarch.controller.backup.context import BackupContext, beside_archive, is_base
+from matriarch.controller.backup.status import restored_size
+from matriarch.controller.backup.store import StoreLocation
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.template import job_template
+from matriarch.jobs.drill_spec import DrillQuery, DrillTask
+from matriarch.kube.client import Object
+from matriarch.resources.drill_job import FOLDER, DrillJobTemplate, DrillVolume
+from matriarch.resources.job import JobTemplate, job_name
+
+TIMEOUT = 14_400
+"""Seconds, where the spec says nothing."""
+QUERY_TIMEOUT = 60
+WAL = 2 << 30
+"""Bytes of room for WAL and for what it makes grow, beyond the data's own."""
+PHYSICAL_ROOM, LOGICAL_ROOM = 2, 4
+"""Times the backup's size: files stay what they are, SQL comes back with its indexes."""
+TASK_LIMIT = 100_000
+"""Bytes of a task, which is one environment variable: the kernel takes 128 KiB."""
+_DRILL = Drill(cron="0 0 1 1 *")  # the defaults of a drill that is asked for without a spec
+
+
+def name_of(schedule: BackupSchedule, backup: str, begun: str) -> str:
+    """One for each drill; it is written down before the Job is made, so that making it twice is making it once."""
+    digest = hashlib.sha256("\0".join((schedule.metadata.uid, backup, begun)).encode()).hexdigest()
+    return job_name(schedule.spec.cluster, "drill", digest, 1)
+
+
+def wish(
+    env: Env,
+    schedule: BackupSchedule,
+    around: BackupContext,
+    backup: Object,
+    place: StoreLocation,
+    name: str,
+    owner: Object,
+) -> tuple[JobTemplate, DrillJobTemplate]:
+    """Raises Refused for a drill that no Job can be told."""
+    drill, parsed = schedule.spec.drill or _DRILL, Backup.model_validate(backup)
+    timeout = drill.timeout_seconds or TIMEOUT
+    task = _task(drill, around, parsed, place, timeout)
+    if parsed.spec.method == "physical":
+        place = store.with_archive(place, around.cluster)
+    made = job_template(env, around, place, task, name=name, owner=owner, max_rate=drill.max_rate)
+    if len(made.task) > TASK_LIMIT:
+        raise Refused(
+            f"spec.drill.queries make a task of {len(made.task)} bytes, more than {TASK_LIMIT}: shorten them, or put "
+            "them into views of the database.",
+            reason="QueriesTooLong",
+        )
+    asked = drill.resources
+    return made, DrillJobTemplate(
+        timeout=timeout,
+        volume=_volume(drill, parsed),
+        requests=dict((asked.requests if asked else None) or {}),
+        limits=dict((asked.limits if asked else None) or {}),
+    )
+
+
+def _task(drill: Drill, around: BackupContext, backup: Backup, place: StoreLocation, timeout: int) -> DrillTask:
+    physical = backup.spec.method == "physical"
+    archive = physical and _archive_is_beside(around, place)
+    database = around.defaults.database if around.defaults is not None else "app"
+    return DrillTask(
+        backup=backup.status.backup_name or "",
+        method="physical" if physical else "logical",
+        folder=FOLDER,
+        manifest_sha256=backup.status.manifest_sha256,
+        archive=archive,
+        archived_to=_archived_to(around) if archive and beside_archive(around, place) else None,
+        queries=tuple(
+            DrillQuery(
+                name=q.name,
+                sql=q.sql,
+                database=q.database or database,
+                expect=q.expect,
+                timeout=float(q.timeout_seconds or QUERY_TIMEOUT),
+            )
+            for q in drill.queries or ()
+        ),
+        amcheck=drill.amcheck or "structure",
+        timeout=float(timeout),
+        allow_unencrypted=place.key is None,
+    )
+
+
+def _archive_is_beside(around: BackupContext, place: StoreLocation) -> bool:
+    """The archive is looked for where the backup lies: a Job mounts one store's Secret. After a restore in place that
+    is the one of the files before it, to which nothing is added."""
+    archive = around.defaults.wal_archive if around.defaults is not None else None
+    if archive is None or place.store.local is not None:
+        return False
+    above = StoreLocation(store=archive.store, folder=place.folder, key=None, cluster=place.cluster)
+    return store.address(above) == store.address(place)
+
+
+def _archived_to(around: BackupContext) -> str | None:
+    told = around.cluster.status.wal_archive if around.cluster is not None else None
+    return told.last_lsn if told is not None else None
+
+
+def archive_behind(around: BackupContext, backup: Object) -> int | None:
+    """Seconds that WAL which goes on from this Backup waits for the store; None while the archive does not work or says
+    nothing."""
+    cluster = around.cluster
+    if cluster is None or cluster.status.wal_archive is None or not is_base(around, backup):
+        return None
+    if not any(c.type == "ArchivingWal" and c.status == "True" for c in cluster.status.conditions):
+        return None
+    return cluster.status.wal_archive.oldest_pending_seconds or 0
+
+
+def _volume(drill: Drill, backup: Backup) -> DrillVolume:
+    size = restored_size(backup.status)
+    room = size * (PHYSICAL_ROOM if backup.spec.method == "physical" else LOGICAL_ROOM) + WAL
+    asked = drill.storage
+    return DrillVolume(
+        size=(asked.size if asked else None) or str(room),
+        needed=size,
+        storage_class=asked.storage_class_name if asked else None,
+    )

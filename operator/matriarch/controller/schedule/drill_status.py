@@ -1,0 +1,166 @@
+"""What a schedule's status says of its drills. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from matriarch.api.backup.drill import ANNOTATION
+from matriarch.api.backup.schedule import BackupSchedule
+from matriarch.controller.backup.context import BackupContext
+from matriarch.controller.backup.status import parse_time, rfc3339
+from matriarch.controller.schedule import cron, drill_job
+from matriarch.decide.backup.objectives import ARCHIVE_DELAY
+from matriarch.decide.restore.drill import DrillPlan, FinishedDrill, LastDrill
+from matriarch.decide.restore.retention_hold import doubted, frozen_by, tells
+from matriarch.jobs import result
+from matriarch.jobs.drill_spec import DrillResult
+from matriarch.kube.client import Object
+
+KEPT = 10
+"""Records of drills in a status: the latest, the newest that passed, whose backup retention keeps, and the newest that
+says anything of a backup, for which it may stand still."""
+
+
+def drill_status(
+    found: Object, plan: DrillPlan, around: BackupContext, report: result.Result | None, backup: Object | None
+) -> dict[str, Any]:
+    """`drill`, `lastDrill` and `drills`. `backup` is the Backup of the drill that begins or is at work."""
+    previous = found.get("status") or {}
+    status = _present(found, plan, around, backup)
+    records = list(previous.get("drills") or ())
+    last = previous.get("lastDrill")
+    if plan.ended is not None:
+        active = (previous.get("drill") or {}).get("active") or {}
+        figures = report.drill if report is not None and plan.ended.passed else None
+        last = _record(plan.ended, around, figures, backup, active.get("archiveBehindSeconds"))
+        records = _kept([last, *records])
+    made = {"drill": status or None, "lastDrill": last, "drills": records or None}
+    return {key: value for key, value in made.items() if value is not None}
+
+
+def _kept(records: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    passed = next((n for n, r in enumerate(records) if r.get("result") == "Passed"), None)
+    telling = next((n for n, r in enumerate(records) if tells(_last(r))), None)
+    stay = {n for n in (passed, telling) if n is not None}
+    others = [n for n in range(len(records)) if n not in stay][: KEPT - len(stay)]
+    return [records[n] for n in sorted([*stay, *others])]
+
+
+def _last(record: Mapping[str, Any]) -> LastDrill:
+    return LastDrill(
+        passed=record.get("result") == "Passed",
+        backup=record.get("backup") or "",
+        reason=record.get("reason") or "",
+        message=record.get("message") or "",
+        planned="scheduledFor" in record,
+    )
+
+
+def doubt(schedule: BackupSchedule, status: Mapping[str, Any]) -> str:
+    """Why retention may delete nothing, by these drills; empty when it may. Who removes what asked for a drill does not
+    want to hear of it any more."""
+    found = doubted(map(_last, status.get("drills") or ()))
+    if found is None:
+        return ""
+    asked = schedule.spec.drill is not None or (not found.planned and ANNOTATION in schedule.metadata.annotations)
+    return frozen_by(found, schedule.metadata.name) if asked else ""
+
+
+def _present(found: Object, plan: DrillPlan, around: BackupContext, backup: Object | None) -> dict[str, Any]:
+    schedule = BackupSchedule.model_validate(found)
+    before = (found.get("status") or {}).get("drill") or {}
+    active = None if plan.ended is not None else before.get("active")
+    if active is not None and plan.job_seen:
+        active = {**active, "jobSeen": True}
+    if plan.begin is not None and backup is not None:
+        active = {
+            "backup": plan.begin.backup,
+            "job": drill_job.name_of(schedule, backup["metadata"]["uid"], around.now.isoformat()),
+            "startedAt": rfc3339(around.now),
+            "scheduledFor": rfc3339(plan.begin.scheduled) if plan.begin.scheduled else None,
+            "archiveBehindSeconds": drill_job.archive_behind(around, backup),
+        }
+        active = {key: value for key, value in active.items() if value is not None}
+    made = {
+        "since": rfc3339(plan.since) if plan.since else None,
+        "timing": cron.timing(schedule, schedule.spec.drill.cron) if schedule.spec.drill else None,
+        "nextRun": rfc3339(plan.next_run) if plan.next_run else None,
+        "lastRun": rfc3339(plan.last_run) if plan.last_run else None,
+        "handled": plan.handled,
+        "active": active,
+    }
+    return {key: value for key, value in made.items() if value is not None}
+
+
+def _record(
+    ended: FinishedDrill, around: BackupContext, figures: DrillResult | None, backup: Object | None, behind: int | None
+) -> dict[str, Any]:
+    made: dict[str, Any] = {
+        "backup": ended.backup,
+        "backupId": ((backup or {}).get("status") or {}).get("id"),
+        "result": "Passed" if ended.passed else "Failed",
+        "reason": ended.reason or "Unknown",
+        "message": ended.message[:1024],
+        "startedAt": rfc3339(ended.started),
+        "finishedAt": rfc3339(around.now),
+        "scheduledFor": rfc3339(ended.scheduled) if ended.scheduled else None,
+    }
+    if figures is not None:
+        newest = parse_time(figures.newest_transaction)
+        made |= {
+            "downloadSeconds": figures.download,
+            "replaySeconds": figures.replay,
+            "checkSeconds": figures.checks,
+            "rtoSeconds": round(figures.recovery, 3),
+            "rpoSeconds": _rpo(figures.age, behind),
+            "newestTransactionAt": rfc3339(newest) if newest else None,
+            "sizeBytes": figures.size,
+            "tables": figures.tables,
+            "queries": figures.queries,
+            "lsn": figures.lsn,
+            "timeline": figures.timeline,
+        }
+    return {key: value for key, value in made.items() if value is not None}
+
+
+def _rpo(age: float, behind: int | None) -> float:
+    """Two upper bounds of what was missing. An idle database's newest transaction is old though nothing is missing;
+    its archive then has nothing waiting."""
+    return age if behind is None else min(age, float(behind + ARCHIVE_DELAY))
+
+
+def latest(status: Mapping[str, Any], *, asked: bool) -> Mapping[str, Any] | None:
+    """The latest drill, as long as it says anything: of one that was planned nothing is left once `spec.drill` is gone,
+    for no other would ever correct it."""
+    last: Mapping[str, Any] | None = status.get("lastDrill")
+    return last if asked or last is None or "scheduledFor" not in last else None
+
+
+def figures(status: Mapping[str, Any], *, asked: bool, overdue: bool) -> dict[str, float]:
+    """Gauges of one schedule's drills by full name; what is not known is left out."""
+    last, drills = latest(status, asked=asked), status.get("drills") or ()
+    found: dict[str, float] = {}
+    if last is not None or overdue or (status.get("drill") or {}).get("nextRun"):
+        found["matriarch_drill_overdue"] = float(overdue)
+    if last is not None:
+        found["matriarch_drill_failed"] = float(last.get("result") != "Passed")
+    good = next((d for d in drills if d.get("result") == "Passed"), None)
+    if good is None:
+        return found
+    finished = parse_time(good.get("finishedAt"))
+    if finished is not None:
+        found["matriarch_drill_last_success_timestamp_seconds"] = finished.timestamp()
+    for name, field in _FIELDS.items():
+        if (value := good.get(field)) is not None:
+            found[f"matriarch_drill_{name}_seconds"] = float(value)
+    return found
+
+
+_FIELDS = {
+    "download": "downloadSeconds",
+    "replay": "replaySeconds",
+    "check": "checkSeconds",
+    "rto": "rtoSeconds",
+    "rpo": "rpoSeconds",
+}

@@ -1,0 +1,260 @@
+"""BackupSchedules: makes the Backups that are due, prunes their records, has retention look at the store."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from datetime import datetime, timedelta
+from typing import Any
+
+from matriarch.api.backup.schedule import BackupSchedule, BackupScheduleSpec
+from matriarch.api.cluster import defaults
+from matriarch.common.errors import Refused
+from matriarch.controller.backup import store
+from matriarch.controller.backup.context import OF_CLUSTER, BackupContext, cluster_place, created, gather, is_pinned
+from matriarch.controller.backup.job import SCHEDULE_LABEL, SCHEDULED_FOR
+from matriarch.controller.backup.status import is_suspect, parse_time, rfc3339
+from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.jobs.lifecycle import clean_up
+from matriarch.controller.metrics.registry import METRICS
+from matriarch.controller.queue import Key
+from matriarch.controller.reconcile import reconciles
+from matriarch.controller.schedule import cron, drill_status
+from matriarch.controller.schedule import drill as schedule_drill
+from matriarch.controller.schedule import retention as schedule_retention
+from matriarch.controller.schedule.drill import DrillState
+from matriarch.controller.schedule.retention import RetentionState
+from matriarch.decide.backup.chain import MAX_INCREMENTS
+from matriarch.decide.backup.schedule import Run, RunPhase, ScheduleFacts, SchedulePlan, plan_schedule, run_name
+from matriarch.decide.conditions import Condition, conditions, standing
+from matriarch.decide.jobs import Phase
+from matriarch.decide.restore.retention_hold import DRILL_FAILED
+from matriarch.decide.verdict import Readiness
+from matriarch.kube.client import Object
+from matriarch.kube.errors import Conflict
+from matriarch.resources.names import BACKUP_OF_LABEL
+
+RETENTION_LOOK = 60.0  # seconds between looks at a Job that may wait for something
+_ENDED: Mapping[str | None, RunPhase] = {Phase.COMPLETE: RunPhase.COMPLETE, Phase.FAILED: RunPhase.FAILED}
+
+
+@reconciles("BackupSchedule")
+async def reconcile_schedule(key: Key, env: Env) -> float | None:
+    """Look at one schedule and do what is due."""
+    found = await env.kube.get("BackupSchedule", key.namespace, key.name)
+    if found is None or found["metadata"].get("deletionTimestamp"):
+        METRICS.forget_schedule(key.namespace, key.name)
+        return None
+    schedule = BackupSchedule.model_validate(found)
+    around = await gather(key.namespace, schedule.spec.cluster, env)
+    drill = await schedule_drill.look(found, schedule, around, env, cron.resumed(schedule, around.now))
+    doubt = drill_status.doubt(schedule, drill.status)
+    retention = await schedule_retention.look(schedule, around, env, doubt)
+    facts = _facts(found, schedule, around, retention)
+    plan = plan_schedule(facts)
+    await clean_up(env, retention.job, delete=retention.outdated)
+    for name in plan.prune:
+        await env.kube.delete("Backup", key.namespace, name)
+    if plan.create is not None:
+        await _create(env, found, schedule, plan.create)
+    retains = plan.retention_after is not None
+    if plan.retention_after is not None and (
+        refused := await schedule_retention.start(env, found, schedule, around, plan.retention_after, doubt)
+    ):  # not noted as done, so that the next look tries again
+        plan = replace(plan, retention_after=None)
+        retention = replace(retention, status={**retention.status, "frozen": refused[:1024]})
+    await _report(env, found, schedule, around, plan, retention, drill, doubt)
+    await schedule_drill.act(env, found, schedule, around, drill)
+    METRICS.forget_schedule(key.namespace, key.name)  # it may have been another cluster's
+    METRICS.schedules[key.namespace, schedule.spec.cluster, key.name] = {
+        **drill_status.figures(drill.status, asked=schedule.spec.drill is not None, overdue=drill.plan.overdue),
+        "matriarch_backup_schedule_stalled": float(plan.verdict.standing is Readiness.STALLED),
+    }
+    if plan.create is not None or plan.prune or (plan.last_success and not plan.active):
+        env.enqueue(OF_CLUSTER, key.namespace, schedule.spec.cluster)  # its health may have changed
+    again = [wait.total_seconds() for wait in (plan.requeue, drill.requeue) if wait is not None]
+    if retains or (retention.run is not None and retention.run.state == "active"):
+        again.append(RETENTION_LOOK)
+    return min(again, default=None)
+
+
+def _facts(found: Object, schedule: BackupSchedule, around: BackupContext, retention: RetentionState) -> ScheduleFacts:
+    spec, status = schedule.spec, schedule.status
+    fires, refusal = cron.read(spec.cron, spec.time_zone, around.now)
+    made = parse_time(schedule.metadata.creation_timestamp)
+    assert made is not None
+    of_it = [b for b in around.backups if _is_of(b, schedule.metadata.name)]
+    drilled = status.drill.active.backup if status.drill is not None and status.drill.active is not None else None
+    return ScheduleFacts(
+        name=schedule.metadata.name,
+        cluster=spec.cluster,
+        missing=_missing(found, around),
+        created=made,
+        now=around.now,
+        refusal=refusal,
+        fires=fires,
+        since=cron.timed(schedule, around.now),
+        suspended=bool(spec.suspend),
+        resumed=cron.resumed(schedule, around.now),
+        last_run=parse_time(status.last_run),
+        runs=tuple(
+            replace(
+                run,
+                proven=run.backup_id in around.proven,
+                pinned=run.pinned or run.backup_id in around.read or run.name == drilled,
+            )
+            for run in map(_run, of_it)
+        ),
+        catch_up=timedelta(seconds=spec.starting_deadline_seconds) if spec.starting_deadline_seconds else None,
+        overlap=spec.concurrency == "Allow",
+        keep_complete=(spec.history.successful if spec.history else None) or defaults.HISTORY_SUCCESSFUL,
+        keep_failed=_or(spec.history.failed if spec.history else None, defaults.HISTORY_FAILED),
+        retention_run=retention.run,
+    )
+
+
+def _kept_days(spec: BackupScheduleSpec, now: datetime) -> int:
+    """For about how many days a backup has to stay: as long as the rules reach, and a full one for as long as the last
+    increment that builds on it."""
+    rules, zone = defaults.retention(spec), spec.time_zone or "UTC"
+    increments = 0 if spec.incremental is None else spec.incremental.max_increments or MAX_INCREMENTS
+    try:
+        by_count, chain = (cron.days_of(n, spec.cron, zone, now) for n in (rules.count or 0, increments))
+    except Refused:
+        by_count = chain = 0  # a cron line that can't be read is said elsewhere
+    return max(defaults.kept_days(rules), by_count) + chain
+
+
+def _missing(schedule: Object, around: BackupContext) -> timedelta | None:
+    """For how long there has been no cluster, as the schedule itself says."""
+    if around.cluster_object is not None:
+        return None
+    said = (schedule.get("status") or {}).get("conditions") or ()
+    ready = next((c for c in said if c["type"] == "Ready" and c["reason"] == "MissingCluster"), None)
+    since = parse_time(ready["lastTransitionTime"]) if ready is not None else None
+    return around.now - (since or around.now)
+
+
+def _or(value: int | None, otherwise: int) -> int:
+    return otherwise if value is None else value  # 0 is a value here
+
+
+def _is_of(backup: Object, schedule: str) -> bool:
+    return (backup["metadata"].get("labels") or {}).get(SCHEDULE_LABEL) == schedule
+
+
+def _run(backup: Object) -> Run:
+    metadata, status = backup["metadata"], backup.get("status") or {}
+    suspect = is_suspect(backup)  # kept in the store, and never counted as a success
+    return Run(
+        name=metadata["name"],
+        uid=metadata["uid"],
+        scheduled=_scheduled(backup),
+        phase=RunPhase.FAILED if suspect else _ENDED.get(status.get("phase"), RunPhase.ACTIVE),
+        finished=parse_time(status.get("finishedAt")),
+        backup_id=status.get("id") or "",
+        pinned=is_pinned(backup),
+        message="pages fail their checksum (Suspect)." if suspect else (status.get("error") or {}).get("message") or "",
+    )
+
+
+def _scheduled(backup: Object) -> datetime:
+    """Whoever makes a Backup may write anything there, and it must not hold up the schedule."""
+    try:
+        found = parse_time((backup["metadata"].get("annotations") or {}).get(SCHEDULED_FOR))
+    except ValueError:
+        found = None
+    return found if found is not None and found.tzinfo is not None else created(backup)
+
+
+async def _create(env: Env, owner: Object, schedule: BackupSchedule, scheduled: datetime) -> None:
+    """The Backup of one scheduled time. It has no owner reference: a deleted schedule takes no records with it."""
+    spec: dict[str, Any] = {"cluster": schedule.spec.cluster}
+    for field in ("method", "format", "jobs", "store", "target"):
+        if (value := getattr(schedule.spec, field)) is not None:
+            spec[field] = value
+    if schedule.spec.max_rate is not None:
+        spec["maxRate"] = schedule.spec.max_rate
+    if schedule.spec.incremental is not None:
+        spec["incremental"] = schedule.spec.incremental.model_dump(by_alias=True, exclude_none=True)
+    name = run_name(schedule.metadata.name, scheduled)
+    try:
+        await env.kube.create(
+            {
+                "kind": "Backup",
+                "metadata": {
+                    "name": name,
+                    "namespace": schedule.metadata.namespace,
+                    "labels": {
+                        SCHEDULE_LABEL: schedule.metadata.name,
+                        BACKUP_OF_LABEL: schedule.spec.cluster,
+                    },
+                    "annotations": {SCHEDULED_FOR: rfc3339(scheduled)},
+                },
+                "spec": spec,
+            }
+        )
+    except Conflict as e:
+        if not e.exists:
+            raise
+        return
+    await env.recorder.record(owner, "BackupCreated", f"Made Backup {name}.", kind="Normal")
+
+
+async def _report(
+    env: Env,
+    found: Object,
+    schedule: BackupSchedule,
+    around: BackupContext,
+    plan: SchedulePlan,
+    retention: RetentionState,
+    drill: DrillState,
+    doubt: str,
+) -> None:
+    generation, previous = found["metadata"].get("generation", 0), found.get("status") or {}
+    wanted = [*standing(plan.verdict), *drill.conditions]
+    suspended = bool(schedule.spec.suspend)
+    was_suspended = any(c.get("type") == "Suspended" for c in previous.get("conditions") or ())
+    if suspended or was_suspended:
+        message = "No backups are made." if suspended else "Backups are made again."
+        wanted.append(
+            Condition("Suspended", "True" if suspended else "False", "BySpec" if suspended else "Resumed", message)
+        )
+    if (place := cluster_place(around, schedule.spec.store)) is not None:
+        locks = place.store.s3 is not None and place.store.s3.object_lock is not None
+        days = _kept_days(schedule.spec, around.now) if locks else 0
+        if said := store.lock_advice(place.store, days, "retention"):
+            wanted.append(Condition("Advice", "True", "ReviewSpec", said))
+    runs = [
+        _run(b) for b in around.backups if _is_of(b, schedule.metadata.name) and b["metadata"]["name"] not in plan.prune
+    ]
+    failures = [run.finished for run in runs if run.phase is RunPhase.FAILED and run.finished]
+    newest = run_name(schedule.metadata.name, plan.create) if plan.create else (runs[-1].name if runs else None)
+    retained = {"after": plan.retention_after} if plan.retention_after else dict(retention.status)
+    if doubt:
+        retained |= {"frozen": doubt[:1024], "frozenReason": DRILL_FAILED}
+    since = cron.timed(schedule, around.now)
+    status = {
+        "observedGeneration": generation,
+        "phase": "Stalled" if plan.verdict.standing is Readiness.STALLED else "Suspended" if suspended else "Active",
+        "conditions": conditions(previous.get("conditions") or (), wanted, generation, rfc3339(around.now)),
+        "since": rfc3339(since) if since else None,
+        "timing": cron.timing(schedule, schedule.spec.cron),
+        "nextRun": rfc3339(plan.next_run) if plan.next_run else None,
+        "lastRun": rfc3339(plan.last_run) if plan.last_run else None,
+        "lastBackup": newest or previous.get("lastBackup"),
+        "lastSuccess": rfc3339(plan.last_success) if plan.last_success else previous.get("lastSuccess"),
+        "lastFailure": rfc3339(max(failures)) if failures else previous.get("lastFailure"),
+        "active": [*plan.active, *([newest] if plan.create and newest else [])],
+        "retention": retained or None,
+        **drill.status,
+    }
+    status = {key: value for key, value in status.items() if value is not None}
+    if status == previous:
+        return
+    metadata = {"name": schedule.metadata.name, "namespace": schedule.metadata.namespace}
+    if drill.plan.begin is not None or drill.plan.ended is not None:
+        metadata["resourceVersion"] = found["metadata"]["resourceVersion"]  # a drill begins and ends once
+    await env.kube.apply_status({"kind": "BackupSchedule", "metadata": metadata, "status": status}, manager=MANAGER)
+    if plan.verdict.standing is Readiness.STALLED:
+        await env.recorder.record(found, plan.verdict.reason, plan.verdict.message, kind="Warning")

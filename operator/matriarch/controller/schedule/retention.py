@@ -1,0 +1,183 @@
+"""Retention of one schedule's backups: a Job that looks at the store after each success, and what it said.
+
+A Job of its own, so that a store that takes backups but refuses deletions fails no backup.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from matriarch.api.backup.schedule import BackupSchedule
+from matriarch.api.backup.spec import Backup
+from matriarch.api.cluster import defaults
+from matriarch.common.jsonclass import encode
+from matriarch.controller.backup import store, store_maintenance
+from matriarch.controller.backup.context import BackupContext, is_pinned
+from matriarch.controller.backup.status import rfc3339
+from matriarch.controller.backup.store import StoreLocation
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.lifecycle import REFUSALS, create_job, read_job
+from matriarch.controller.jobs.status import ABSENT, JobStatus
+from matriarch.controller.jobs.template import job_template
+from matriarch.decide.backup.schedule import RetentionRun
+from matriarch.decide.jobs import JobState
+from matriarch.decide.restore.retention_hold import DRILL_FAILED
+from matriarch.jobs import spec as jobspec
+from matriarch.jobs.result import Result
+from matriarch.kube.client import Object
+from matriarch.repository import spec as storespec
+from matriarch.resources.job import CONTAINER, job_name
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionState:
+    """The newest retention pass: what decisions know of it, and what the status is to say."""
+
+    run: RetentionRun | None = None
+    status: Mapping[str, Any] = field(default_factory=dict)
+    job: JobStatus = ABSENT
+    outdated: bool = False
+    """The Job has not started and must be deleted."""
+
+
+async def look(schedule: BackupSchedule, around: BackupContext, env: Env, doubt: str) -> RetentionState:
+    """`doubt`: why nothing may be deleted, by the schedule's drills. It is not in what this returns."""
+    remembered = schedule.status.retention
+    if remembered is None or not remembered.after:
+        return RetentionState()
+    status = remembered.model_dump(by_alias=True, exclude_none=True)
+    if status.pop("frozenReason", None) == DRILL_FAILED:  # the caller sets both again while the hold lasts
+        status.pop("frozen", None)
+    name = _job_name(schedule, remembered.after)
+    looked = await read_job(env, schedule.metadata.namespace, name, schedule.metadata.uid, around.now)
+    deleted = looked.report.deleted if looked.report is not None else ()
+    if looked.job is None or looked.manifest is None:  # removed an hour after its end, which nobody may have seen
+        status.setdefault("finishedAt", rfc3339(around.now))
+        return RetentionState(RetentionRun(after=remembered.after, state="done"), status)
+    if looked.job.state is JobState.ACTIVE:
+        idle = looked.job.pending or looked.job.podless
+        if idle and _is_outdated(looked.manifest, schedule, around, remembered.after, doubt):
+            return RetentionState(job=looked, outdated=True)  # as if none had begun: another follows at once
+        status.pop("frozen", None)
+        if waits := await _waits(looked, remembered.after, around, env):
+            status["frozen"] = waits[:1024]
+        return RetentionState(RetentionRun(after=remembered.after, state="active"), status, looked)
+    status.setdefault("finishedAt", rfc3339(around.now))
+    if looked.report is not None and looked.report.ok:
+        status["deleted"] = len(deleted)
+        if looked.report.backups is not None:
+            status["kept"] = looked.report.backups
+        status |= _announced(looked.report)
+        status.pop("frozen", None)
+        if looked.report.warnings:
+            status["frozen"] = "; ".join(looked.report.warnings)[:1024]
+        return RetentionState(RetentionRun(after=remembered.after, state="done", deleted=deleted), status, looked)
+    said = looked.report.message if looked.report is not None else f"Job {name} failed ({looked.job.reason})."
+    status["frozen"] = said[:1024]
+    return RetentionState(RetentionRun(after=remembered.after, state="failed", deleted=deleted), status, looked)
+
+
+def _is_outdated(job: Object, schedule: BackupSchedule, around: BackupContext, after: str, doubt: str) -> bool:
+    """Whether a Job that has not started would get other rules now, or should wait.
+
+    It may have been pending since before a backup was pinned, the rules changed, a Restore began or a drill failed.
+    """
+    place = _place_after(after, around)
+    if place is None or around.choosing:  # without a place, that Backup was deleted: a newer one has the next turn
+        return True
+    variables = next(c["env"] for c in job["spec"]["template"]["spec"]["containers"] if c["name"] == CONTAINER)
+    given = json.loads(next(v["value"] for v in variables if v["name"] == jobspec.ENVIRONMENT))["retain"]
+    wanted = encode(_rules(schedule, around, place, doubt))
+    return any(given.get(key) != value for key, value in wanted.items() if key not in ("asked", "expected"))
+
+
+async def _waits(looked: JobStatus, after: str, around: BackupContext, env: Env) -> str:
+    """Why the Job does not start, as a sentence."""
+    place = _place_after(after, around)
+    lacks = await store.unmet(env.kube, around.namespace, place) if place is not None else ""
+    return lacks or (looked.job.waiting if looked.job is not None else "")
+
+
+def _announced(report: Result) -> dict[str, Any]:
+    """What goes next, for the status."""
+    if not report.going_count:
+        return {}
+    going = [{"backup": one.name, "after": one.after} for one in report.going]
+    return {"expiring": going, "expiringTotal": report.going_count}
+
+
+def _job_name(schedule: BackupSchedule, after: str) -> str:
+    return job_name(schedule.spec.cluster, "retain", after, 1)
+
+
+async def start(
+    env: Env, owner: Object, schedule: BackupSchedule, around: BackupContext, after: str, doubt: str
+) -> str:
+    """Start retention for the store of the Backup with this uid. Returns why that can't be done now, as a sentence."""
+    place = _place_after(after, around)
+    if place is None or around.cluster is None:
+        return ""
+    if around.choosing:
+        return f"Waits until Restore {around.choosing} has checked its backup, which may be any."
+    rules, name = _rules(schedule, around, place, doubt), _job_name(schedule, after)
+    try:
+        await create_job(env, job_template(env, around, place, rules, name=name, owner=owner))
+    except REFUSALS as e:
+        return f"The Job could not be made: {e}"
+    return ""
+
+
+def _rules(schedule: BackupSchedule, around: BackupContext, place: StoreLocation, doubt: str) -> storespec.Retention:
+    rules = defaults.retention(schedule.spec)
+    return storespec.Retention(
+        days=rules.days,
+        count=rules.count,
+        daily=rules.daily,
+        weekly=rules.weekly,
+        monthly=rules.monthly,
+        yearly=rules.yearly,
+        grace_hours=rules.grace_hours or 0,
+        dry_run=bool(rules.dry_run or doubt),  # it still clears up after killed backups, and says what would go
+        schedule=schedule.metadata.name,
+        verified=around.proven,
+        pinned=(*_pinned(around), *_in_use(schedule, around), *around.read),
+        window_days=store_maintenance.window_of(around, place),
+        expected=store_maintenance.remembered(around, place),
+        # Buckets have a clock of their own; a volume has that of whichever node the Job comes to.
+        asked=rfc3339(around.now) if place.store.local is not None else None,
+    )
+
+
+def _pinned(around: BackupContext) -> tuple[str, ...]:
+    """Those that people want to stay whatever the rules say: by id, or by the name of a record that has none, since it
+    came back without its status. The manifest has that name too."""
+    pinned = [b for b in around.backups if is_pinned(b)]
+    return tuple(str((b.get("status") or {}).get("id") or b["metadata"]["name"]) for b in pinned)
+
+
+def _in_use(schedule: BackupSchedule, around: BackupContext) -> tuple[str, ...]:
+    """The backup that a drill reads at this time."""
+    active = schedule.status.drill.active if schedule.status.drill else None
+    if active is None:
+        return ()
+    ids = [(b.get("status") or {}).get("id") for b in around.backups if b["metadata"]["name"] == active.backup]
+    return tuple(str(i) for i in ids if i)
+
+
+def _place_after(after: str, around: BackupContext) -> StoreLocation | None:
+    """Where the complete Backup with this uid lies: the store as it was then."""
+    backup = next((b for b in around.backups if b["metadata"]["uid"] == after), None)
+    if backup is None:
+        return None
+    parsed = Backup.model_validate(backup)
+    if parsed.status.store is None:
+        return None
+    return StoreLocation(
+        store=parsed.status.store,
+        folder=parsed.status.folder or "",
+        key=parsed.status.key_secret,
+        cluster=parsed.spec.cluster,
+    )

@@ -1,0 +1,1 @@
+"""Decisions about backups: when they run, what they build on and when they expire."""

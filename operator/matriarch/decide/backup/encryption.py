@@ -1,0 +1,112 @@
+"""Whether what goes to the stores is encrypted, each with which key, and whether a lost key would be the end. Pure.
+
+Whether the keys of live backups are still there. Pure.
+
+A Secret that is deleted takes nothing away at once: the next backup waits, and the old ones are noise from then on. One
+whose content is replaced does not even stop the next backup. So it is said while somebody may still have a copy. Which
+key opens what only the store knows: after a rotation another one opens the same backups.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Set
+from dataclasses import dataclass
+
+from matriarch.decide.conditions import Condition
+
+SAVED = "matriarch.dev/saved"
+"""Annotation of the operator's Secret: `true` says that a person keeps a copy outside the Kubernetes cluster."""
+
+
+@dataclass(frozen=True, slots=True)
+class StoreKey:
+    """A store, and the Secret with the key of new backups there; None: they are not encrypted."""
+
+    store: str
+    secret: str | None
+
+
+def protection(keys: Iterable[StoreKey], *, made: str, saved: bool) -> list[Condition]:
+    """`made`: the Secret that the operator makes. A key that the user brought is the user's to keep."""
+    keys = tuple(keys)
+    if not keys:
+        return []
+    found = [_encrypted(keys)]
+    of_ours = [k.store for k in keys if k.secret == made]
+    if not of_ours:
+        return found
+    if saved:
+        message = "A person said that a copy of the encryption key is kept outside this Kubernetes cluster."
+        return [*found, Condition("BackupKeySaved", "True", "Saved", message)]
+    where = "" if len(of_ours) == len(keys) else f" in {_stores(of_ours)}"
+    message = (
+        f"Backups{where} can be read with the key in Secret {made} alone, which would be lost with this Kubernetes "
+        f"cluster. Keep a copy of it elsewhere, then say so: kubectl annotate secret {made} {SAVED}=true"
+    )
+    return [*found, Condition("BackupKeySaved", "False", "NotSaved", message)]
+
+
+def _encrypted(keys: tuple[StoreKey, ...]) -> Condition:
+    if plain := [k.store for k in keys if k.secret is None]:
+        where = "" if len(plain) == len(keys) else f" in {_stores(plain)}"
+        message = f"Backups{where} are stored readable for everybody who can read the store, as its encryption asks."
+        return Condition("BackupsEncrypted", "False", "Plaintext", message)
+    by_secret: dict[str, list[str]] = {}
+    for key in keys:
+        by_secret.setdefault(key.secret or "", []).append(key.store)
+    if len(by_secret) == 1:
+        return Condition(
+            "BackupsEncrypted", "True", "Encrypted", f"Backups are encrypted with Secret {keys[0].secret}."
+        )
+    each = "; ".join(f"in {_stores(stores)} with Secret {secret}" for secret, stores in by_secret.items())
+    return Condition("BackupsEncrypted", "True", "Encrypted", f"Backups are encrypted, {each}.")
+
+
+def _stores(names: list[str]) -> str:
+    return f"store {names[0]}" if len(names) == 1 else f"stores {', '.join(names)}"
+
+
+TYPE = "BackupKeysPresent"
+_SHOWN = 3  # Backups that a message names
+
+
+@dataclass(frozen=True, slots=True)
+class KeyDependency:
+    """A complete Backup, and the Secret that it was encrypted with."""
+
+    backup: str
+    secret: str
+
+
+def keys_present(needed: Iterable[KeyDependency], present: Set[str]) -> Condition | None:
+    """`present`: the Secrets that are there and hold a key. None while none is missing."""
+    missing: dict[str, list[str]] = {}
+    for need in needed:
+        if need.secret not in present:
+            missing.setdefault(need.secret, []).append(need.backup)
+    if not missing:
+        return None
+    texts = []
+    for secret, backups in sorted(missing.items()):
+        some = sorted(backups)
+        more = f" and {len(some) - _SHOWN} more" if len(some) > _SHOWN else ""
+        texts.append(f"Secret {secret}, which Backup {', '.join(some[:_SHOWN])}{more} can be read with alone")
+    message = (
+        f"Gone, or without a key: {'; '.join(texts)}. Put your copy back (a recovery bundle holds one), or delete "
+        "those Backups if they are given up."
+    )
+    return Condition(TYPE, "False", "KeyGone", message)
+
+
+def keys_open(needed: Mapping[str, int], present: Set[str]) -> Condition | None:
+    """`needed`: ids of keys, and how many backups open with it alone; `present`: ids of those in Secrets."""
+    missing = {key: count for key, count in sorted(needed.items()) if key not in present}
+    if not missing:
+        return None
+    texts = ", ".join(f"{count} with key {key}" for key, count in missing.items())
+    message = (
+        f"Backups that open with no key here: {texts}. The content of a Secret was replaced, or somebody else wrote "
+        "them. Retention does not count them. With a copy of the old key `matriarch keys rotate` lets the new one open "
+        "them (docs/backup.md, A new key); delete them if they are given up."
+    )
+    return Condition(TYPE, "False", "KeyReplaced", message)

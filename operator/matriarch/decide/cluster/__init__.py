@@ -1,0 +1,1 @@
+"""Decisions about a DatabaseCluster: its objects, rollouts and switchovers."""

@@ -1,0 +1,316 @@
+"""How a cluster stands, in one verdict: whether it serves, and what is awaited or needs a person.
+
+`decide/conditions.py` makes the conditions of its status from that.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+from matriarch.decide.cluster import terminating_pvcs
+from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, SavedState
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.verdict import Readiness, Verdict
+
+LOST_AFTER = timedelta(minutes=3)
+"""An instance that a closed door waits for, and that does not answer for so long, is no restart."""
+HOPELESS_AFTER = timedelta(minutes=10)
+"""A cluster that lost its quorum for so long is reported as needing a person; it goes on trying all the same."""
+
+STARTING_FOR = timedelta(minutes=1)
+"""Pods that all start at once answer one after the other; nothing is lost by that."""
+
+
+STREAMS_WITHIN = timedelta(minutes=1)
+"""A replica whose Pod was replaced is back by then."""
+
+
+def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None, now: datetime) -> Verdict:
+    """How the cluster stands. `under_way` is what the plan is doing to a cluster that serves."""
+    lease, wish = facts.lease, facts.wish
+    forced = lease is not None and lease.loss is not None and lease.loss.forced
+    promoted = lease is not None and lease.site is not None and lease.epoch > 1 and not facts.serving
+    if lease is None or not (lease.opened or facts.follows or forced or promoted):
+        return Verdict(Readiness.WORKING, "Creating", _creating(facts))
+    if not facts.serving:
+        if under_way is not None and under_way.reason == "SwitchingOver":
+            return under_way
+        return _not_serving(facts, memory, now)
+    if (full := writes_stopped(facts)) is not None:
+        return full
+    if under_way is not None:
+        return under_way
+    if (stuck := not_committing(facts)) is not None:
+        return stuck
+    if facts.closed_for:
+        message = f"Clients are refused while {facts.closed_for} replaces the data."
+        return Verdict(Readiness.WORKING, "Restoring", message)
+    left = [i.name for i in facts.instances if i.name not in wish.instances and (i.pod or i.claim)]
+    keeping = [
+        i.name for i in facts.instances if i.name in left and i.pod and terminating_pvcs.keeps_replaced(lease, i)
+    ]
+    if silent := [name for name in keeping if (found := facts.get(name)) is None or found.agent is None]:
+        objects = " ".join(f"pvc/{name} pod/{name}" for name in silent)
+        message = (
+            f"{', '.join(silent)} may have data that a Restore in place replaced, and does not answer. If its node is"
+            f" gone for good: `kubectl delete {objects}`."
+        )
+        return Verdict(Readiness.WORKING, "Scaling", message)
+    if keeping:
+        message = (
+            f"{', '.join(keeping)} stays for the data that a Restore in place replaced, which would go with the "
+            f"volume: say by the annotation {terminating_pvcs.FORGET_REPLACED} that nobody needs it."
+        )
+        return Verdict(Readiness.WORKING, "Scaling", message)
+    if left:
+        return Verdict(Readiness.WORKING, "Scaling", f"Removing {', '.join(left)}.{_held(facts, lease, left)}")
+    behind = [i for i in facts.instances if i.name in wish.instances and not fine(i)]
+    if behind:
+        said = "; ".join(f"{i.name}: {describe(i)}" for i in behind)
+        return Verdict(Readiness.WORKING, "InstancesNotReady", said)
+    unaware = [i.name for i in facts.instances if i.agent and i.agent.config_generation < facts.config_generation]
+    if unaware:
+        message = f"{', '.join(unaware)} to take on the configuration."
+        return Verdict(Readiness.WORKING, "ApplyingConfiguration", message)
+    if facts.follows:  # its pooler for writes lets nobody in before a promotion
+        said = f"{facts.holder} follows {wish.source}, {_replicas(facts)}."
+        return Verdict(Readiness.READY, "AllInstancesReady", said)
+    if short := poolers_short(facts):
+        return Verdict(Readiness.WORKING, "PoolerNotReady", short)
+    return Verdict(Readiness.READY, "AllInstancesReady", f"{facts.holder} is primary, {_replicas(facts)}.")
+
+
+def _held(facts: ClusterSnapshot, lease: LeaseState, left: list[str]) -> str:
+    """Why what leaves is still there."""
+    if facts.short_of_copies:
+        able = [i for i in facts.instances if i.name in facts.wish.instances and i.name not in facts.wish.nonvoting]
+        awaited = "; ".join(f"{i.name}: {describe(i)}" for i in able if i.name != facts.holder)
+        stays = "stay" if len(left) > 1 else "stays"
+        return (
+            f" {facts.holder} acknowledges writes alone, so {', '.join(left)} {stays} until another replica has caught "
+            f"up ({awaited})."
+        )
+    held = [i for i in left if lease.names_instance(i)]
+    if not held:
+        return ""
+    return (
+        f" The primary lets go of {', '.join(held)} when {max(lease.k, 1)} of the replicas that stay hold everything."
+    )
+
+
+def writes_stopped(facts: ClusterSnapshot) -> Verdict | None:
+    """The primary's volume is full: only a person can say how much larger it may be."""
+    holder = facts.get(facts.holder) if facts.holder else None
+    if holder is None or holder.agent is None or not holder.agent.writes_stopped:
+        return None
+    claim = holder.claim
+    if claim is not None and (
+        claim.requested < facts.wish.storage or (claim.capacity or claim.requested) < claim.requested
+    ):
+        said = f" Its claim says: {claim.resizing}." if claim.resizing else ""
+        return Verdict(Readiness.WORKING, "VolumeGrowing", f"The volume of {holder.name} is full and grows.{said}")
+    message = (
+        f"The volume of {holder.name} is full{room(holder)} and no replica has room to take over, so writes are "
+        "stopped; reads go on. Raise spec.storage.size. To make room instead, begin a session with "
+        "SET default_transaction_read_only = off and DROP or TRUNCATE what is not needed."
+    )
+    return Verdict(Readiness.STALLED, "VolumeFull", message)
+
+
+def not_committing(facts: ClusterSnapshot) -> Verdict | None:
+    """The primary lets clients in, and their writes wait or fail."""
+    holder = facts.get(facts.holder) if facts.holder else None
+    if holder is None or holder.agent is None or not holder.agent.stuck:
+        return None
+    return Verdict(Readiness.WORKING, "NotCommitting", f"{holder.name} takes no writes: {holder.agent.stuck}.")
+
+
+def room(i: Instance) -> str:
+    if i.agent is None or i.agent.free_bytes is None or i.agent.total_bytes is None:
+        return ""
+    return f" ({i.agent.free_bytes >> 20} of {i.agent.total_bytes >> 20} MiB are free)"
+
+
+def poolers_short(facts: ClusterSnapshot) -> str:
+    """Which poolers lack Pods, for people; empty when none does."""
+    said = []
+    for name in facts.wish.poolers:
+        found = next((p for p in facts.poolers if p.name == name), None)
+        if found is None:
+            said.append(f"{name} is being created")
+        elif min(found.ready, found.current) < found.wanted:
+            said.append(f"{name}: {min(found.ready, found.current)} of {found.wanted} Pods are ready")
+    return "; ".join(said)
+
+
+def _replicas(facts: ClusterSnapshot) -> str:
+    count = len(facts.wish.instances) - 1
+    if count == 0:
+        return "it is the only instance"
+    return "1 replica is ready" if count == 1 else f"{count} replicas are ready"
+
+
+def fine(i: Instance) -> bool:
+    return i.pod is not None and i.pod.ready and not i.pod.terminating and i.agent is not None and i.agent.ready
+
+
+def describe(i: Instance) -> str:
+    """What keeps an instance from being ready, for people."""
+    if i.claim is not None and i.claim.terminating:
+        return "its volume is being deleted, and goes when its Pod does"
+    if i.pod is None:
+        return "its Pod is being created" if i.claim is not None else "it has no volume"
+    if i.pod.terminating:
+        return "its Pod is stopping"
+    if not i.pod.node:
+        return f"its Pod has no node ({i.pod.waiting})" if i.pod.waiting else "its Pod waits for a node"
+    if not i.pod.running:
+        return f"its container does not run ({i.pod.waiting})" if i.pod.waiting else "its container starts"
+    if i.agent is None:
+        return "its agent does not answer"
+    if i.agent.starved_since is not None and not i.agent.reason:
+        return f"it has got no WAL since {_time(i.agent.starved_since)}"
+    return i.agent.reason or i.agent.state
+
+
+def _time(at: datetime) -> str:
+    return f"{at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def _creating(facts: ClusterSnapshot) -> str:
+    said = [f"{i.name}: {describe(i)}" for i in facts.instances if not fine(i)]
+    return "; ".join(said) or "Waiting for the first primary to let clients in."
+
+
+def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> Verdict:
+    lease = facts.lease
+    assert lease is not None
+    holder = facts.get(facts.holder) if facts.holder else None
+    if holder is not None and holder.pod is not None and holder.pod.ready and not any(i.agent for i in facts.instances):
+        return _unreachable(facts)
+    since = now - memory.down_since if memory.down_since is not None else timedelta(0)
+    state = describe(holder) if holder is not None else "it does not exist"
+    gone = holder is not None and holder.pod is None and holder.claim is None
+    if gone:
+        state = "its volume is gone"
+    if holder is not None and holder.agent is not None and holder.agent.role == "primary":
+        return _door_closed(facts, lease, holder.agent.door_reason or state, since)
+    if lease.mode == "async":
+        return _no_async_primary(facts, state, since)
+    voters = [i for i in facts.instances if i.agent is not None and i.name in {v.instance for v in lease.voters}]
+    if lease.mode == "quorum" and len(voters) < lease.election_quorum:
+        message = (
+            f"The primary {facts.holder} is gone ({state}) and only {len(voters)} of {lease.election_quorum} voters "
+            "needed for an election answer. Bring their nodes or volumes back; no data is given up by itself. "
+            f"{_by_force(facts)}{_said(facts)}"
+        )
+        if holder is not None and holder.pod is not None and holder.pod.running and since < STARTING_FOR:
+            return Verdict(Readiness.WORKING, "Starting", f"{facts.holder}: {state}")
+        long = since >= HOPELESS_AFTER
+        return Verdict(Readiness.STALLED if long else Readiness.WORKING, "QuorumLost", message)
+    if len(facts.wish.instances) == 1 or lease.mode == "alone":
+        if (last := terminating_pvcs.verdict(facts)) is not None:
+            return last
+        if facts.returned is not None:
+            return _returned(facts, facts.returned)
+        if len(facts.wish.instances) == 1 or (since < STARTING_FOR and not gone):
+            return Verdict(Readiness.WORKING, "Starting", f"{facts.holder}: {state}")
+        message = (
+            f"{facts.holder} acknowledged writes alone before it was lost ({state}), so no replica may have them all "
+            f"and none is elected. Bring its node or volume back, or restore a backup. {_by_force(facts)}"
+        )
+        hopeless = gone or since >= HOPELESS_AFTER
+        return Verdict(Readiness.STALLED if hopeless else Readiness.WORKING, "PrimaryMissing", message)
+    message = f"{facts.holder} does not serve ({state}); its replicas elect.{_said(facts)}"
+    return Verdict(Readiness.WORKING, "FailingOver", message)
+
+
+def _door_closed(facts: ClusterSnapshot, lease: LeaseState, why: str, since: timedelta) -> Verdict:
+    """The primary has everything that was not given up, so whoever is lost beside it may be copied anew."""
+    message = f"{facts.holder} is primary but lets nobody in yet: {why}"
+    able = set(facts.wish.instances) - {facts.holder, *facts.wish.nonvoting}
+    others = [i for i in facts.instances if i.name in able]
+    lost = [i.name for i in others if i.agent is None]
+    needed = max(lease.k if lease.mode == "quorum" else facts.wish.number, 1)
+    if since < LOST_AFTER or not lost or len(others) - len(lost) >= needed:
+        return Verdict(Readiness.WORKING, "DoorClosed", message)
+    objects = " ".join(f"pvc/{name} pod/{name}" for name in lost)
+    message += (
+        f". {' and '.join(lost)} {'do' if len(lost) > 1 else 'does'} not answer: bring the nodes back, or, where they"
+        f" are gone for good, let new copies be made: `kubectl delete {objects}`."
+    )
+    return Verdict(Readiness.STALLED, "DoorClosed", message)
+
+
+def _unreachable(facts: ClusterSnapshot) -> Verdict:
+    """The kubelet finds that the primary lets clients in: what is wrong is on the operator's own way."""
+    message = (
+        f"The Pod of {facts.holder} is ready, so clients are most likely served, but no instance answers the operator "
+        "at TCP 7443. Let it in by the namespace's NetworkPolicies (manifests/samples/network-policy.yaml)."
+    )
+    return Verdict(Readiness.WORKING, "AgentsUnreachable", message)
+
+
+def _returned(facts: ClusterSnapshot, i: Instance) -> Verdict:
+    """Only a person knows whether the volume is the one that led, or a copy from before its last writes."""
+    claim = f"claim {i.name}, UID {i.claim.uid}" if i.claim is not None else "its claim is gone"
+    message = (
+        f"{i.name} led alone, and runs on another volume now ({claim}). If that is the former one under a new claim, "
+        "it has everything; one made from a snapshot lacks what was written since. To go on with what it has: "
+        f"`matriarch promote {facts.wish.cluster} {i.name} --force`."
+    )
+    if i.agent is None or i.agent.role != "replica":
+        return Verdict(Readiness.WORKING, "PrimaryMissing", f"{message} It is not up yet: {describe(i)}.")
+    return Verdict(Readiness.STALLED, "PrimaryMissing", message)
+
+
+def _by_force(facts: ClusterSnapshot) -> str:
+    """The way out that costs writes."""
+    replicas = [i.name for i in facts.instances if i.agent is not None and i.agent.role == "replica"]
+    if not replicas:
+        return "No replica runs that could go on with what it has."
+    which = replicas[0] if len(replicas) == 1 else "INSTANCE"
+    return (
+        f"To go on with what {' or '.join(replicas)} has, and lose the rest: "
+        f"`matriarch promote {facts.wish.cluster} {which} --force`."
+    )
+
+
+def _said(facts: ClusterSnapshot) -> str:
+    """Why replicas do not elect, in their own words; empty when none says anything."""
+    said = [f"{i.name} says: {i.agent.refusal}." for i in facts.instances if i.agent is not None and i.agent.refusal]
+    return " " + " ".join(said) if said else ""
+
+
+def _no_async_primary(facts: ClusterSnapshot, state: str, since: timedelta) -> Verdict:
+    """In mode async a replica takes over when the Lease ran out, if it lacks little."""
+    message = f"{facts.holder} does not serve ({state}). It is started again where it is, which loses nothing;"
+    message += f" without it a replica takes over after 15 s.{_said(facts)}"
+    if since >= STARTING_FOR:  # then none is near enough
+        message += f" {_by_force(facts)}"
+    return Verdict(Readiness.WORKING, "FailingOver", message)
+
+
+def without_stream(facts: ClusterSnapshot, i: Instance, now: datetime) -> str:
+    """What is said of a replica that has had no stream for a minute although the primary serves; empty for others.
+
+    An agent that answers says so itself: it may be copying, or replay what it has before it streams.
+    """
+    if not facts.serving or i.name not in facts.wish.instances or facts.stream_of(i.name) is not None:
+        return ""
+    if i.agent is not None and i.agent.starved_since is not None:
+        look = f"look whether it reaches port 5432 of {facts.holder} (network, NetworkPolicies), and at its log"
+        since = _time(i.agent.starved_since)
+        return f"{i.name} has not streamed from {facts.holder} since {since}, though both run: {i.agent.reason or look}"
+    if i.agent is not None or (i.pod is not None and i.pod.ready):
+        return ""
+    if i.pod is None and i.name in facts.memory.placed:
+        return ""  # it went since the last look, and the next one is being made
+    own = i.pod.ready_changed if i.pod is not None else None
+    unready = own or facts.memory.not_ready_since  # no Pod, or one without a node, says of no time
+    if own is None and unready is not None and i.pod is not None and i.pod.created is not None:
+        unready = max(unready, i.pod.created)  # the cluster may be updated for long, and this Pod be new
+    if unready is None or now - unready < STREAMS_WITHIN:
+        return ""
+    since = f" since {_time(own)}" if own is not None else ""
+    return f"{i.name} has not streamed from {facts.holder}{since}: {describe(i)}"

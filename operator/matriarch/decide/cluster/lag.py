@@ -1,0 +1,32 @@
+"""How far an instance is behind the primary. A replica knows only what it received: of one that gets nothing, that is
+all replayed. So the primary is asked, where it serves."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from matriarch.decide.cluster.facts import ClusterSnapshot, Instance
+
+
+def lag_bytes(facts: ClusterSnapshot, i: Instance) -> int | None:
+    """WAL that the primary has and `i` has not replayed; None where nobody knows."""
+    holder = facts.get(facts.holder) if facts.serving and facts.holder is not None else None
+    stream = facts.stream_of(i.name)
+    if i.agent is None:
+        return stream.lag_bytes if stream is not None else None
+    own = max(0, i.agent.lsn - i.agent.replayed_lsn) if i.agent.role == "replica" else 0
+    if holder is None or holder.agent is None or holder.name == i.name or i.agent.role != "replica":
+        return own
+    if stream is not None:
+        return own + (stream.lag_bytes or 0)
+    return max(own, holder.agent.lsn - i.agent.replayed_lsn)
+
+
+def lag_seconds(facts: ClusterSnapshot, i: Instance, now: datetime) -> float | None:
+    """How old the last transaction is that `i` replayed, where there is more; at least since when it gets nothing."""
+    if i.agent is None:
+        return None
+    since = i.agent.starved_since
+    if since is None or not lag_bytes(facts, i):
+        return i.agent.lag_seconds
+    return max(i.agent.lag_seconds, (now - since).total_seconds())

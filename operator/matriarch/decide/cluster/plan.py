@@ -1,0 +1,374 @@
+"""What a DatabaseCluster needs next: its objects, volumes and Pods, what leaves, and who should lead.
+
+Rules that the rest leans on:
+- nothing is initialised while anything shows that data existed (the Lease is made before any volume, and never after);
+- no incarnation that the Lease names is deleted; an instance is deleted only after the Lease says that it is leaving;
+- all Pods are made at once: agents find their order by themselves;
+- at most one step that takes a working instance away is in a plan, and none while another is under way:
+  `decide/cluster/disruption.py`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+from datetime import datetime, timedelta
+
+from matriarch.decide.cluster import name_conflicts, rollout, switchover, takeover_request, terminating_pvcs, upgrade
+from matriarch.decide.cluster.actions import (
+    Action,
+    Announce,
+    Apply,
+    Certify,
+    CreateClaim,
+    CreateLease,
+    CreatePod,
+    DeleteClaim,
+    DeletePod,
+    FinishErasure,
+    ForgetErasure,
+    GrowClaim,
+    KeepPasswords,
+    Label,
+    MakePassword,
+    MoveBootstrap,
+    NotePolicy,
+    Own,
+    Plan,
+    Remove,
+    RestoreLease,
+    Resume,
+    SetLeaving,
+)
+from matriarch.decide.cluster.assessment import STARTING_FOR, assess, describe
+from matriarch.decide.cluster.disruption import one_disruption
+from matriarch.decide.cluster.facts import ClusterSnapshot, DesiredCluster, Instance, SavedState
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.lease_recovery import RecoveredLease, is_behind, mend
+from matriarch.decide.replica_cluster import status as replica_cluster_status
+from matriarch.decide.verdict import Readiness, Verdict
+
+SOON = 1.0  # seconds until the next look while something is under way that no event will tell
+
+
+def decide(facts: ClusterSnapshot, now: datetime) -> Plan:
+    """The next steps. Carrying out any prefix of them and deciding again leads to the same end."""
+    plan, verdict = _beside_others(facts, now), None
+    if facts.rejected:
+        wrong = "; ".join(facts.rejected)
+        wrong += "" if wrong.endswith((".", "?")) else "."
+        said = f"{wrong} Until that is corrected, the cluster is kept by the spec of before."
+        verdict = Verdict(Readiness.STALLED, "InvalidSpec", said)
+        if (
+            plan.verdict.standing is not Readiness.READY and plan.verdict.reason not in name_conflicts.WAITING
+        ):  # more urgent
+            verdict = replace(plan.verdict, message=f"{plan.verdict.message} spec: {said}")
+    return plan if verdict is None else replace(plan, verdict=verdict)
+
+
+def _beside_others(facts: ClusterSnapshot, now: datetime) -> Plan:
+    """Objects that belong to somebody else are left alone, although their names are wanted."""
+    if not facts.taken:
+        return _decide(facts, now)
+    if not name_conflicts.runs(facts):
+        return name_conflicts.refused(facts)
+    facts = name_conflicts.without(facts)
+    return name_conflicts.spared(_decide(facts, now), facts)
+
+
+def _decide(facts: ClusterSnapshot, now: datetime) -> Plan:
+    """What a deletion means is noted first, also where all else stands still: that may be why somebody deletes."""
+    plan = _steps(facts, now)
+    if facts.policy_noted or facts.lease is None or facts.erasing:
+        return plan
+    return replace(plan, actions=(NotePolicy(), *plan.actions))
+
+
+def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
+    if facts.lease_problem or _lease_is_missing(facts) or is_behind(facts.lease, facts.instances):
+        return _without_lease(facts, now)
+    memory = switchover.remember(facts, now)
+    news = switchover.news(facts.memory, memory)
+    if facts.suspended:  # before anything that blocks the rest: under a spec that is refused, what runs goes on
+        return _given_up(facts, memory, news) if facts.restore_problem else _suspended(facts, memory, news)
+    forced, memory = takeover_request.asked_for(facts, memory, now)
+    if forced:  # also where the rest is blocked, for the volume of the primary is gone
+        return Plan((*news, *forced), assess(facts, memory, None, now), memory, SOON)
+    if blocked := _blocked(facts):
+        return Plan(tuple(news), blocked, memory, facts.wish.health_interval)
+    if facts.erasing:
+        return _after_erasure(facts, memory)
+    actions: list[Action] = [*news, *_children(facts)]
+    if facts.lease is None:
+        actions.append(CreateLease(bootstrap(facts.wish), facts.wish.replica, facts.wish.restore))
+    elif facts.lease.epoch == 0 and facts.lease.bootstrap not in facts.wish.instances:
+        actions.append(MoveBootstrap(bootstrap(facts.wish)))
+    if facts.held:
+        return _held(facts, memory, actions)
+    if facts.lease is not None and facts.lease.replacing:
+        return _restored(facts, facts.lease, memory, [*actions, *rollout.broken(facts, now)])
+    actions += _volumes_and_pods(facts)
+    leaving = _leaving(facts)
+    actions += leaving
+    disruption, memory, note = one_disruption(facts, memory, now, busy=any(isinstance(a, DeletePod) for a in leaving))
+    actions += disruption
+    verdict = upgrade.told(facts, replica_cluster_status.assess(facts) or assess(facts, memory, note, now))
+    memory = upgrade.remember(facts, memory, verdict)
+    if verdict.standing is Readiness.READY and not actions:
+        return Plan((), verdict, memory, facts.wish.health_interval)
+    again = SOON if verdict.standing is Readiness.WORKING else SOON * 2
+    return Plan(tuple(actions), verdict, memory, again if actions else _later(facts, memory, now, again))
+
+
+def _later(facts: ClusterSnapshot, memory: SavedState, now: datetime, soonest: float) -> float:
+    """Seconds until the next look where nothing is to be done: a sixtieth of the time that it lasts already, for a node
+    may be away for days, and each look is at everything. What happens to a Pod is told at once."""
+    lasts = (now - memory.not_ready_since).total_seconds() if memory.not_ready_since is not None else 0.0
+    return max(soonest, min(lasts / 60, facts.wish.health_interval))
+
+
+def _held(facts: ClusterSnapshot, memory: SavedState, actions: list[Action]) -> Plan:
+    """Only the volume that the Restore fills is made, and nothing is started on it."""
+    first = facts.lease.bootstrap if facts.lease is not None else bootstrap(facts.wish)
+    found = facts.get(first)
+    if found is None or found.claim is None:
+        actions.append(CreateClaim(first))
+    name = facts.wish.restore_name
+    if facts.restore_problem:
+        message = (
+            f"{facts.restore_problem} So no instance of this cluster is started, and none ever had data: delete this "
+            "resource and that Restore, the volume goes with them, and make a new Restore."
+        )
+        verdict = Verdict(Readiness.STALLED, "RestoreFailed", message)
+    else:
+        message = f"Restore {name} brings the data to the volume of {first}; instances start when it is there."
+        verdict = Verdict(Readiness.WORKING, "Restoring", message)
+    return Plan(tuple(actions), verdict, memory, SOON if actions else facts.wish.health_interval)
+
+
+def _suspended(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]) -> Plan:
+    """Every Pod goes, the primary's first: its voters keep the fence away while it stops in order."""
+    if (
+        last := terminating_pvcs.verdict(facts)
+    ) is not None:  # the Restore says that they do not stop, and nothing is lost
+        return Plan(tuple(news), last, memory, SOON * 2)
+    name, actions = facts.restore_name, [*news]
+    there = [i for i in facts.instances if i.pod is not None]
+    first = [i for i in there if i.name == facts.holder] or there
+    actions += [
+        DeletePod(i.name, i.pod.uid, f"Restore {name} replaces the data")
+        for i in first
+        if i.pod is not None and not i.pod.terminating
+    ]
+    message = f"Restore {name} prepares the data that is to replace this cluster's; no instance runs meanwhile."
+    return Plan(tuple(actions), Verdict(Readiness.WORKING, "Restoring", message), memory, SOON)
+
+
+def _restored(facts: ClusterSnapshot, lease: LeaseState, memory: SavedState, actions: list[Action]) -> Plan:
+    """What a Restore brought counts, and its instance has not said yet that it runs on it. Nobody else leads."""
+    first = facts.get(lease.bootstrap)
+    if first is None or first.claim is None or first.claim.terminating:
+        message = (
+            f"The data that a Restore brought to the volume of {lease.bootstrap} is gone with it, before anybody ran "
+            "on it. The other volumes have the data of before: make a new Restore in place, with "
+            "inPlace.skipSafetyBackup."
+        )
+        verdict = Verdict(Readiness.STALLED, "RestoredDataMissing", message)
+        return Plan(tuple(actions), verdict, memory, facts.wish.health_interval)
+    actions += _volumes_and_pods(facts)
+    message = f"{first.name} starts on the data that a Restore brought: {describe(first)}. The others follow it then."
+    return Plan(tuple(actions), Verdict(Readiness.WORKING, "StartingRestored", message), memory, SOON)
+
+
+def _given_up(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]) -> Plan:
+    """The hold is taken back."""
+    assert facts.lease is not None
+    assert facts.lease.filling is not None
+    message = f"{facts.restore_problem} Nothing was replaced: {facts.wish.cluster} goes on with the data that it had."
+    actions = (*news, Resume(facts.lease.filling.restore), Announce("RestoreGivenUp", message, warning=True))
+    return Plan(actions, Verdict(Readiness.WORKING, "RestoreGivenUp", message), memory, SOON)
+
+
+def _blocked(facts: ClusterSnapshot) -> Verdict | None:
+    """Reasons to change nothing at all."""
+    if facts.refusals:
+        return Verdict(Readiness.STALLED, "InvalidSpec", "; ".join(facts.refusals))
+    if facts.follows and not facts.wish.source:
+        return Verdict(
+            Readiness.STALLED,
+            "InvalidSpec",
+            "This is a replica cluster, and spec.replica is gone: put it back. To end following, set replica.enabled:"
+            " false with a promotionToken.",
+        )
+    if facts.certificates.broken:
+        return Verdict(Readiness.STALLED, "CertificatesUnreadable", f"{facts.certificates.broken}: restore it")
+    return _data_gone(facts) if not facts.erasing else None
+
+
+def _lease_is_missing(facts: ClusterSnapshot) -> bool:
+    """There is none, and something shows that data existed: then nothing is initialised."""
+    shown = any(i.claim is not None for i in facts.instances) or bool(facts.memory.system_identifier)
+    return facts.lease is None and not facts.lease_problem and shown
+
+
+def _without_lease(facts: ClusterSnapshot, now: datetime) -> Plan:
+    """Written again from the members' copies where that is certain. Until then all that helps is that they run."""
+    cluster = facts.wish.cluster
+    if facts.lease_problem:
+        reason, what = "LeaseUnreadable", f"The Lease {cluster} cannot be read ({facts.lease_problem})"
+    elif facts.lease is None:
+        reason, what = "LeaseLost", f"The Lease {cluster} is gone"
+    else:
+        reason, what = "LeaseRolledBack", f"The Lease {cluster} was restored from an older copy"
+    found = mend(facts.lease, facts.instances)
+    if isinstance(found, RecoveredLease):
+        message = f"{what}; it is written again as {found.source} knows it."
+        actions = (RestoreLease(found.state), Announce(reason, message, warning=True))
+        return Plan(actions, Verdict(Readiness.WORKING, reason, message), facts.memory, SOON)
+    claims = [i for i in facts.instances if i.claim is not None]
+    if not claims:
+        message = (
+            f"{what}, and there are no volumes, but the status knows database {facts.memory.system_identifier}, so "
+            "nothing is initialised. Restore a backup into a new cluster, or delete this resource to begin anew."
+        )
+        return Plan((), Verdict(Readiness.STALLED, reason, message), facts.memory, facts.wish.health_interval)
+    message = (
+        f"{what}, so nobody can be elected and nothing is initialised. It is not written again: {found.why}. "
+        "Bring back what is missing, restore the Lease from a newer backup of etcd, or delete the volumes (and the "
+        "resource) to begin with an empty database."
+    )
+    since = now - facts.memory.not_ready_since if facts.memory.not_ready_since is not None else timedelta(0)
+    standing = Readiness.STALLED if since >= STARTING_FOR else Readiness.WORKING
+    pods = [CreatePod(i.name) for i in claims if i.pod is None and i.claim is not None and not i.claim.terminating]
+    told = () if facts.refusals or facts.certificates.broken else (*_children(facts), *pods)
+    return Plan(tuple(told), Verdict(standing, reason, message), facts.memory, SOON)
+
+
+def _data_gone(facts: ClusterSnapshot) -> Verdict | None:
+    """The Lease names members, and not one of their volumes is left: empty ones would only wait for ever."""
+    lease = facts.lease
+    if lease is None or lease.epoch == 0 or lease.holder is None or facts.follows:
+        return None  # a replica cluster copies its source again
+    named = sorted({m.instance for m in (lease.holder, *lease.voters)})
+    # Who led alone took the newest writes along; what the others have may be made to count (`decide/ha/takeover.py`).
+    if any(i.claim is not None for i in facts.instances if i.name in named or lease.mode == "alone"):
+        return None
+    return Verdict(
+        Readiness.STALLED,
+        "DataMissing",
+        f"The Lease {facts.wish.cluster} says that {', '.join(named)} hold database {lease.system_identifier}, "
+        "but none of their volumes exists. Bring a volume back, or restore a backup into a new cluster; "
+        f"to begin with an empty database, delete this resource and that Lease, and create it again.",
+    )
+
+
+def _after_erasure(facts: ClusterSnapshot, memory: SavedState) -> Plan:
+    """The resource came back while its data was being deleted on request."""
+    claims = [i.claim for i in facts.instances if i.claim is not None]
+    memory = replace(memory, system_identifier="", holder=None)
+    if any(not c.terminating for c in claims):
+        verdict = Verdict(Readiness.WORKING, "Adopting", "Taking over the volumes that are still there.")
+        return Plan((ForgetErasure(),), verdict, memory, SOON)
+    if claims:
+        verdict = Verdict(Readiness.WORKING, "Erasing", "Waiting until the former volumes are deleted.")
+        return Plan((), verdict, memory, SOON)
+    verdict = Verdict(Readiness.WORKING, "Creating", "The former data is deleted; a new cluster begins.")
+    return Plan((FinishErasure(),), verdict, memory, 0.1)
+
+
+def bootstrap(wish: DesiredCluster) -> str:
+    """Who may run initdb: the wanted primary, if it is one of the instances."""
+    if wish.primary is not None and wish.primary in wish.instances:
+        return wish.primary
+    return next((i for i in wish.instances if i not in wish.nonvoting), wish.instances[0])
+
+
+def _children(facts: ClusterSnapshot) -> list[Action]:
+    plan = facts.certificates
+    actions: list[Action] = [Label(ref) for ref in facts.unlabelled]
+    if plan.authority or plan.issue or plan.refresh:
+        actions.append(Certify(plan))
+    if facts.passwords_changed:
+        actions.append(KeepPasswords())
+    for secret in facts.passwords:
+        told = None
+        if secret in facts.kept_passwords:
+            message = f"Secret {secret} was deleted, or its password was; it is back with the same one."
+            told = Announce("PasswordRestored", message)
+        elif facts.lease is not None and facts.lease.epoch > 0:
+            message = f"Secret {secret} had no password; a new one was made and clients must read it again."
+            told = Announce("PasswordMade", message, warning=True)
+        actions.append(MakePassword(secret, told))
+    held = {p.name for p in facts.poolers} if upgrade.waits(facts) else set()  # their Pods would be replaced, too
+    actions += [Apply(ref) for ref in facts.missing if ref.kind != "Deployment" or ref.name not in held]
+    actions += [Remove(ref) for ref in facts.surplus]
+    actions += [Own(instance) for instance in facts.unowned]
+    return actions
+
+
+def _must_run(facts: ClusterSnapshot, instance: Instance) -> bool:
+    """Wanted, or still needed: what leaves must be up to hand over what it holds, to follow while it is kept, and to
+    say whether it keeps data that a Restore in place replaced."""
+    if instance.name in facts.wish.instances:
+        return True
+    if facts.lease is None or instance.claim is None:
+        return False
+    return facts.lease.names_instance(instance.name) or facts.short_of_copies or bool(facts.lease.replaced)
+
+
+def _volumes_and_pods(facts: ClusterSnapshot) -> list[Action]:
+    claims: list[Action] = []
+    pods: list[Action] = []
+    larger: list[Action] = []  # last: a class that does not let volumes grow must not hold up the rest
+    # Somebody may have enlarged them by hand, and filled them: a copy has to fit.
+    largest = max((i.claim.requested for i in facts.instances if i.claim is not None), default=0)
+    for i in facts.instances:
+        if i.pod is not None and i.pod.finished and not i.pod.terminating:
+            if not terminating_pvcs.needed(facts, i):
+                pods.append(DeletePod(i.name, i.pod.uid, "its Pod ended and will not run again"))
+            continue
+        if not _must_run(facts, i):
+            continue
+        if i.claim is None and i.name == facts.holder and facts.lease is not None and facts.lease.mode == "alone":
+            continue  # only what it had counts: it may be brought back, and an empty one would be in the way
+        if i.claim is None:
+            claims.append(CreateClaim(i.name, largest if largest > facts.wish.storage else 0))
+        elif i.claim.terminating:
+            continue  # a new Pod would keep a volume alive that somebody wants gone
+        elif i.claim.bound and i.claim.requested < facts.wish.storage:
+            larger.append(GrowClaim(i.name))
+        if i.pod is None:
+            pods.append(CreatePod(i.name))
+    return [*claims, *pods, *larger]
+
+
+def _leaving(facts: ClusterSnapshot) -> list[Action]:
+    """Scale down: mark, wait for the holder to let go, then the Pod, then the volume."""
+    lease = facts.lease
+    if lease is None or terminating_pvcs.verdict(facts) is not None:
+        return []  # what leaves may be the only copy on a volume that stays
+    gone = [i for i in facts.instances if i.name not in facts.wish.instances]
+    marked = {i.name for i in gone if i.pod is not None or i.claim is not None}
+    marked |= {m.instance for m in lease.voters if m.instance not in facts.wish.instances}
+    marked.discard(facts.holder or "")
+    actions: list[Action] = []
+    if tuple(sorted(marked)) != lease.leaving:
+        actions.append(SetLeaving(tuple(sorted(marked))))
+    if lease.epoch > 0 and not facts.serving:
+        return actions  # the one that leads may be lost, and what leaves may be the last copy there is
+    if facts.short_of_copies:
+        return actions  # it stays, and follows, until one that is wanted has everything
+    for i in gone:
+        may_initialise = lease.epoch == 0 and lease.bootstrap == i.name
+        if i.name not in lease.leaving or lease.names_instance(i.name) or may_initialise:
+            continue  # only what this very Lease says counts, not what the swap above will make it say
+        if i.pod is not None:
+            if i.pod.terminating or terminating_pvcs.keeps_replaced(lease, i):
+                continue
+            if lease.replaced and i.claim is not None and not i.claim.terminating:
+                # First, while its agent says that it keeps nothing: without a Pod nobody can tell.
+                actions.append(DeleteClaim(i.name, i.claim.uid))
+            actions.append(DeletePod(i.name, i.pod.uid, "scaled down"))
+        elif i.claim is not None and not i.claim.terminating and not lease.replaced:
+            actions.append(DeleteClaim(i.name, i.claim.uid))
+    return actions

@@ -1,0 +1,297 @@
+"""Replacing or restarting instances without taking more away than the cluster can spare.
+
+Replicas first, one at a time while enough others stream; then a switchover; then the former primary, which is a
+replica by then. Parameters of which a standby needs at least the primary's value go the other way round when they are
+lowered: the primary restarts first, in place. A single instance is restarted where it is. An instance whose claim was
+deleted is replaced in the same way, once others have its data (`terminating_pvcs.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import datetime, timedelta
+
+from matriarch.decide.cluster import terminating_pvcs
+from matriarch.decide.cluster.actions import Action, BeginSwitchover, DeletePod, RestartPostgres
+from matriarch.decide.cluster.facts import ClusterSnapshot, Instance
+from matriarch.decide.cluster.switchover import best_target
+from matriarch.decide.ha.election import DEFAULT_PRIORITY
+from matriarch.decide.verdict import Readiness, Verdict
+
+STANDBY_NEEDS = frozenset(
+    {
+        "max_connections",
+        "max_locks_per_transaction",
+        "max_prepared_transactions",
+        "max_wal_senders",
+        "max_worker_processes",
+    }
+)
+"""A standby does not replay with less of these than its primary has (PostgreSQL 17, 26.4.3)."""
+
+GIVEN_UP_AFTER = timedelta(minutes=5)
+"""An outdated instance that runs but has not been ready for so long is replaced: the new spec may be its cure."""
+
+REMOUNTED_AFTER = timedelta(minutes=1)
+"""An instance that is down for so long on a volume that is read-only gets a new Pod: nothing else mounts it anew."""
+
+KILLED_AGAIN = timedelta(minutes=2)
+"""The kubelet waits twice as long after each end of a container, up to five minutes, and a new Pod begins anew. One
+that is killed again and again gets one in so long."""
+
+CATCHES_UP_WITHIN = timedelta(minutes=10)
+"""A replica that runs for longer and still does not acknowledge is not about to."""
+PLACED_WITHIN = timedelta(minutes=30)
+"""Until then the new spec may be why a Pod finds no node, and somebody has the time to correct it. After that its own
+node is taken for gone for good, and the others do not wait for it."""
+
+
+LOCKED_OUT = "its ServiceAccount was deleted, and the API server refuses the token that it has"
+
+
+def _locked_out(facts: ClusterSnapshot, i: Instance) -> bool:
+    """Its agent can neither be elected nor write the Lease. One that leads alone needs neither, until the kubelet
+    brings another token."""
+    return i.pod is not None and i.pod.locked_out and facts.lease is not None and facts.lease.mode != "alone"
+
+
+def outdated(facts: ClusterSnapshot, i: Instance) -> bool:
+    """Its Pod is not the wanted one, or locked out, or on a volume that somebody wants gone."""
+    if i.pod is None or i.pod.terminating:
+        return False
+    if terminating_pvcs.doomed(i) or _locked_out(facts, i):
+        return True
+    restart = facts.wish.restart is not None and i.pod.restart != facts.wish.restart
+    return i.pod.hash != i.wanted_hash or restart
+
+
+def broken(facts: ClusterSnapshot, now: datetime, *, waits: bool = False) -> Sequence[Action]:
+    """Pods on volumes that became read-only, and outdated ones that serve nobody: replacing them takes nothing away and
+    may be the cure.
+
+    All whose container does not run: but while a Pod as wanted does not run either, only those that have not been ready
+    for long, for a container that ran out of memory runs again, and the new spec may not. Of those that run without
+    being ready, one at a time, and not while they copy.
+    One that serves by its agent's word waits for its turn, whatever the kubelet makes of it.
+    `waits`: nobody but the operator's upgrade wants other Pods, and it is the turn of others. Then a container that is
+    started again comes back with the image that it had, and is not given a new one that may not even exist.
+    """
+    mine = [i for i in facts.instances if i.name in facts.wish.instances and outdated(facts, i)]
+    mine = [i for i in mine if not terminating_pvcs.needed(facts, i)]
+    found: list[Action] = [
+        DeletePod(i.name, i.pod.uid, "its volume became read-only, and a new Pod mounts it anew")
+        for i in facts.instances
+        if i.pod is not None and not i.pod.terminating and i.agent is not None and i.agent.read_only
+        if _unready_for(i, REMOUNTED_AFTER, now) and not terminating_pvcs.needed(facts, i)
+    ]
+    found += [
+        DeletePod(i.name, i.pod.uid, "it was killed, and would be started again only after minutes", replaced=True)
+        for i in facts.instances
+        if i.pod is not None and i.pod.killed and not i.pod.terminating and i.name in facts.wish.instances
+        if i.pod.created is not None and now - i.pod.created >= KILLED_AGAIN
+        if facts.serving and i.name != facts.holder and not outdated(facts, i) and not terminating_pvcs.needed(facts, i)
+    ]
+    doubtful = any(
+        i.pod is not None and not i.pod.running and i.name in facts.wish.instances and not outdated(facts, i)
+        for i in facts.instances
+    )
+    if waits and facts.tried_by:
+        mine = []  # the image may not even exist
+    patient = doubtful or waits
+    for i in mine:
+        if i.pod is not None and not i.pod.running and not (patient and i.pod.node and not _given_up(i, now)):
+            why = f"it could not start ({i.pod.waiting or 'not running'}) and is out of date"
+            found.append(DeletePod(i.name, i.pod.uid, why, replaced=waits))
+    copies = any(i.agent is not None and i.agent.state in _COPYING for i in facts.instances)
+    for i in mine:
+        if found or i.pod is None or i.pod.ready or _serves(i):
+            continue
+        if i.agent is not None and i.agent.state in _COPYING:
+            continue
+        if i.name == facts.holder and copies and i.agent is not None and i.agent.role == "primary":
+            continue  # from it, and it may be waiting for just that to let clients in
+        if _given_up(i, now) or (i.name == facts.holder and _locked_out(facts, i)):
+            found.append(DeletePod(i.name, i.pod.uid, "it did not become ready and is out of date", replaced=True))
+    return found
+
+
+def _given_up(i: Instance, now: datetime) -> bool:
+    return _unready_for(i, GIVEN_UP_AFTER, now)
+
+
+def _unready_for(i: Instance, time: timedelta, now: datetime) -> bool:
+    since = i.pod.ready_changed if i.pod is not None and not i.pod.ready else None
+    return since is not None and now - since >= time
+
+
+_COPYING = frozenset({"cloning", "rewinding", "initializing"})
+
+
+def step(facts: ClusterSnapshot, now: datetime) -> tuple[Sequence[Action], Verdict | None]:
+    """The next instance, if it is anybody's turn, and how the rollout stands."""
+    mine = [i for i in facts.instances if i.name in facts.wish.instances]
+    due = [i for i in mine if outdated(facts, i) or (i.agent is not None and i.agent.pending)]
+    if not due:
+        return (), None
+    actions, verdict = _next(facts, mine, due, now)
+    if verdict is not None and (gone := [i.name for i in due if terminating_pvcs.doomed(i)]):
+        said = f"{verdict.message} Claims that were deleted, and get new volumes by that: {', '.join(gone)}."
+        verdict = replace(verdict, message=said)
+    return actions, terminating_pvcs.verdict(facts) or verdict
+
+
+def _next(
+    facts: ClusterSnapshot, mine: list[Instance], due: list[Instance], now: datetime
+) -> tuple[Sequence[Action], Verdict | None]:
+    if facts.tried_by and any(outdated(facts, i) for i in due):
+        message = (
+            f"{', '.join(i.name for i in due)} to be restarted; waiting until {facts.tried_by} has shown that Pods "
+            "start with the new image."
+        )
+        return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
+    waiting = _waits_for(facts, mine)
+    if waiting is not None:
+        names = ", ".join(i.name for i in due)
+        return (), Verdict(Readiness.WORKING, "RollingUpdate", f"{names} to be restarted; {waiting}")
+    holder = next((i for i in mine if i.name == facts.holder), None)
+    if len(mine) == 1 and holder is not None:
+        return _alone(facts, holder)
+    if holder is not None and _lowered(holder):
+        message = (
+            f"Restarting {holder.name} in place: lowered {', '.join(_lowered(holder))} must come from the primary."
+        )
+        return [RestartPostgres(holder.name, in_place=True)], Verdict(Readiness.WORKING, "RollingUpdate", message)
+    wanted = facts.wish.priorities
+    replicas = sorted(
+        (i for i in due if i.name != facts.holder), key=lambda i: (wanted.get(i.name, DEFAULT_PRIORITY), i.name)
+    )
+    kept = [i for i in replicas if terminating_pvcs.needed(facts, i)]
+    copied: Verdict | None = None
+    for i in replicas:
+        if i in kept:
+            continue
+        if not _spare(facts, i, now):
+            message = f"{i.name} to be restarted; waiting until enough other replicas stream."
+            if terminating_pvcs.doomed(i):  # that may never be: the others go on
+                message += " Raise spec.instances until it has a new volume: a copy takes long."
+                copied = Verdict(Readiness.WORKING, "RollingUpdate", message)
+                continue
+            if _locked_out(facts, i):
+                message = (
+                    f"The API server refuses {i.name}, for its ServiceAccount was deleted. Kubernetes gives it another "
+                    "token within an hour; until then a lost primary may have no successor."
+                )
+            return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
+        note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {i.name}.")
+        if outdated(facts, i) and i.pod is not None:
+            why = LOCKED_OUT if _locked_out(facts, i) else "rolling update"
+            return [DeletePod(i.name, i.pod.uid, why, replaced=True)], note
+        return [RestartPostgres(i.name, in_place=False)], note
+    if copied is not None and holder not in due:
+        return (), copied
+    if kept and holder not in due:
+        message = (
+            f"{', '.join(i.name for i in kept)} to be restarted; waiting until nobody needs what its volume alone has. "
+            f"Where that is what a Restore in place replaced, say so by the annotation {terminating_pvcs.FORGET_REPLACED}."
+        )
+        return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
+    if holder is not None and {i.name for i in mine} <= {holder.name, *facts.wish.nonvoting}:
+        return _alone(facts, holder)
+    return _primary_last(facts, holder)
+
+
+def _alone(facts: ClusterSnapshot, i: Instance) -> tuple[Sequence[Action], Verdict]:
+    note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {i.name}, the only instance that may lead.")
+    if outdated(facts, i) and i.pod is not None and not terminating_pvcs.needed(facts, i):
+        return [DeletePod(i.name, i.pod.uid, "update of the only instance", replaced=True)], note
+    if i.agent is None or not i.agent.pending:
+        return (), note
+    return [RestartPostgres(i.name, in_place=True)], note
+
+
+def _primary_last(facts: ClusterSnapshot, holder: Instance | None) -> tuple[Sequence[Action], Verdict | None]:
+    if holder is None:
+        return (), None
+    current = frozenset(
+        i.name for i in facts.instances if not outdated(facts, i) and not (i.agent is not None and i.agent.pending)
+    )
+    target = best_target(facts, among=current & frozenset(facts.wish.instances))
+    if target is None:
+        message = f"{holder.name} to be restarted; waiting for a replica that can take over."
+        return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
+    if holder.pod is not None and _locked_out(facts, holder) and not terminating_pvcs.doomed(holder):
+        # It can't name an heir in the Lease, so another is elected.
+        note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {holder.name}, for which another takes over.")
+        return [DeletePod(holder.name, holder.pod.uid, LOCKED_OUT, replaced=True)], note
+    note = Verdict(Readiness.WORKING, "RollingUpdate", f"Switching over from {holder.name} to {target}.")
+    return [BeginSwitchover(holder.name, target, "rolling update")], note
+
+
+def _waits_for(facts: ClusterSnapshot, mine: list[Instance]) -> str | None:
+    """Something is not as it should be: then taking away one more helps nobody.
+
+    An instance that has no place to run does not hold up the others, nor does one that runs and gets no WAL, which may
+    last: `_spare` still looks that enough of them stream.
+    """
+    for i in mine:
+        if i.pod is None or i.pod.terminating:
+            return f"waiting for the Pod of {i.name}."
+        # The kubelet asks three times before it says so, and one that was just restarted may not come up again.
+        ready = i.pod.ready and (i.agent is None or i.agent.ready)
+        if i.pod.node and not ready and not _only_starves(i) and not (_serves(i) and outdated(facts, i)):
+            return f"waiting for {i.name} to become ready."
+        if i.pod.node and i.agent is None:
+            return f"waiting for the agent of {i.name} to answer."
+    if not facts.serving and len(mine) > 1:
+        return "waiting for a primary that lets clients in."
+    return None
+
+
+def _serves(i: Instance) -> bool:
+    return i.agent is not None and i.agent.ready
+
+
+def _only_starves(i: Instance) -> bool:
+    return i.agent is not None and i.agent.starved_since is not None and i.agent.state == "running"
+
+
+def _spare(facts: ClusterSnapshot, i: Instance, now: datetime) -> bool:
+    """k others stream (one in mode async, which has no k), or it takes no part, or all others that ever could stream:
+    then the pause is part of the bargain. It is none where writes wait for as long as a new copy takes, nor where the
+    holder is locked out: without a Lease that it renews, k voters alone keep it from ending itself.
+
+    One more than k where its Pod changes and another has no node yet: by the new spec this one may find none either.
+    """
+    lease = facts.lease
+    if i.name in facts.wish.nonvoting:
+        return lease is not None
+    if lease is None or i.name not in facts.streaming_voters:
+        # It does not acknowledge now; only wait if it is about to, since then the cluster is still coming up. One that
+        # runs for long does not catch up, and what is changed may be meant to help it.
+        since = i.pod.created if i.pod is not None else None
+        return lease is not None and (lease.mode != "alone" or (since is not None and now - since >= CATCHES_UP_WITHIN))
+    others = facts.streaming_voters - {i.name}
+    able = set(facts.wish.instances) - {facts.holder, i.name, *facts.wish.nonvoting}
+    copied = terminating_pvcs.doomed(i) and facts.wish.required
+    holder = facts.get(facts.holder) if facts.holder is not None else None
+    renews = holder is None or not _locked_out(facts, holder)
+    changes = i.pod is not None and i.pod.hash != i.wanted_hash
+    more = int(changes and any(_seeks_node(o, now) for o in facts.instances))
+    return len(others) >= max(lease.k, 1) + more or (able <= others and not copied and renews)
+
+
+def _seeks_node(i: Instance, now: datetime) -> bool:
+    if i.pod is None or i.pod.node or i.pod.running:
+        return False
+    return i.pod.created is None or now - i.pod.created < PLACED_WITHIN
+
+
+def _lowered(i: Instance) -> list[str]:
+    if i.agent is None:
+        return []
+    found = []
+    for name, (old, new) in sorted(i.agent.pending.items()):
+        if name in STANDBY_NEEDS and old.isdigit() and new.isdigit() and int(new) < int(old):
+            found.append(name)
+    return found

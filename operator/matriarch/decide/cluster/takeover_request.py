@@ -1,0 +1,66 @@
+"""The annotation that asks for a forced takeover, and what the controller does about it: it hands it on, once.
+
+Whether the instance may take over is decided there (`decide/ha/takeover.py`). What is plain from the status is refused
+at once.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import datetime
+
+from matriarch.decide.cluster.actions import Action, Announce, TakeOver
+from matriarch.decide.cluster.facts import ClusterSnapshot, SavedState, Switchover
+from matriarch.decide.ha.member import Member
+
+WHY = "forced takeover"
+
+
+def parse(request: str) -> tuple[str, int]:
+    """`orders-2@7`: the instance, and the epoch that it was decided for, 0 where it names none. Any text after another
+    `@` asks again."""
+    instance, epoch = (*request.split("@"), "")[:2]
+    return instance.strip(), int(epoch) if epoch.strip().isdecimal() else 0
+
+
+def asked_for(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> tuple[list[Action], SavedState]:
+    """What the annotation asks for. Looked at once: one that was refused does not act on a later day."""
+    request = facts.wish.takeover
+    if request == memory.takeover_handled or facts.lease is None:
+        return [], memory
+    memory = replace(memory, takeover_handled=request)
+    if request is None:
+        return [], memory
+    to, epoch = parse(request)
+    if to == facts.holder and _leads(facts, to):
+        done = Switchover(to, "done", now, WHY, f"{to} is primary already.", now)
+        return [], replace(memory, switchover=done)
+    if problem := _obstacle(facts, to, epoch):
+        refused = Switchover(to, "aborted", now, WHY, problem, now)
+        event = Announce("TakeoverRefused", f"Forced takeover by {to}: {problem}", warning=True)
+        return [event], replace(memory, switchover=refused)
+    return [TakeOver(to, epoch)], replace(memory, switchover=Switchover(to, "running", now, WHY))
+
+
+def _leads(facts: ClusterSnapshot, to: str) -> bool:
+    """Whether the Lease names this very volume, as it was: another one of the same instance may take its place."""
+    found = facts.get(to)
+    assert facts.lease is not None
+    if found is None or found.agent is None or found.agent.outdated:
+        return False
+    return facts.lease.holder == Member(to, found.agent.incarnation)
+
+
+def _obstacle(facts: ClusterSnapshot, to: str, epoch: int) -> str:
+    """What is plain from here; the instance itself looks closer."""
+    assert facts.lease is not None
+    if not epoch:
+        return "a request is INSTANCE@EPOCH, with the epoch of status.leadership."
+    if facts.serving:
+        return f"{facts.holder} takes writes; ask for a switchover, which loses nothing."
+    if facts.lease.epoch != epoch:
+        return f"the request is for epoch {epoch}, and the cluster is at {facts.lease.epoch}: look at it again first."
+    found = facts.get(to)
+    if found is None or found.agent is None:
+        return f"{to} does not answer; name an instance that does."
+    return ""

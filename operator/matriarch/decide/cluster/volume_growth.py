@@ -1,0 +1,40 @@
+"""Volumes that cannot grow to what the spec asks: their cluster goes on as it is, and says so. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from matriarch.decide.cluster.assessment import writes_stopped
+from matriarch.decide.cluster.facts import ClusterSnapshot
+from matriarch.decide.verdict import Readiness, Verdict
+
+_CLASS = "must support resize"
+"""In the API server's words where a storage class is the reason. Else it may be a quota, a policy or a right."""
+
+
+def not_grown(facts: ClusterSnapshot, verdict: Verdict, instance: str, storage_class: str, said: str) -> Verdict:
+    """`verdict` where the volume of `instance` was refused its new size. What else there is to say goes first."""
+    asked = max((i.claim.requested for i in facts.instances if i.claim is not None), default=0)
+    why = said.rstrip(".")
+    ways = "correct that"
+    if _CLASS in said:
+        why = f"storage class {storage_class or 'of this claim'} does not let volumes grow, or did not make this one"
+        ways = "set allowVolumeExpansion: true in the class"
+    back = f"Put {size_text(asked)} back, or {ways}"
+    if asked >= facts.wish.storage:  # one volume has it, and none can shrink
+        back = f"{ways[0].upper()}{ways[1:]}, or delete the claims of the smaller replicas one after the other"
+    message = (
+        f"spec.storage.size: the volume of {instance} cannot grow to {size_text(facts.wish.storage)}, because {why}."
+        f" {back}; the cluster goes on with the volumes that it has."
+    )
+    if (full := writes_stopped(replace(facts, wish=replace(facts.wish, storage=0)))) is not None:
+        return replace(full, message=f"{full.message} {message}")
+    if verdict.standing is Readiness.READY:
+        return Verdict(Readiness.STALLED, "VolumeNotGrown", message)
+    return replace(verdict, message=f"{verdict.message} {message}")
+
+
+def size_text(size: int) -> str | None:
+    """Bytes as a Kubernetes quantity that people read; None for 0."""
+    power = next((p for p in (4, 3, 2, 1) if size % 1024**p == 0), 0)
+    return f"{size // 1024**power}{('', 'Ki', 'Mi', 'Gi', 'Ti')[power]}" if size else None

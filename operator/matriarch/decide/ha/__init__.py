@@ -1,0 +1,1 @@
+"""Decisions of the failover protocol: the Lease, elections, voters and fencing."""

@@ -1,0 +1,1 @@
+"""Decisions about one instance: replica repair, disk space and client routing."""

@@ -1,0 +1,1 @@
+"""Decisions about replica clusters: following a source, promotion and demotion."""

@@ -1,0 +1,87 @@
+"""How a replica cluster stands, and what came of the wish to promote or to demote one."""
+
+from __future__ import annotations
+
+from datetime import UTC
+
+from matriarch.decide.cluster.assessment import describe
+from matriarch.decide.cluster.facts import ClusterSnapshot, Site
+from matriarch.decide.conditions import Condition
+from matriarch.decide.verdict import Readiness, Verdict
+
+
+def assess(facts: ClusterSnapshot) -> Verdict | None:
+    """What a replica cluster has to say before anything else; None when it is well so far, or a primary cluster that
+    nobody wants to be another."""
+    if not facts.follows:
+        return _demoting(facts) if facts.wish.replica and facts.lease is not None and facts.lease.epoch else None
+    if facts.lease is None or facts.lease.holder is None:
+        said = "; ".join(f"{i.name}: {describe(i)}" for i in facts.instances if i.agent is None or not i.agent.ready)
+        return Verdict(Readiness.WORKING, "Creating", said or f"Copying {facts.wish.source}.")
+    site = _site(facts)
+    if not facts.wish.replica:
+        return _promoting(site)
+    if not facts.serving:
+        holder = facts.get(facts.holder or "")
+        state = describe(holder) if holder is not None else "it does not exist"
+        message = f"The designated primary {facts.holder} is away ({state}); another takes its place in 15 s."
+        return Verdict(Readiness.WORKING, "DesignatedPrimaryAway", message)
+    if not site.streaming and not site.replays:
+        message = f"Nothing arrives from {facts.wish.source}: {site.problem or 'the stream begins'}."
+        return Verdict(Readiness.WORKING, "SourceAway", message)
+    return None
+
+
+def conditions(facts: ClusterSnapshot) -> list[Condition]:
+    """Those that only a replica cluster has, or has in another form."""
+    message = f"This is a replica cluster of {facts.wish.source} and takes no writes."
+    found = [Condition("Available", "False", "ReplicaCluster", message)]
+    if not facts.wish.replica:  # somebody waits for writes here, and is to be told when none come
+        found = [
+            Condition("Available", "False", "Promoting", "This cluster is to be promoted, and takes no writes yet.")
+        ]
+    site = _site(facts)
+    if facts.serving and site.streaming:
+        found.append(
+            Condition("FollowsSource", "True", "Streaming", f"{facts.holder} streams from {facts.wish.source}.")
+        )
+    elif facts.serving and site.replays and facts.wish.replica:
+        found.append(Condition("FollowsSource", "True", "ReplayingArchive", _replaying(facts, site)))
+    elif not facts.wish.replica:
+        found.append(
+            Condition("FollowsSource", "False", "Promoting", site.message or "This cluster is to be promoted.")
+        )
+    else:
+        problem = site.problem or f"the designated primary {facts.holder} does not stream"
+        found.append(Condition("FollowsSource", "False", "NoStream", f"{problem}."))
+    return found
+
+
+def _replaying(facts: ClusterSnapshot, site: Site) -> str:
+    """To the minute: the condition is written each time that it changes."""
+    message = f"{facts.holder} replays the WAL archive of the source"
+    if site.last_commit is not None:
+        message += f", up to a transaction of {site.last_commit.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
+    return f"{message}, because no stream comes: {site.problem}." if site.problem else f"{message}."
+
+
+def _site(facts: ClusterSnapshot) -> Site:
+    holder = facts.get(facts.holder) if facts.holder is not None else None
+    return (holder.agent.site if holder is not None and holder.agent is not None else None) or Site()
+
+
+def _promoting(site: Site) -> Verdict:
+    if site.promotion == "refuse":
+        return Verdict(Readiness.STALLED, "PromotionRefused", f"Not promoted: {site.message}.")
+    message = f"To be promoted: {site.message}." if site.message else "The designated primary is to be promoted."
+    return Verdict(Readiness.WORKING, "Promoting", message)
+
+
+def _demoting(facts: ClusterSnapshot) -> Verdict:
+    site = _site(facts)
+    if site.promotion == "refuse":
+        return Verdict(Readiness.STALLED, "DemotionRefused", f"Not demoted: {site.message}.")
+    message = f"{facts.holder} is to stop, and this cluster to follow {facts.wish.source}."
+    if site.message:
+        message = f"Not demoted yet: {site.message}."
+    return Verdict(Readiness.WORKING, "Demoting", message)

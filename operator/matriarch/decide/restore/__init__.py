@@ -1,0 +1,1 @@
+"""Decisions about restores, point-in-time recovery and drills."""

@@ -1,0 +1,227 @@
+"""The parent of an incremental backup: chosen, still whole, and with WAL summaries for all that happened since.
+
+Whatever is in doubt ends in `FullBackup` with a reason. Only a store that does not answer fails the backup.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import asyncpg
+
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.decide.backup.chain import (
+    FullBackup,
+    ParentCandidate,
+    SourceServer,
+    WalRange,
+    choose_parent,
+    covering,
+    needed,
+    parted,
+)
+from matriarch.engines.postgresql.basebackup import wal_summaries
+from matriarch.engines.postgresql.basebackup.delta import ParentFile, known_files
+from matriarch.engines.postgresql.basebackup.session import BackupStart, explained, patient
+from matriarch.engines.postgresql.basebackup.wal_summaries import Changes
+from matriarch.engines.postgresql.recovery.unpacking import read_map
+from matriarch.engines.postgresql.server import Session
+from matriarch.postgres.lsn import format_lsn, parse_lsn
+from matriarch.postgres.timeline import Switch, history_file, parse_history
+from matriarch.repository import catalog, lineage, manifest_reader
+from matriarch.repository.catalog import Catalog
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.manifest_body import Lineage
+from matriarch.repository.stores.base import Store
+
+_LOOKED_AT = 5  # of the newest backups, each with its whole chain
+_PATIENCE = 75.0  # seconds without progress: an idle summarizer sleeps for up to 30
+_AT_MOST = 900.0
+_EVERY = 0.5
+_SOON = 5.0
+_SINCE = 170000  # summarize_wal
+
+
+@dataclass(frozen=True, slots=True)
+class ParentBackup:
+    """What to build on. `files`: what the parent has, `changes`: what happened to relations since it began."""
+
+    parent: Manifest
+    lineage: Lineage
+    files: Mapping[str, ParentFile]
+    changes: Changes
+
+
+async def find_base(
+    session: Session,
+    begun: BackupStart,
+    *,
+    store: Store,
+    key: Kek | None,
+    pgdata: Path,
+    max_increments: int,
+    stop: StopFlag,
+) -> ParentBackup | FullBackup:
+    """Raises Unavailable for the store."""
+    if begun.facts.version_number < _SINCE:
+        return FullBackup(f"PostgreSQL {begun.facts.version} has no WAL summaries; they came with 17.")
+    with explained():
+        reached = begun.start_lsn
+        if begun.facts.role == "standby":
+            said = await patient(lambda: session.fetchval("SELECT pg_catalog.pg_last_wal_replay_lsn()::text"))
+            reached = max(reached, parse_lsn(str(said)))
+    line = await asyncio.to_thread(_line, pgdata, begun.facts.timeline)
+    if isinstance(line, FullBackup):
+        return line
+    source = SourceServer(
+        system=begun.facts.system_identifier,
+        timeline=begun.facts.timeline,
+        line=line,
+        start=begun.start_lsn,
+        reached=reached,
+        encrypted=key is not None,
+        checksums=begun.checksums,
+    )
+    known = await asyncio.to_thread(catalog.read_catalog, store)
+    found = await in_thread(lambda: candidates(store, known, [key] if key else []))
+    parent = choose_parent(found, source, max_increments)
+    if isinstance(parent, FullBackup):
+        return parent
+    files = await _summaries(session, pgdata, needed(parent, source), stop)
+    if isinstance(files, FullBackup):
+        return files
+    manifest = next(m for m in known.manifests if m.body.id == parent.id)
+    own = await asyncio.to_thread(wal_summaries.newest, pgdata, parent.timeline, parent.start)
+    if (other := parted(_covered(manifest.summaries), _covered(own))) is not None:
+        return FullBackup(
+            f"This server was set back: its WAL from {other} is not what it was when {parent.id} was made."
+        )
+    try:
+        changes = await in_thread(partial(wal_summaries.read, files))
+    except Unavailable as error:
+        return FullBackup(f"{str(error)[0].upper()}{str(error)[1:]}.")
+    return await in_thread(lambda: _base(store, manifest, key, changes))
+
+
+def _base(store: Store, manifest: Manifest, key: Kek | None, changes: Changes) -> ParentBackup | FullBackup:
+    try:
+        opened = manifest_reader.open_manifest(store, manifest, [key] if key else [])
+        _, contents = read_map(store, opened)
+    except (Corrupt, Refused) as error:
+        return FullBackup(f"{manifest.body.id} can't be built on: {error}")
+    physical = manifest.body.physical
+    assert physical is not None
+    own = physical.lineage
+    of_it = Lineage(
+        type="incremental",
+        parent=manifest.body.id,
+        parent_sha256=manifest.sha256,
+        full=own.full if own is not None and own.type == "incremental" else manifest.body.id,
+        increments=(own.increments if own is not None else 0) + 1,
+    )
+    return ParentBackup(manifest, of_it, known_files(contents), changes)
+
+
+def candidates(store: Store, known: Catalog, keys: Iterable[Kek]) -> list[ParentCandidate]:
+    """The newest physical backups, newest first. For each its whole chain is looked at, but no data read."""
+    keys = tuple(keys)
+    physical = [m for m in known.manifests if m.body.physical is not None]
+    looks = lineage.ChainInspector(store, known, keys)
+    return [_candidate(m, looks) for m in physical[:_LOOKED_AT]]
+
+
+def _candidate(manifest: Manifest, looks: lineage.ChainInspector) -> ParentCandidate:
+    body = manifest.body
+    assert body.physical is not None
+    own = body.physical.lineage
+    try:
+        start, stop = parse_lsn(body.physical.start_lsn), parse_lsn(body.physical.stop_lsn)
+        fault = looks.fault(body.id, strict=True)
+    except ValueError:
+        start, stop, fault = 0, 0, "it does not say where it begins"
+    return ParentCandidate(
+        id=body.id,
+        system=body.origin.system_identifier,
+        timeline=body.physical.timeline,
+        start=start,
+        stop=stop,
+        increments=own.increments if own is not None else 0,
+        encrypted=body.encryption is not None,
+        checksums=body.physical.pages != "off",
+        fault=fault,
+    )
+
+
+def _line(pgdata: Path, timeline: int) -> tuple[Switch, ...] | FullBackup:
+    if timeline == 1:
+        return ()
+    try:
+        return parse_history(timeline, (pgdata / "pg_wal" / history_file(timeline)).read_text())
+    except (OSError, ValueError) as error:
+        return FullBackup(f"The history of timeline {timeline} can't be read: {error}.")
+
+
+async def _summaries(
+    session: Session, pgdata: Path, wanted: tuple[WalRange, ...], stop: StopFlag
+) -> list[Path] | FullBackup:
+    """The files that cover `wanted`, once the summarizer has got as far as this backup's beginning."""
+    ends, patience, last = time.monotonic() + _AT_MOST, time.monotonic() + _PATIENCE, ""
+    while True:
+        stop.check()
+        there = await asyncio.to_thread(wal_summaries.available, pgdata)
+        found = covering(wanted, there)
+        if not isinstance(found, WalRange):
+            if found and found[0].start != wanted[0].start:
+                # A summary begins at each checkpoint, and a backup at one, too. Else the server was set back (by a
+                # snapshot of its volume) and has written other WAL up to here: pages of before would be inherited.
+                return FullBackup(
+                    f"This server has no checkpoint at {format_lsn(wanted[0].start)}, where the parent began."
+                )
+            return [there[s] for s in found]
+        if await patient(lambda: session.fetchval("SELECT current_setting('summarize_wal')")) != "on":
+            return FullBackup(f"summarize_wal is off and no WAL summary holds {found}.")
+        if any(s.timeline >= found.timeline and s.start > found.start for s in there):
+            return FullBackup(
+                f"No WAL summary holds {found}: summarize_wal was off then, or wal_summary_keep_time is over."
+            )
+        now = f"{len(there)} {await _progress(session)}"
+        if now != last:
+            last, patience = now, time.monotonic() + _PATIENCE
+        if time.monotonic() > min(patience, ends):
+            return FullBackup(f"The server has not summarized {found} yet; its log may say why.")
+        await asyncio.sleep(_EVERY)
+
+
+async def summaries_before(session: Session, begun: BackupStart, pgdata: Path) -> dict[str, str]:
+    """What a later backup is to find again (`summaries.newest`). Nothing where the server has no summaries.
+
+    The one that ends where the backup begins comes right after that checkpoint: it is waited for, but not for long.
+    """
+    ends = time.monotonic() + _SOON
+    while True:
+        there = await asyncio.to_thread(wal_summaries.available, pgdata)
+        late = there and not any(s.timeline == begun.facts.timeline and s.end >= begun.start_lsn for s in there)
+        if not late or time.monotonic() > ends:
+            return await asyncio.to_thread(wal_summaries.newest, pgdata, begun.facts.timeline, begun.start_lsn)
+        with explained():
+            if await patient(lambda: session.fetchval("SELECT current_setting('summarize_wal')")) != "on":
+                ends = 0.0
+        await asyncio.sleep(_EVERY)
+
+
+def _covered(told: Mapping[str, str]) -> dict[WalRange, str]:
+    return {covered: digest for name, digest in told.items() if (covered := wal_summaries.stretch(name)) is not None}
+
+
+async def _progress(session: Session) -> str:
+    try:
+        return str(await session.fetchval("SELECT pending_lsn::text FROM pg_catalog.pg_get_wal_summarizer_state()"))
+    except asyncpg.PostgresError:
+        return ""

@@ -1,0 +1,301 @@
+"""Databases around their content: which ones there are, and what of them a backup lacks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+import asyncpg
+
+from matriarch.common.error_text import safe_error_text as said
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.logical.fingerprint import quote
+from matriarch.engines.postgresql.logical.properties import read_properties
+from matriarch.engines.postgresql.server import NoDatabase, Server, ServerFacts, Session
+from matriarch.repository.manifest_body import Database, LargeObjects
+
+# Foreign tables, and all that reads them: views, and the tables that they are parts of. Only a view has a rule for
+# SELECT (type 1); what the others of a table name is read when somebody writes to it.
+_FAR = """
+    WITH RECURSIVE far(oid) AS (
+        SELECT oid FROM pg_catalog.pg_class WHERE relkind = 'f'
+        UNION
+        SELECT e.reader FROM far JOIN (
+            SELECT d.refobjid AS read, r.ev_class AS reader
+            FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_rewrite r ON r.oid = d.objid AND r.ev_type = '1'
+            WHERE d.classid = 'pg_catalog.pg_rewrite'::regclass AND d.refclassid = 'pg_catalog.pg_class'::regclass
+            UNION ALL
+            SELECT inhrelid, inhparent FROM pg_catalog.pg_inherits) e ON e.read = far.oid)
+"""
+
+TEMPORARY = "matriarch_restore_"  # prefix of databases that a restore fills; never backed up
+NAMED = 10  # databases that a physical backup names
+REPLACED = "matriarch: replaced by restore "  # comment of a database that was kept; not backed up either
+BEFORE = "_before_"  # in the name of such a one
+
+# Who gives a kept database another name and lets connections in wants it backed up again. With the limit of 0 that the
+# restore set nobody but a superuser can read it.
+_OF_A_RESTORE = f"""(starts_with(datname, '{TEMPORARY}') OR (strpos(datname, '{BEFORE}') > 0 OR datconnlimit = 0)
+                    AND coalesce(shobj_description(oid, 'pg_database'), '') LIKE '{REPLACED}%')"""
+
+_MADE = "datname NOT IN ('template0', 'template1')"
+"""By somebody: pg_dumpall saves the templates of an application too."""
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseInfo:
+    name: str
+    size: int
+
+
+async def application_databases(session: Session, wanted: tuple[str, ...] = ()) -> list[DatabaseInfo]:
+    """All but `postgres` and what initdb makes others of, or exactly the wanted ones. Raises Refused (BadSpec)."""
+    if "postgres" in wanted:
+        raise Refused(
+            "The database postgres is in no logical backup, for none could be restored: every restore is led from "
+            "there. Move your tables to another one, by pg_dump.",
+            reason=Reason.BAD_SPEC,
+        )
+    rows = await _databases(session)
+    found = {r["name"]: DatabaseInfo(r["name"], r["size"]) for r in rows}
+    if wanted:
+        if missing := [name for name in wanted if name not in found]:
+            raise Refused(f"There is no database {missing[0]} on this server.", reason=Reason.BAD_SPEC)
+        return [_loadable(found[name]) for name in wanted]
+    return [_loadable(found[r["name"]]) for r in rows if not r["maintenance"]]
+
+
+async def largest(session: Session, facts: ServerFacts, lsn: str) -> tuple[Database, ...]:
+    """What a physical backup says of its databases, without their content: a restore can tell the application's when
+    the cluster is gone. None where the server does not say, for the backup is whole without.
+    """
+    try:
+        async with session.transaction(isolation="repeatable_read", readonly=True):
+            rows = [r for r in await _databases(session) if not r["maintenance"] and not r["template"]]
+            rows.sort(key=lambda r: r["size"] or 0, reverse=True)
+            return tuple(
+                [
+                    Database(
+                        name=r["name"],
+                        size=r["size"] or 0,
+                        properties=await read_properties(session, r["name"], version=facts.version_number),
+                        snapshot_lsn=lsn,
+                        source=facts.role,
+                        tables=(),
+                        sequences=(),
+                        large_objects=LargeObjects(count=0, hash=None),
+                        unlogged_skipped=(),
+                        extensions=(),
+                        restricted=False,
+                    )
+                    for r in (*rows[:NAMED], *(r for r in rows[NAMED:] if r["name"] == "app"))  # the usual one
+                ]
+            )
+    # A name in another encoding, a standby that replays a DROP; whoever needs the session sees by itself that it ended.
+    except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError, ValueError):
+        return ()
+
+
+async def _databases(session: Session) -> list[asyncpg.Record]:
+    return await session.fetch(f"""
+        SELECT datname AS name, datname = 'postgres' AS maintenance, datistemplate AS template,
+               CASE WHEN has_database_privilege(oid, 'CONNECT') THEN pg_database_size(oid) ELSE 0 END AS size
+        FROM pg_catalog.pg_database
+        WHERE datallowconn AND {_MADE} AND datconnlimit <> -2 -- a DROP that was interrupted
+          AND NOT {_OF_A_RESTORE}
+        ORDER BY datname COLLATE "C"
+    """)  # noqa: S608 - made of constants
+
+
+def _loadable(database: DatabaseInfo) -> DatabaseInfo:
+    """psql's `\\connect` ends with the line: the rest of such a name would be commands of whoever loads the text."""
+    if "\n" in database.name or "\r" in database.name:
+        raise Refused(
+            f"The name of database {database.name!r} has a line break, after which psql would take it for commands "
+            "when the backup is loaded by hand. Rename it (ALTER DATABASE … RENAME TO …), or name those to back up.",
+            reason=Reason.BAD_SPEC,
+        )
+    return database
+
+
+async def _closed(session: Session) -> list[str]:
+    rows = await session.fetch(f"""
+        SELECT datname FROM pg_catalog.pg_database
+        WHERE {_MADE} AND ((NOT datallowconn AND NOT {_OF_A_RESTORE})
+           OR ({_OF_A_RESTORE} AND NOT starts_with(datname, '{TEMPORARY}') AND strpos(datname, '{BEFORE}') = 0))
+        ORDER BY datname COLLATE "C"
+    """)  # noqa: S608 - made of constants
+    return [row[0] for row in rows]
+
+
+async def refuse_unsaved(session: Session, names: Sequence[str]) -> None:
+    """Before databases of these names are replaced: one that allows no connections, or that a restore kept, is in no
+    safety backup. Raises Refused (DatabaseClosed)."""
+    rows = await session.fetch(
+        f"""SELECT datname FROM pg_catalog.pg_database
+            WHERE datname = ANY($1) AND (NOT datallowconn OR {_OF_A_RESTORE}) ORDER BY 1""",  # noqa: S608 - of constants
+        list(names),
+    )
+    if closed := [row[0] for row in rows]:
+        opens = "; ".join(
+            f"ALTER DATABASE {quote(name)} ALLOW_CONNECTIONS true CONNECTION LIMIT -1; "
+            f"COMMENT ON DATABASE {quote(name)} IS NULL"
+            for name in closed
+        )
+        raise Refused(
+            f"The safety backup lacks {_some(closed)}, which nobody could read, so nothing is replaced: before a new "
+            f"Restore run {opens}.",
+            reason=Reason.DATABASE_CLOSED,
+        )
+
+
+async def left_out(server: Server, session: Session) -> list[str]:
+    """A sentence on each thing that looks like the application's and that a backup of all databases lacks."""
+    said = []
+    if closed := await _closed(session):
+        said.append(f"Databases that allow no connections are not in the backup: {_some(closed)}.")
+    if tables := await _maintenance_tables(server):
+        said.append(
+            f"Tables of the database postgres are not in the backup: {_some(tables)}. Keep them in a database of their "
+            "own."
+        )
+    return said
+
+
+async def unreadable(server: Server, names: Iterable[str]) -> list[str]:
+    """A sentence on each database that has what pg_dump leaves out for any role but a superuser."""
+    said = []
+    for name in names:
+        try:
+            lacks = await _hidden(server, name)
+        except NoDatabase:  # dropped since: who reads it next finds that out, too
+            continue
+        if lacks is None:
+            return []
+        if lacks:
+            said.append(
+                f"Of {name} the backup lacks {' and '.join(lacks)}: pg_dump gives them to superusers only. Make them "
+                "again after a restore."
+            )
+    return said
+
+
+async def _hidden(server: Server, name: str) -> list[str] | None:
+    """None: nothing is hidden from this role."""
+    async with server.session(name, name="matriarch") as session:
+        if await session.fetchval("SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname = current_user"):
+            return None
+        # The view hides options. Who may not read the table either can't tell hidden ones from none.
+        table = await session.fetchval("SELECT has_table_privilege('pg_catalog.pg_user_mapping', 'SELECT')")
+        hidden = "umid IN (SELECT oid FROM pg_catalog.pg_user_mapping WHERE umoptions IS NOT NULL)"
+        ((subscriptions, mappings),) = await session.fetch(f"""
+            SELECT (SELECT count(*) FROM pg_catalog.pg_subscription
+                    JOIN pg_catalog.pg_database d ON d.oid = subdbid
+                    WHERE datname = current_database()),
+                   (SELECT count(*) FROM pg_catalog.pg_user_mappings
+                    WHERE umoptions IS NULL AND {hidden if table else "true"})
+        """)  # noqa: S608 - made of constants
+    lacks = [f"its subscriptions ({subscriptions})"] if subscriptions else []
+    return lacks + ([f"the options, such as passwords, of its user mappings ({mappings})"] if mappings else [])
+
+
+async def of_foreign_tables(session: Session) -> tuple[str, ...]:
+    """Materialized views with rows that come from foreign tables, by whatever is in between; quoted.
+
+    A restore would ask the other server for them, without the passwords that only superusers may dump, and fail.
+    """
+    rows = await session.fetch(f"""
+        {_FAR}
+        SELECT n.nspname, c.relname FROM far JOIN pg_catalog.pg_class c ON c.oid = far.oid
+        JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+        WHERE c.relkind = 'm' AND c.relispopulated ORDER BY 1, 2
+    """)  # noqa: S608 - made of constants
+    return tuple(f"{quote(schema)}.{quote(name)}" for schema, name in rows)
+
+
+async def analyze(session: Session, database: str) -> str | None:
+    """The whole database, but for tables with foreign parts: their servers may be out of reach.
+
+    It calls the functions of indexes, by an empty search path. So does autovacuum, which fails as well on those that
+    need another. No data is wrong by that: returns a sentence on the tables that are left without statistics.
+    """
+    rows = await session.fetch(f"""
+        {_FAR}
+        SELECT n.nspname, c.relname, EXISTS (SELECT FROM pg_catalog.pg_inherits JOIN far ON far.oid = inhparent)
+        FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+        WHERE c.relkind IN ('r', 'p', 'm') AND c.relpersistence <> 't' AND c.oid NOT IN (SELECT oid FROM far)
+    """)  # noqa: S608 - made of constants
+    names = [f"{quote(schema)}.{quote(name)}" for schema, name, _ in rows]
+    some = names if rows[0][2] else []
+    try:
+        for start in range(0, len(some) or 1, 500):
+            await session.execute(f"ANALYZE {', '.join(some[start : start + 500])}")
+    except asyncpg.PostgresError:
+        return await _analyze_each(session, database, names)
+    return None
+
+
+async def _analyze_each(session: Session, database: str, names: Sequence[str]) -> str | None:
+    failed, why = [], ""
+    for name in names:
+        try:
+            await session.execute(f"ANALYZE {name}")
+        except asyncpg.PostgresError as error:  # a connection that is gone fails the next one in another way
+            failed.append(name)
+            why = why or said(error)
+    if not failed:
+        return None
+    return (
+        f"ANALYZE of {database} failed for {_some(failed)}: {why}. If an index calls a function that needs a search "
+        "path, give it one (ALTER FUNCTION … SET search_path), or autovacuum fails there too."
+    )
+
+
+def without_rows(database: str, views: Sequence[str]) -> str:
+    return (
+        f"Materialized views of {database} that read foreign tables come back without rows: {_some(list(views))}. Fill "
+        "them after a restore by REFRESH MATERIALIZED VIEW."
+    )
+
+
+def not_compared(database: str, columns: Sequence[str]) -> str:
+    return (
+        f"Columns of {database} of type regclass or the like hold numbers of what was dropped, which may be something "
+        f"else after a restore, so it does not compare them: {_some(list(columns))}."
+    )
+
+
+def shortened(database: str, columns: Sequence[str]) -> str:
+    return (
+        f"Columns of {database} with xml that begins with a blank line lose it in a restore, which does not compare "
+        f"them: {_some(list(columns))}."
+    )
+
+
+async def _maintenance_tables(server: Server) -> list[str]:
+    try:
+        session = await server.connect("postgres")
+    except Refused:  # there is no such database, or this role has no business there
+        return []
+    try:
+        rows = await session.fetch("""
+            SELECT format('%s.%s', n.nspname, c.relname) FROM pg_catalog.pg_class c
+            JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+            WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition
+              AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'matriarch') AND n.nspname !~ '^pg_(toast|temp)'
+              AND (NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = 'pg_catalog.pg_class'::regclass
+                               AND d.objid = c.oid AND d.deptype = 'e')
+                   -- All rows of these are the user's, such as the jobs of pg_cron.
+                   OR EXISTS (SELECT FROM pg_catalog.pg_extension, unnest(extconfig, extcondition) AS own (id, which)
+                              WHERE id = c.oid AND which = '' AND pg_catalog.pg_relation_size(c.oid) > 0))
+            ORDER BY 1
+        """)
+    finally:
+        await session.close(timeout=5)
+    return [row[0] for row in rows]
+
+
+def _some(names: list[str]) -> str:
+    more = f" and {len(names) - 5} more" if len(names) > 5 else ""
+    return ", ".join(names[:5]) + more

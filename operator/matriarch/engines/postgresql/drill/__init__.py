@@ -1,0 +1,1 @@
+"""Restore drills: restore a backup into a temporary server, check it and delete it."""

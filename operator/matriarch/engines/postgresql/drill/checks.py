@@ -1,0 +1,149 @@
+"""What is asked of a restored instance: that it holds something, that its files are sound, and the user's questions."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import asyncpg
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.error_text import safe_error_text
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql import amcheck as pg_amcheck
+from matriarch.engines.postgresql.drill.server import TemporaryServer
+from matriarch.engines.postgresql.logical.fingerprint import find_tables, quote
+from matriarch.engines.postgresql.server import Session
+from matriarch.jobs.drill_spec import Amcheck, DrillQuery
+
+OURS = "matriarch"  # schema of records that restores leave in the database postgres
+_SHOWN = 100  # characters of a value in a message
+_AHEAD = 100  # rows of a query that are held at once
+_LET_GO = 10.0  # seconds beyond a query's own limit
+
+
+@dataclass(frozen=True, slots=True)
+class ContentSummary:
+    databases: int
+    tables: int
+
+
+async def holds(place: TemporaryServer) -> ContentSummary:
+    """Count the user's tables. Raises Corrupt (EmptyBackup) when there is none: an empty server answers every question
+    about its files."""
+    session = await place.server.connect("postgres", name="matriarch drill")
+    try:
+        names = [
+            r[0]
+            for r in await session.fetch(
+                "SELECT datname FROM pg_catalog.pg_database "
+                "WHERE datallowconn AND datname NOT IN ('template0', 'template1') ORDER BY datname"
+            )
+        ]
+    finally:
+        await session.close(timeout=5)
+    tables = 0
+    for name in names:
+        session = await place.server.connect(name, name="matriarch drill")
+        try:
+            tables += sum(1 for table in await find_tables(session) if table.schema != OURS)
+        finally:
+            await session.close(timeout=5)
+    if tables == 0:
+        raise Corrupt(
+            "The restored server holds no table of yours: an empty server was backed up, or what was in it was lost "
+            "before. Look at the cluster, and at the backups before this one.",
+            reason=Reason.EMPTY_BACKUP,
+        )
+    return ContentSummary(len(names), tables)
+
+
+async def amcheck(place: TemporaryServer, how: Amcheck, stop: StopFlag) -> None:
+    """Every table and B-tree index of every database. Raises Corrupt (VerificationFailed)."""
+    options = ["--all", "--install-missing=pg_catalog", *(["--heapallindexed"] if how == "heapallindexed" else [])]
+    await pg_amcheck.amcheck(options, place.server.environment(name="matriarch drill"), "what was restored", stop)
+
+
+async def ask(place: TemporaryServer, queries: Sequence[DrillQuery]) -> None:
+    """The user's questions, each in a read-only transaction of a role that may read everything and do nothing else.
+
+    Raises Refused (QueryFailed) that names the query.
+    """
+    if not queries:
+        return
+    role = f"matriarch_drill_{secrets.token_hex(4)}"
+    session = await place.server.connect("postgres", name="matriarch drill")
+    try:
+        await session.execute(f"CREATE ROLE {role} LOGIN BYPASSRLS IN ROLE pg_read_all_data, pg_monitor")
+        there = {r[0] for r in await session.fetch("SELECT datname FROM pg_catalog.pg_database WHERE datallowconn")}
+        for name in {q.database for q in queries} & there:
+            await session.execute(f"GRANT CONNECT ON DATABASE {quote(name)} TO {role}")
+            await session.execute(f"ALTER DATABASE {quote(name)} CONNECTION LIMIT -1")
+    finally:
+        await session.close(timeout=5)
+    for query in queries:
+        if query.database not in there:
+            raise _failed(query, f"the backup has no database {query.database}")
+        await _one(place, role, query)
+
+
+async def _one(place: TemporaryServer, role: str, query: DrillQuery) -> None:
+    limit = str(round(query.timeout * 1000))
+    given = {"default_transaction_read_only": "on", "statement_timeout": limit, "application_name": "matriarch drill"}
+    session: Session | None = None
+    try:
+        async with asyncio.timeout(query.timeout + _LET_GO):
+            session = made = await asyncpg.connect(
+                host=str(place.sockets),
+                user=role,
+                database=query.database,
+                statement_cache_size=0,
+                connection_class=Session,
+                server_settings=given,
+            )
+            async with made.transaction(readonly=True):
+                # Over what a database or a role was given with ALTER … SET.
+                await made.execute(f"SET LOCAL statement_timeout = {limit}")
+                why = await (_compare(made, query) if query.expect is not None else _true(made, query))
+    except TimeoutError:
+        raise _failed(query, f"it did not end within {query.timeout:g} s") from None
+    except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
+        raise _failed(query, safe_error_text(error)) from error
+    finally:
+        if session is not None:
+            with contextlib.suppress(Exception):
+                await session.close(timeout=5)
+    if why is not None:
+        raise _failed(query, why)
+
+
+async def _compare(session: Session, query: DrillQuery) -> str | None:
+    text = query.sql.strip().rstrip(";")
+    found = await session.fetchval(f"SELECT (\n{text}\n)::text")
+    if found == query.expect:
+        return None
+    shown = "nothing" if found is None else f"{found[:_SHOWN]!r}"
+    return f"it gave {shown} in place of {(query.expect or '')[:_SHOWN]!r}"
+
+
+async def _true(session: Session, query: DrillQuery) -> str | None:
+    statement = await session.prepare(query.sql.strip().rstrip(";"))
+    columns = statement.get_attributes()
+    boolean = len(columns) == 1 and columns[0].type.name == "bool"
+    rows = 0
+    if not columns:  # nothing that a cursor could read
+        await statement.fetch()
+        return None
+    async for row in statement.cursor(prefetch=_AHEAD):
+        rows += 1
+        if boolean and row[0] is not True:
+            return f"it gave {'nothing' if row[0] is None else 'false'} in place of true"
+    return "it gave no row in place of true" if boolean and rows == 0 else None
+
+
+def _failed(query: DrillQuery, why: str) -> Refused:
+    return Refused(f"Query {query.name} failed on what was restored: {why}.", reason=Reason.QUERY_FAILED)

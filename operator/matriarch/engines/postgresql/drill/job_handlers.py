@@ -1,0 +1,26 @@
+"""The Job handler for drills. `jobs/kinds.py` names it."""
+
+from __future__ import annotations
+
+from matriarch.common.progress import duration
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.drill.run import Clock, drill
+from matriarch.jobs.drill_spec import DrillResult, DrillTask
+from matriarch.jobs.result import Result
+from matriarch.jobs.runner import Job
+
+
+async def run_drill(job: Job, task: DrillTask) -> Result:
+    """Restore a backup into a temporary server and check it."""
+    job.tracker = clock = Clock(throttle=job.tracker.throttle)
+    done = await drill(job.spec, task, job.store, job.keys, clock, job.stop)
+    return Result(ok=True, task="drill", reason=Reason.COMPLETED, message=sentence(done, task.method), drill=done)
+
+
+def sentence(done: DrillResult, method: str) -> str:
+    what = "replay" if method == "physical" else "load"
+    return (
+        f"{done.backup_name} came back in {duration(done.recovery)} ({duration(done.download)} to fetch and "
+        f"{duration(done.replay)} to {what} it). {done.tables} tables: pg_amcheck and {done.queries} queries found no "
+        f"fault. The newest transaction is of {done.newest_transaction}."
+    )

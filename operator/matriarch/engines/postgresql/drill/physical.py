@@ -1,0 +1,211 @@
+"""A physical backup brought back: laid down, then the archived WAL replayed to its end, and the proof that it was.
+
+The archive is read while the cluster writes to it, by uploads in parallel: a hole at its end may be filled a moment
+later, and counts as one only when it stays.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
+from datetime import datetime
+from pathlib import Path
+
+import asyncpg
+
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.error_text import safe_error_text as said
+from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.decide.restore.pitr import LATEST, Route, route
+from matriarch.decide.verdict import Verdict
+from matriarch.engines.postgresql.drill.server import TemporaryServer
+from matriarch.engines.postgresql.recovery import restore, settings
+from matriarch.engines.postgresql.wal_archive.config import ArchiveConfig
+from matriarch.engines.postgresql.wal_archive.fetcher import Fetcher, FetchResult
+from matriarch.engines.postgresql.wal_archive.main import make_vault
+from matriarch.engines.postgresql.wal_archive.restorable import base_of, read_archive
+from matriarch.engines.postgresql.wal_archive.socket_server import serve
+from matriarch.engines.postgresql.wal_archive.wal_directory import WalDirectory
+from matriarch.jobs.drill_spec import DrillTask
+from matriarch.jobs.spec import JobSpec
+from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.stores.base import Store
+
+CLIENT = "/usr/local/bin/matriarch-wal"  # of the postgres image
+_GAP_EVERY = 5.0  # seconds between looks at a hole
+_FETCH_WITHIN = 360  # seconds that PostgreSQL waits for one file: longer than the fetcher's patience with the store
+_PREFETCH = 128 << 20  # bytes beside the instance
+
+
+@dataclass(frozen=True, slots=True)
+class Replayed:
+    """`newest` is the last commit that replay met; None: there was none."""
+
+    newest: datetime | None
+    end: int
+    timeline: int
+
+
+def find_route(
+    store: Store,
+    opened: OpenedManifest,
+    keys: tuple[Kek, ...],
+    task: DrillTask,
+    stop: StopFlag,
+    every: float = _GAP_EVERY,
+) -> Route:
+    """To the archive's end. Raises Refused (WalMissing) for a hole that stays, and for an end before what the cluster
+    says to have stored; nothing was restored yet."""
+    until, system = time.monotonic() + task.gap_patience, int(opened.body.origin.system_identifier)
+    while True:
+        stop.check()
+        found = route(base_of(opened.body), read_archive(store, keys, system), LATEST)
+        wrong = found.message if isinstance(found, Verdict) else _too_short(found, task.archived_to)
+        if not isinstance(found, Verdict) and wrong is None:
+            return found
+        if time.monotonic() >= until:
+            raise Refused(wrong or "", reason=found.reason if isinstance(found, Verdict) else Reason.WAL_MISSING)
+        stop.sleep(min(every, task.gap_patience))
+
+
+def _too_short(found: Route, archived_to: str | None) -> str | None:
+    if archived_to is None or found.end >= parse_lsn(archived_to):
+        return None
+    missing = segment_name(found.timeline, found.end // SEGMENT_SIZE * SEGMENT_SIZE)
+    return (
+        f"The archive ends at {format_lsn(found.end)} on timeline {found.timeline}, and the cluster says to have "
+        f"stored WAL up to {archived_to}: {missing} is missing, and what follows it."
+    )
+
+
+async def lay_down(
+    place: TemporaryServer,
+    spec: JobSpec,
+    task: DrillTask,
+    store: Store,
+    opened: OpenedManifest,
+    keys: tuple[Kek, ...],
+    tracker: ProgressTracker,
+    stop: StopFlag,
+) -> Route | None:
+    """The files, and the settings of the recovery. None: without the archive. Raises MatriarchError."""
+    way = None
+    if task.archive:
+        way = await in_thread(lambda: find_route(store, opened, keys, task, stop))
+    request = restore.PhysicalRestoreRequest(
+        store=store,
+        keys=keys,
+        backup=opened.body.name,
+        directory=place.data,
+        allow_unencrypted=task.allow_unencrypted,
+        tracker=tracker,
+        stop=stop,
+    )
+    await in_thread(lambda: restore.restore(request))
+    client = shutil.which(Path(CLIENT).name) or CLIENT
+    command = f"{client} --socket {_socket(place)} --timeout {_FETCH_WITHIN} fetch %f %p" if way is not None else None
+    # In place of the source's own: whatever ALTER SYSTEM had set there has no say here.
+    text = settings.settings(LATEST, command, way.timeline if way is not None else None)
+    await asyncio.to_thread((place.data / "postgresql.auto.conf").write_text, text)
+    return way
+
+
+def _socket(place: TemporaryServer) -> Path:
+    return place.sockets / "wal"
+
+
+async def replay(
+    place: TemporaryServer, spec: JobSpec, way: Route | None, keys: tuple[Kek, ...], stop: StopFlag
+) -> Replayed:
+    """Start it, with the archive beside it. Raises Corrupt (RestoreFailed, ObjectCorrupt),
+    and Unavailable when the store was away for long."""
+    said: list[FetchResult] = []
+    server: asyncio.Server | None = None
+    if way is not None:
+        place.sockets.mkdir(mode=0o700, parents=True, exist_ok=True)
+        server = await serve(_socket(place), None, _fetcher(place, spec, keys, stop, said))
+    try:
+        await _started(place.start, said)
+    finally:
+        if server is not None:
+            server.close()
+    found = await _look(place)
+    if way is not None and way.goes_on_after(found.end):
+        raise Corrupt(
+            f"Replay ended at {format_lsn(found.end)} although the archive reaches {format_lsn(way.end)} on timeline "
+            f"{way.timeline}: the WAL in between is damaged. PostgreSQL says: {place.complaint()}",
+            reason=Reason.OBJECT_CORRUPT,
+        )
+    return found
+
+
+async def _started(start: Callable[[], Awaitable[None]], said: list[FetchResult]) -> None:
+    try:
+        await start()
+    except Corrupt as error:
+        if not said:
+            raise
+        # The archive's own words: PostgreSQL only knows that its command failed.
+        message = f"The WAL archive could not be replayed: {said[-1].text}."
+        if not said[-1].reason:  # the store was away for minutes, which says nothing of what is in it
+            raise Unavailable(message, reason=Reason.STORE_UNAVAILABLE) from error
+        raise Corrupt(message, reason=Reason.OBJECT_CORRUPT) from error
+
+
+def _fetcher(
+    place: TemporaryServer, spec: JobSpec, keys: tuple[Kek, ...], stop: StopFlag, said: list[FetchResult]
+) -> Fetcher:
+    config = ArchiveConfig(
+        cluster=spec.cluster,  # nothing is stored
+        store=spec.required_store,
+        pgdata=str(place.data),
+        socket=str(_socket(place)),
+        spool=str(place.folder / "wal-ahead"),
+        prefetch=_PREFETCH,
+        mode="fetch",
+        max_rate=spec.max_rate,
+    )
+    folder = WalDirectory(place.data)
+    listening = _Listening(
+        lambda: make_vault(config, folder.own_system(), stop, keys),
+        folder.own_system,
+        Path(config.spool),
+        prefetch=config.prefetch,
+    )
+    listening.said = said
+    return listening
+
+
+class _Listening(Fetcher):
+    """Keeps why a file could not be given."""
+
+    said: list[FetchResult]
+
+    async def fetch(self, text: str) -> FetchResult:
+        found = await super().fetch(text)
+        if found.word == "no":
+            self.said.append(replace(found, text=f"{text}: {found.text.rstrip('.')}"))
+        return found
+
+
+async def _look(place: TemporaryServer) -> Replayed:
+    """What recovery left: it keeps its last values as long as the server runs."""
+    session = await place.server.connect("postgres", name="matriarch drill")
+    try:
+        (row,) = await session.fetch(
+            "SELECT pg_catalog.pg_last_xact_replay_timestamp() AS newest, "
+            "pg_catalog.pg_last_wal_replay_lsn()::text AS lsn, "
+            "(SELECT timeline_id FROM pg_catalog.pg_control_checkpoint()) AS timeline"
+        )
+    except (asyncpg.PostgresError, OSError) as error:
+        raise Corrupt(f"The throwaway instance cannot be asked: {said(error)}", reason=Reason.RESTORE_FAILED) from error
+    finally:
+        await session.close(timeout=5)
+    return Replayed(newest=row["newest"], end=parse_lsn(row["lsn"] or "0/0"), timeline=row["timeline"])

@@ -1,0 +1,212 @@
+"""A drill: a backup is restored where nothing depends on it, replayed, checked, timed, and thrown away.
+
+Checking      the manifest; the archive's way to its end
+Restoring     files, or an empty server and SQL
+Replaying     archived WAL (physical), or the comparison with the manifest's counts and hashes (logical)
+Amcheck       pg_amcheck over all of it
+Querying      the user's questions
+
+Nothing is written but below the task's folder. The store is only read, and the cluster is never asked.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import tempfile
+import time
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
+
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.drill import checks, physical
+from matriarch.engines.postgresql.drill.server import TemporaryServer
+from matriarch.engines.postgresql.load import restore
+from matriarch.jobs.drill_spec import DrillResult, DrillTask
+from matriarch.jobs.spec import JobSpec, RestoreTask
+from matriarch.postgres.config.preload import AT_START
+from matriarch.postgres.lsn import format_lsn
+from matriarch.repository import manifest_reader, names
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.names import timestamp
+from matriarch.repository.stores.base import Store
+
+_CHECKS = ("Comparing", "Amcheck", "Querying")  # steps that a restore in need would leave out
+_REPLAYS = ("Roles", "Loading", "Replaying")
+_SWEEPS = 20
+
+
+@dataclass(slots=True)
+class Clock(ProgressTracker):
+    """Also counts the seconds of each step."""
+
+    spent: dict[str, float] = field(default_factory=dict)
+    _since: float = field(default_factory=time.monotonic)
+
+    def step(self, name: str, *, bytes_total: int | None = None, tables_total: int | None = None) -> None:
+        self.settle()
+        ProgressTracker.step(self, name, bytes_total=bytes_total, tables_total=tables_total)
+
+    def settle(self) -> None:
+        """Book the time so far on the step that is at work."""
+        now = time.monotonic()
+        self.spent[self.current] = self.spent.get(self.current, 0.0) + now - self._since
+        self._since = now
+
+    def parts(self) -> tuple[float, float, float]:
+        """Download, replay, checks."""
+        found = [0.0, 0.0, 0.0]
+        for name, seconds in self.spent.items():
+            found[2 if name in _CHECKS else 1 if name in _REPLAYS else 0] += seconds
+        return found[0], found[1], found[2]
+
+
+async def drill(
+    spec: JobSpec, task: DrillTask, store: Store, keys: tuple[Kek, ...], clock: Clock, stop: StopFlag
+) -> DrillResult:
+    """Raises MatriarchError with what is wrong with the backup, or with the drill. Leaves nothing, however it ends."""
+    place = _make_place(task)  # no thread: whoever is told to stop meanwhile would leave its folders
+    end = time.monotonic() + task.timeout
+    # Threads look at the flag alone, and the loop waits for them.
+    bell = asyncio.get_running_loop().call_later(task.timeout, stop.set)
+    try:
+        async with asyncio.timeout(task.timeout):
+            return await _drill(place, spec, task, store, keys, clock, stop)
+    except (TimeoutError, MatriarchError) as error:
+        if time.monotonic() < end:
+            raise
+        raise Refused(
+            f"The drill was not done after {task.timeout:g} s, in its step {clock.current}: a restore takes longer. "
+            "Raise the drill's timeoutSeconds, give it more resources, or back up physically.",
+            reason=Reason.TIMED_OUT,
+        ) from error
+    finally:
+        bell.cancel()
+        await in_thread(lambda: _throw_away(place))  # also for who is told to stop in this very moment
+
+
+def _make_place(task: DrillTask) -> TemporaryServer:
+    folder = Path(task.folder)
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    # The sockets elsewhere: their paths must be short.
+    return TemporaryServer(Path(tempfile.mkdtemp(prefix="drill-", dir=folder)), Path(tempfile.mkdtemp(prefix="drill-")))
+
+
+def _throw_away(place: TemporaryServer) -> None:
+    place.stop()
+    for path in (place.folder, place.sockets):
+        for _ in range(_SWEEPS):  # a file that was being fetched may still arrive
+            shutil.rmtree(path, ignore_errors=True)
+            if not path.exists():
+                break
+            time.sleep(0.2)
+
+
+async def _drill(
+    place: TemporaryServer,
+    spec: JobSpec,
+    task: DrillTask,
+    store: Store,
+    keys: tuple[Kek, ...],
+    clock: Clock,
+    stop: StopFlag,
+) -> DrillResult:
+    began = datetime.now(UTC)
+    clock.step("Checking")
+    opened = await asyncio.to_thread(
+        manifest_reader.find_trusted, store, task.backup, keys, task.allow_unencrypted, task.method
+    )
+    _check_manifest(opened, task)
+    if task.method == "physical":
+        way = await physical.lay_down(place, spec, task, store, opened, keys, clock, stop)
+        clock.step("Replaying")
+        replayed = await physical.replay(place, spec, way, keys, stop)
+        newest = replayed.newest
+        lsn, timeline = format_lsn(replayed.end), replayed.timeline
+        clock.step("Comparing")
+        held = await checks.holds(place)
+        size = opened.body.size
+    else:
+        newest, lsn, timeline = None, None, None
+        held = await _load(place, spec, task, store, opened, keys, clock, stop)
+        size = opened.body.size
+    clock.step("Amcheck")
+    await checks.amcheck(place, task.amcheck, stop)
+    clock.step("Querying")
+    await checks.ask(place, task.queries)
+    clock.settle()
+    # A snapshot holds all that was committed when the backup began; WAL holds what came after it.
+    made = names.parse_timestamp(opened.body.started)
+    newest = max(newest or made, made)
+    download, replay, checking = clock.parts()
+    return DrillResult(
+        backup_id=opened.body.id,
+        backup_name=opened.body.file,
+        started=timestamp(began),
+        download=round(download, 3),
+        replay=round(replay, 3),
+        checks=round(checking, 3),
+        size=size,
+        databases=held.databases,
+        tables=held.tables,
+        queries=len(task.queries),
+        newest_transaction=timestamp(newest),
+        age=round(max((began - newest).total_seconds(), 0.0), 3),
+        lsn=lsn,
+        timeline=timeline,
+    )
+
+
+def _check_manifest(opened: OpenedManifest, task: DrillTask) -> None:
+    if task.manifest_sha256 is not None and opened.manifest.sha256 != task.manifest_sha256:
+        raise Corrupt(
+            f"The manifest of {opened.body.name} is not the one that was written when the backup was made; the store "
+            "was altered or rolled back.",
+            reason=Reason.MANIFEST_CORRUPT,
+        )
+    if opened.body.suspect:
+        raise Refused(
+            f"{opened.body.name} is Suspect: pages failed their checksum when it was made.", reason=Reason.SUSPECT
+        )
+    if task.method == "logical" and opened.details.tables == 0:
+        raise Corrupt(
+            f"{opened.body.name} holds no table: an empty server was backed up, or what was in it was lost before. "
+            "Look at the cluster, and at the backups before this one.",
+            reason=Reason.EMPTY_BACKUP,
+        )
+
+
+async def _load(
+    place: TemporaryServer,
+    spec: JobSpec,
+    task: DrillTask,
+    store: Store,
+    opened: OpenedManifest,
+    keys: tuple[Kek, ...],
+    clock: Clock,
+    stop: StopFlag,
+) -> checks.ContentSummary:
+    """By the restore's own code, which compares every count and hash with the manifest."""
+    clock.step("Loading")
+    await place.create()
+    extensions = {name for database in opened.details.databases for name in database.extensions}
+    await place.start([name for name in AT_START if name in extensions])
+    wanted = RestoreTask(
+        backup=opened.body.name,
+        mode="new",
+        restore_id=place.folder.name,
+        manifest_sha256=opened.manifest.sha256,
+        allow_unencrypted=task.allow_unencrypted,
+        amcheck=False,  # of all databases, later
+    )
+    done = await restore.restore(
+        restore.RestoreRequest(store=store, servers=[place.server], keys=keys, task=wanted, tracker=clock, stop=stop)
+    )
+    clock.step("Comparing")
+    await checks.holds(place)
+    return checks.ContentSummary(len(done.databases), done.tables)

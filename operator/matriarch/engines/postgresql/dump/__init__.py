@@ -1,0 +1,1 @@
+"""Logical backups, in plain and directory format."""

@@ -1,0 +1,304 @@
+"""A logical backup from its first look at the store to the manifest that makes it one.
+
+Order: store and key are looked at before the database, the prefix's owner before anything is written, the data object
+before the manifest, the manifest read back before success. Killed between any two of these there is no manifest, the
+next attempt starts over, and the sweeper finds the rest by its marker.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import Literal
+
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.databases import DatabaseInfo, application_databases, left_out, unreadable
+from matriarch.engines.postgresql.dump import directory_objects
+from matriarch.engines.postgresql.dump.database import dump_database, explained
+from matriarch.engines.postgresql.logical.roles import dump_roles
+from matriarch.engines.postgresql.origin import origin_of
+from matriarch.engines.postgresql.server import MAX_REPLAY_DELAY, NoDatabase, Server, ServerFacts, choose, look
+from matriarch.engines.postgresql.subprocesses import tool_version
+from matriarch.jobs.spec import BackupTask, Prefer
+from matriarch.repository import catalog, manifest_reader, names, ownership
+from matriarch.repository.completion import Marker, complete, discard
+from matriarch.repository.crypto.format import SUITE, Header
+from matriarch.repository.crypto.keys import Dek, Kek
+from matriarch.repository.manifest import FORMAT, Manifest, OpenedManifest, object_context
+from matriarch.repository.manifest_body import Body, DataObject, Details, Encryption
+from matriarch.repository.names import BackupName
+from matriarch.repository.pipeline import Packer
+from matriarch.repository.spec import ClusterIdentity
+from matriarch.repository.stores.base import PART_OF_MANY, ObjectExists, Store, beginning, clock_warnings
+
+RENEW = 60.0  # seconds between renewals of the marker
+_HEADER = 1 << 20  # bytes: more than an object's header
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupRequest:
+    """Everything a backup needs. `servers` are tried in order."""
+
+    store: Store
+    servers: list[Server]
+    prefer: Prefer
+    key: Kek | None
+    task: BackupTask
+    cluster: ClusterIdentity | None = None
+    tracker: ProgressTracker = field(default_factory=ProgressTracker)
+    stop: StopFlag = field(default_factory=StopFlag)
+
+
+async def backup(request: BackupRequest) -> tuple[OpenedManifest, tuple[str, ...]]:
+    """Make the backup; returns its manifest and warnings. A name that is complete already is only reported."""
+    task, store = request.task, request.store
+    if task.encryption and request.key is None:
+        raise Refused(
+            "The backup is to be encrypted and no key was given; set BACKUP_ENCRYPTION_KEY or give a key file.",
+            reason=Reason.KEY_MISSING,
+        )
+    request.tracker.step("Connecting")
+    await asyncio.to_thread(store.check)
+    name = _name(task)
+    if task.name is not None and (done := await asyncio.to_thread(_finished, request, name)) is not None:
+        return done, done.body.warnings
+    version = await asyncio.to_thread(tool_version, "pg_dump")
+    try:
+        opened = await _try(request, name, version, request.prefer)
+    except Unavailable as error:
+        # A standby cancels what stands in the way of replay: the primary does not.
+        if error.reason != Reason.SOURCE_CHANGED or request.prefer != "standby":
+            raise
+        request.tracker.note = "the standby interrupted the dump; again from the primary"
+        opened = await _try(request, name, version, "primary")
+    return opened, opened.body.warnings
+
+
+def _name(task: BackupTask) -> BackupName:
+    if task.name is None:
+        return BackupName(datetime.now(UTC), names.new_id())
+    name = names.parse(task.name)
+    if name is None:
+        raise Refused(f"{task.name!r} is no name of a backup.", reason=Reason.BAD_SPEC)
+    return name
+
+
+def _finished(request: BackupRequest, name: BackupName) -> OpenedManifest | None:
+    """The manifest of an earlier attempt, if its object is really the one it names. Raises what is wrong with one that
+    can't be read: its data has the name that the next attempt would clear."""
+    store = request.store
+    known = catalog.read_catalog(store, lambda backup: backup.startswith(name.id))
+    for broken in known.broken:
+        raise broken.error
+    for manifest in known.manifests:
+        if manifest.body.kind == "logical" and names.is_attempt_of(manifest.name, name):
+            opened = manifest_reader.open_own(store, manifest, request.key)
+            if is_all_there(store, manifest.body):
+                return opened
+            if manifest.body.directory is None:
+                catalog.delete_backup(store, manifest)  # of an attempt that lost its object to a later one
+    return None
+
+
+def is_all_there(store: Store, body: Body) -> bool:
+    """The first object is the one that was written, and those beside it have their number and size."""
+    return is_whole(store, body.object) and (body.beside is None or catalog.is_complete(store, Manifest(body, "")))
+
+
+def is_whole(store: Store, wanted: DataObject) -> bool:
+    """Size and object id, without reading it all."""
+    if store.size(wanted.path) != wanted.stored_size:
+        return False
+    if wanted.object_id is None:
+        return True
+    head = beginning(store, wanted.path, _HEADER)
+    length = int.from_bytes(head[16:20], "big")
+    return Header.parse(head[:length]).object_id == wanted.object_id
+
+
+async def _try(request: BackupRequest, name: BackupName, version: tuple[int, int], prefer: Prefer) -> OpenedManifest:
+    if request.task.form == "plain":
+        return await _attempt(request, name, version, prefer)
+    name = names.attempt_of(name)  # a folder of its own: two attempts never meet
+    try:
+        return await _attempt(request, name, version, prefer)
+    except BaseException:
+        # What a killed process leaves is the sweeper's; what we can take away ourselves goes at once.
+        with contextlib.suppress(MatriarchError):
+            await asyncio.shield(in_thread(lambda: discard(request.store, name.id, f"logical/{name}")))
+        raise
+
+
+async def _attempt(
+    request: BackupRequest, name: BackupName, version: tuple[int, int], prefer: Prefer
+) -> OpenedManifest:
+    store, task, tracker = request.store, request.task, request.tracker
+    server = await choose(request.servers, prefer)
+    session = await server.connect()
+    try:
+        with explained():
+            facts = await look(session)
+            known = await application_databases(session, task.databases)
+            lacks = [] if task.databases else await left_out(server, session)
+            lacks += await unreadable(server, [d.name for d in known])
+            async with session.transaction(isolation="repeatable_read", readonly=True):
+                roles = await dump_roles(session)
+    finally:
+        await session.close(timeout=5)
+    if version[0] < facts.version_number // 10000:
+        raise Refused(
+            f"pg_dump is version {version[0]}, the server {facts.version}: install client tools of that version.",
+            reason=Reason.VERSION_UNSUPPORTED,
+        )
+    warnings = lacks + await asyncio.to_thread(clock_warnings, store)
+    begun = names.timestamp(datetime.now(UTC))
+    await asyncio.to_thread(ownership.claim, store, request.cluster, facts.system_identifier, begun)
+    if not roles.passwords:
+        warnings.append("Roles are saved without passwords: this login may not read pg_authid.")
+    if not task.encryption:
+        warnings.append("This backup is not encrypted: whoever reads the store reads the data.")
+    if prefer == "standby" and facts.role == "primary":
+        warnings.append("No standby was usable; the primary was read.")
+    if facts.replay_delay > MAX_REPLAY_DELAY:
+        warnings.append(
+            f"The data is {facts.replay_delay / 60:.0f} minutes old: no other server answered than a standby that"
+            " replays late."
+        )
+
+    origin = origin_of(request.cluster, facts, f"pg_dump {version[0]}.{version[1]}")
+    dek = Dek.generate() if task.encryption else None
+    encryption = None
+    if dek is not None:
+        assert request.key is not None
+        encryption = Encryption(suite=SUITE, dek=dek.id, slots=(request.key.wrap(dek),))
+    codec: Literal["none", "gzip"] = "gzip" if task.compression else "none"
+    estimate = sum(d.size for d in known)
+    tracker.step("Dumping", bytes_total=estimate, tables_total=0)
+    estimate = to_store(estimate, compression=task.compression)
+
+    def pack(path: str, estimate: int, part: int | None = None) -> Packer:
+        context = object_context(origin=origin, backup_id=name.id, path=path, codec=codec)
+        return Packer(
+            store, path, codec=codec, context=context, dek=dek, encryption=encryption, estimate=estimate, part=part
+        )
+
+    endings = {"compressed": task.compression, "encrypted": task.encryption}
+    if task.form == "plain":
+        file, parts = name.file(**endings), None
+        path = f"logical/{file}"
+    else:
+        file, path = str(name), name.member(directory_objects.FIRST, **endings)
+        parts = directory_objects.Parts(
+            lambda file, size: pack(name.member(file, **endings), size, PART_OF_MANY), task.jobs
+        )
+
+    async with Marker(store, name.id) as marker:
+        # What an attempt before left under this name; it has no manifest, or we were not here. Looked for first: the
+        # identity that writes may have no right to delete.
+        if await asyncio.to_thread(store.size, path) is not None:
+            await asyncio.to_thread(store.delete, path)
+        packer = await in_thread(
+            # Beside others it holds less memory. Parts grow by themselves up to three times what is expected.
+            lambda: pack(path, estimate) if parts is None else pack(path, estimate // 3, PART_OF_MANY),
+            undo=Packer.abort,
+        )
+        try:
+            with packer:
+                await in_thread(lambda: packer.write(_preamble(name, facts, roles.sql).encode()))
+                packer.end_section("roles")
+                made = set(roles.known)
+                dumped = []
+                for d in known:
+                    try:
+                        dumped.append(
+                            await dump_database(
+                                server, d.name, packer, tracker, request.stop, parts, roles_made=made,
+                                warn=warnings.append,
+                            )
+                        )  # fmt: skip
+                    except NoDatabase:
+                        if task.databases:
+                            raise
+                        warnings.append(f"Database {d.name} was dropped while others were read, and is not saved.")
+                tracker.step("Completing")
+                request.stop.check()
+                data = await in_thread(packer.finish)
+        except ObjectExists:
+            raise Unavailable(
+                f"Another attempt wrote {path} at the same time; the next one starts over.",
+                reason=Reason.STORE_UNAVAILABLE,
+            ) from None
+        details = Details(
+            sections=packer.sections,
+            databases=tuple(dumped),
+            role_passwords=roles.passwords,
+            parts=() if parts is None else parts.done,
+        )
+        warnings += _warnings(details, known)
+        body = Body(
+            format=FORMAT,
+            kind="logical",
+            sequence=0,
+            previous=None,
+            id=name.id,
+            name=str(name),
+            file=file,
+            started=begun,
+            finished="",
+            resource=task.resource,
+            schedule=task.schedule,
+            scheduled_for=task.scheduled_for,
+            origin=origin,
+            snapshot_lsn=dumped[0].snapshot_lsn if dumped else "0/0",
+            encryption=encryption,
+            object=data,
+            tables=details.tables,
+            rows=details.rows,
+            warnings=tuple(warnings),
+            details="",
+            directory=None if parts is None else parts.summary,
+        )
+        keys = [request.key] if request.key else []
+        return await in_thread(
+            lambda: complete(store, body, details, dek, marker, keys, lambda b: is_all_there(store, b))
+        )
+
+
+def to_store(size: int, *, compression: bool) -> int:
+    """About the most that comes of databases of `size` bytes: their bytea is two digits a byte in SQL, which gzip takes
+    back but for 8 %. Less does no harm, and more makes parts that the Job has no memory for."""
+    return size if compression else 2 * size
+
+
+def _preamble(name: BackupName, facts: ServerFacts, roles: str) -> str:
+    return (
+        f"-- {name}: roles and databases of PostgreSQL {facts.version}, system {facts.system_identifier}\n"
+        "-- For psql as a superuser, into a server that has none of the databases: psql -X -v ON_ERROR_STOP=1\n"
+        f"SET client_encoding = 'UTF8';\n\n{roles}\n"
+    )
+
+
+def _warnings(details: Details, known: list[DatabaseInfo]) -> list[str]:
+    warnings = [
+        f"Rows of unlogged tables in {d.name} are not in the backup (it was read on a standby): "
+        f"{', '.join(d.unlogged_skipped[:5])}."
+        for d in details.databases
+        if d.unlogged_skipped
+    ]
+    if details.parts:
+        spread = {part.database for part in details.parts if part.kind == "rows"}
+        warnings += [
+            f"All rows of {d.name} were read by one session; docs/backup.md, Large databases, says when that is so."
+            for d in details.databases
+            if d.size >= directory_objects.LARGE and d.name not in spread
+        ]
+    if not known:
+        warnings.append("The server has no application database; only roles are in the backup.")
+    if any(not d.restricted for d in details.databases):
+        warnings.append("This pg_dump is too old to restrict psql's commands; update to 17.6, 16.10, 15.14 or later.")
+    return warnings

@@ -1,0 +1,270 @@
+"""One database into the SQL text: pg_dump and the fingerprint, both in one exported snapshot.
+
+The session that exports the snapshot stays open for the whole dump and holds ACCESS SHARE on every table from before
+pg_dump starts. What pg_dump writes and what the manifest says is therefore one state, or the dump fails; also on a
+standby, and also when that standby is promoted in between. Rows are counted and hashed as they go by (copytext); where
+that is in doubt the session counts the table, or reads it again and hashes it in the server.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+from collections.abc import Awaitable, Callable, Iterator
+from dataclasses import replace
+from typing import TypeVar
+
+import asyncpg
+
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.error_text import safe_error_text as said
+from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql import databases
+from matriarch.engines.postgresql.dump import large_tables
+from matriarch.engines.postgresql.dump.background_writer import BackgroundWriter
+from matriarch.engines.postgresql.dump.copy_reader import Sink
+from matriarch.engines.postgresql.dump.copy_text import BackgroundCopyText, Rows, summed
+from matriarch.engines.postgresql.dump.directory_objects import Parts
+from matriarch.engines.postgresql.dump.parallel import TABLES, ParallelDump, stretches
+from matriarch.engines.postgresql.dump.sql_dump import CURRENCY, DumpSource, SqlDump
+from matriarch.engines.postgresql.logical import extensions, fingerprint, roles
+from matriarch.engines.postgresql.logical.fingerprint import DumpedTable
+from matriarch.engines.postgresql.logical.properties import create_section, read_properties
+from matriarch.engines.postgresql.server import Server, ServerFacts, Session, look
+from matriarch.repository.manifest_body import Database, Table
+from matriarch.repository.pipeline import Packer
+
+T = TypeVar("T")
+
+_REACHED_WITHIN = 15.0  # seconds for pg_dump to show up on our server
+
+
+async def dump_database(
+    server: Server,
+    name: str,
+    packer: Packer,
+    tracker: ProgressTracker,
+    stop: StopFlag,
+    parts: Parts | None = None,
+    *,
+    roles_made: set[int],
+    warn: Callable[[str], None],
+) -> Database:
+    """Write the sections `create` and `database` of one database; with `parts`, what has an object of its own there.
+    `roles_made` by the text so far: the database may name others by now, which a section `roles` before it adds.
+    `warn` gets a sentence on each thing that a restore won't bring back as it was.
+
+    Raises Unavailable (SourceUnavailable, SourceChanged, DumpFailed, Cancelled), Refused (PermissionDenied, …).
+    """
+    label = f"matriarch backup {secrets.token_hex(6)}"
+    session = await server.connect(name, name=label)
+    try:
+        with explained():
+            before = await look(session)
+            async with session.transaction(isolation="repeatable_read", readonly=True):
+                await _add_roles(session, packer, roles_made, warn)
+                here = server.at(before.address)
+                database = await _dump(here, session, before, name, label, packer, tracker, stop, parts, warn)
+            after = await look(session)
+        if (after.role, after.timeline) != (before.role, before.timeline):
+            raise Unavailable(
+                f"{server.address} went from {before.role} on timeline {before.timeline} to {after.role} on "
+                f"{after.timeline} during the dump; it is taken again.",
+                reason=Reason.SOURCE_CHANGED,
+            )
+        return database
+    finally:
+        with contextlib.suppress(Exception):
+            await session.close(timeout=5)
+
+
+async def _add_roles(session: Session, packer: Packer, made: set[int], warn: Callable[[str], None]) -> None:
+    if late := await roles.others(session, made):
+        names = list(late.values())
+        warn(roles.came_late(names))
+        await in_thread(lambda: packer.write(roles.names_only(names).encode()))
+        packer.end_section("roles")
+        made.update(late)
+
+
+async def _dump(
+    server: Server, session: Session, facts: ServerFacts, name: str, label: str, packer: Packer, tracker: ProgressTracker, stop: StopFlag,
+    parts: Parts | None, warn: Callable[[str], None],
+) -> Database:  # fmt: skip
+    if facts.version_number >= 170000:
+        await session.execute("SET LOCAL transaction_timeout = 0")
+    snapshot = await session.fetchval("SELECT pg_catalog.pg_export_snapshot()")
+    lsn = await session.fetchval(
+        "SELECT CASE WHEN pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_last_wal_replay_lsn() "
+        "ELSE pg_catalog.pg_current_wal_insert_lsn() END::text"
+    )
+    properties = await read_properties(session, name, version=facts.version_number)
+    size = await session.fetchval("SELECT pg_catalog.pg_database_size(pg_catalog.current_database())")
+    installed = [r[0] for r in await session.fetch("SELECT extname FROM pg_catalog.pg_extension ORDER BY 1")]
+    found = await fingerprint.find_tables(session)
+    on_standby = facts.role == "standby"
+    skipped = [t for t in found if t.unlogged and on_standby]  # a standby has none of their rows, pg_dump neither
+    wanted = [t for t in found if not (t.unlogged and on_standby)]
+    tracker.tables_total = (tracker.tables_total or 0) + len(wanted)
+    if views := await databases.of_foreign_tables(session):
+        warn(databases.without_rows(name, views))
+    if said := await extensions.lacking(session, name):
+        warn(said)
+    for said in extensions.hindering(name, installed):
+        warn(said)
+    await fingerprint.lock_tables(session, wanted)
+    first = await fingerprint.read_sequences(session)
+
+    await in_thread(lambda: packer.write(create_section(properties, name).encode()))
+    packer.end_section("create", name)
+    await in_thread(lambda: packer.write(CURRENCY))
+
+    done_before = tracker.tables_done
+    # Tables by rows of the stream. In other encodings it is not known what a comparison after a restore would read.
+    aside = BackgroundCopyText() if properties.encoding == "UTF8" else None
+
+    start = packer.text_size
+    packing: BackgroundWriter[bytes] = BackgroundWriter(packer.write, "packing")
+
+    def take(piece: bytes | memoryview) -> None:
+        packing.put(bytes(piece))
+        tracker.add(len(piece))
+        seen = len(text.sums) + (aside.tables if aside is not None else 0)
+        tracker.tables_done = min(done_before + seen, tracker.tables_total or 0)
+
+    def look_at(piece: bytes | memoryview) -> None:
+        piece = bytes(piece)  # once for both
+        if aside is not None:
+            aside.update(piece)
+        take(piece)
+
+    most = None if parts is None else TABLES
+    apart = await large_tables.apart(session, wanted, most) if aside is not None else []
+    source, sink = DumpSource(server, name, label, snapshot, properties.encoding, views), Sink(look_at, take)
+    text = (
+        SqlDump(source, apart, sink, stop)
+        if parts is None
+        else ParallelDump(source, await stretches(session, apart), parts, sink, tracker, stop)
+    )
+    try:
+        await _together(asyncio.to_thread(text.write), _same_server(session, text), end=text.kill)
+        await asyncio.to_thread(packing.finish)
+        if aside is not None:
+            await asyncio.to_thread(aside.finish)
+    finally:
+        await asyncio.to_thread(text.kill)
+        await asyncio.to_thread(packing.end)
+        if aside is not None:
+            await asyncio.to_thread(aside.end)
+    if (packed := packer.text_size - start) != text.size:
+        raise Unavailable(
+            f"Of {text.size} bytes of SQL that {name} has {packed} came to be stored; the backup is made again.",
+            reason=Reason.DUMP_FAILED,
+        )
+    packer.end_section("database", name)
+    tables, nameless, shortened = [], [], []
+    columns = {one.key: one.columns for one in apart}
+    for table in wanted:
+        stop.check()
+        key = table.schema, table.name
+        rows = None
+        if key in columns:
+            rows = summed(columns[key], text.sums[key])
+        elif aside is not None:
+            rows = aside.found(*key)
+            if rows is not None and rows.doubtful and await fingerprint.count_rows(session, table) != rows.rows:
+                rows = None
+        made = in_stream(table, rows) or await fingerprint.hash_table(session, table)
+        numbers, blank = await fingerprint.nameless(session, table), await fingerprint.shortened(session, table)
+        nameless += [f"{table.schema}.{table.name}.{column}" for column in numbers]
+        shortened += [f"{table.schema}.{table.name}.{column}" for column in blank]
+        if left := numbers + blank:
+            made = await fingerprint.sum_table(
+                session, replace(made, columns=tuple(c for c in table.columns if c not in left))
+            )
+        tables.append(made)
+    if nameless:
+        warn(databases.not_compared(name, nameless))
+    if shortened:
+        warn(databases.shortened(name, shortened))
+    tracker.tables_done = done_before + len(wanted)
+    last = await fingerprint.read_sequences(session)
+    large_objects = await fingerprint.read_large_objects(session)
+    return Database(
+        name=name,
+        size=size,
+        properties=properties,
+        snapshot_lsn=lsn,
+        source=facts.role,
+        tables=tuple(tables),
+        sequences=fingerprint.between(first, last),
+        large_objects=large_objects,
+        unlogged_skipped=tuple(f"{t.schema}.{t.name}" for t in skipped),
+        extensions=tuple(installed),
+        restricted=text.restricted,
+    )
+
+
+def in_stream(table: DumpedTable, rows: Rows | None) -> Table | None:
+    """The table as it went by in the dump. None when the server has to hash it, since the stream may not be understood:
+    a table that came twice (a function's body that looks like COPY) or not at all, or text that a server with other
+    settings writes otherwise.
+    """
+    if rows is None or table.money or set(rows.columns) != set(table.columns):
+        return None
+    return Table(schema=table.schema, name=table.name, rows=rows.rows, hash=rows.digest, columns=rows.columns)
+
+
+async def _together(text: Awaitable[None], other: Awaitable[T], *, end: Callable[[], None]) -> T:
+    """Both halves; when one fails the other is ended before the failure goes on. `end()` ends what `text` waits for."""
+    one, two = asyncio.ensure_future(text), asyncio.ensure_future(other)
+    try:
+        done, _ = await asyncio.wait((one, two), return_when=asyncio.FIRST_EXCEPTION)
+        for task in done:
+            task.result()
+        return two.result()
+    finally:
+        if not one.done():
+            await asyncio.to_thread(end)
+        two.cancel()
+        await asyncio.gather(one, two, return_exceptions=True)
+
+
+async def _same_server(session: Session, text: SqlDump) -> None:
+    """See the text's sessions beside ours. Behind a balancer they might have reached another server."""
+    waited = 0.0
+    seen: set[str] = set()
+    while waited < _REACHED_WITHIN and (missing := text.sessions - seen):
+        await session.execute("SELECT pg_catalog.pg_stat_clear_snapshot()")
+        found = await session.fetch(
+            "SELECT application_name FROM pg_catalog.pg_stat_activity WHERE application_name = ANY ($1)", list(missing)
+        )
+        seen |= {row[0] for row in found}
+        if text.sessions <= seen:
+            return
+        await asyncio.sleep(0.02)
+        waited += 0.02
+    if not text.sessions <= seen:
+        raise Unavailable(
+            "pg_dump reached another server than the snapshot is on; name one server in place of a balancer.",
+            reason=Reason.SOURCE_CHANGED,
+        )
+
+
+@contextlib.contextmanager
+def explained() -> Iterator[None]:
+    """Errors of our own session, by what the caller can do."""
+    try:
+        yield
+    except asyncpg.InsufficientPrivilegeError as error:
+        raise Refused(
+            f"The role may not read all of the database: {said(error)}. It needs pg_read_all_data and BYPASSRLS.",
+            reason=Reason.PERMISSION_DENIED,
+        ) from error
+    except asyncpg.DataCorruptedError as error:
+        raise Corrupt(f"PostgreSQL found damaged data: {said(error)}", reason=Reason.OBJECT_CORRUPT) from error
+    except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
+        raise Unavailable(f"The server broke off what was read: {said(error)}", reason=Reason.SOURCE_CHANGED) from error

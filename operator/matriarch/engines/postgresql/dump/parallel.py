@@ -1,0 +1,150 @@
+"""One database by several sessions at a time, all in the snapshot of the dump.
+
+    pg_dump --section=pre-data --section=data     into the backup's SQL, without the rows of big tables
+    COPY … TO STDOUT        `jobs` at a time      each table, or stretch of one, into an object of its own
+    pg_dump --section=post-data --format=custom   an archive, for pg_restore to build indexes in parallel
+
+As in dumptext all of them begin at once, so that none waits for a lock behind somebody who waits for one of theirs.
+
+How a big table is cut, so that several sessions have an equal share of it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from concurrent.futures import Future
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from functools import partial
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.dump.copy_reader import CopyReader, Sink, copy
+from matriarch.engines.postgresql.dump.directory_objects import Parts
+from matriarch.engines.postgresql.dump.large_tables import LargeTable
+from matriarch.engines.postgresql.dump.sql_dump import DumpSource, SqlDump
+from matriarch.engines.postgresql.logical.fingerprint import quote
+from matriarch.engines.postgresql.logical.row_checksum import RowChecksum
+from matriarch.engines.postgresql.server import Session
+from matriarch.repository.manifest_body import Part
+
+
+def cut(pages: int, size: int, most: int) -> tuple[tuple[int, int | None], ...]:
+    """Stretches of pages, first and end, of about `most` bytes each; `size` is that of the table with all that is long.
+
+    They cover every page there may ever be, whatever `pages` says: the last one has no end.
+    """
+    number = max(1, min(pages, -(-size // most)))
+    edges = [pages * n // number for n in range(number)]
+    return tuple(zip(edges, [*edges[1:], None], strict=True))
+
+
+TABLES = 1000  # that have objects of their own, at most; pg_dump looks for each by a query of its own
+STRETCH = 512 << 20  # bytes on the disk that one object holds, about
+
+
+@dataclass(frozen=True, slots=True)
+class PageRange:
+    """Pages of a table from `first` up to `end`; all of it by default."""
+
+    of: LargeTable
+    size: int
+    first: int = 0
+    end: int | None = None
+
+    @property
+    def statement(self) -> str:
+        if self.first == 0 and self.end is None:
+            return f"COPY {self.of.head} TO STDOUT"
+        columns = ", ".join(map(quote, self.of.columns))
+        until = "" if self.end is None else f" AND ctid < '({self.end},0)'"
+        rows = f"SELECT {columns} FROM ONLY {self.of.table.identifier} WHERE ctid >= '({self.first},0)'"  # noqa: S608
+        return f"COPY ({rows}{until}) TO STDOUT"
+
+
+async def stretches(session: Session, apart: Sequence[LargeTable]) -> list[PageRange]:
+    """The biggest first. A row stays on its page for as long as the session has the table locked."""
+    rows = await session.fetch(_SIZES, [one.table.schema for one in apart], [one.table.name for one in apart])
+    sizes = {(r["schema"], r["name"]): (r["pages"], r["size"]) for r in rows}
+    found = []
+    for one in apart:
+        pages, size = sizes[one.key]
+        pieces = cut(pages, size, STRETCH)
+        found += [PageRange(one, size // len(pieces), first, end) for first, end in pieces]
+    return sorted(found, key=lambda s: -s.size)
+
+
+# Before 14 a server reads all of a table to find some of its pages, and what is no heap may have no pages.
+_SIZES = """
+    SELECT n.nspname AS schema, c.relname AS name, pg_catalog.pg_table_size(c.oid) AS size,
+           CASE WHEN m.amname = 'heap' AND current_setting('server_version_num')::int >= 140000
+                THEN pg_catalog.pg_relation_size(c.oid) / current_setting('block_size')::int ELSE 0 END AS pages
+    FROM unnest($1::text[], $2::text[]) AS wanted (schema, name)
+    JOIN pg_catalog.pg_namespace n ON n.nspname = wanted.schema
+    JOIN pg_catalog.pg_class c ON c.relnamespace = n.oid AND c.relname = wanted.name
+    JOIN pg_catalog.pg_am m ON m.oid = c.relam
+"""
+
+
+class ParallelDump(SqlDump):
+    """The SQL goes where that of a plain dump does, everything else to `parts`."""
+
+    def __init__(
+        self,
+        source: DumpSource,
+        wanted: Sequence[PageRange],
+        parts: Parts,
+        sink: Sink,
+        tracker: ProgressTracker,
+        stop: StopFlag,
+    ) -> None:
+        apart = list({s.of.key: s.of for s in wanted}.values())
+        without = [f"--exclude-table-data={one.table.identifier}" for one in apart]
+        before = ["--section=pre-data", "--section=data", *without]
+        super().__init__(source, [], sink, stop, [before, ["--section=post-data", "--format=custom", "--compress=0"]])
+        self._database, self._parts, self._tracker = source.database, parts, tracker
+        self._waiting.extend(partial(self._read_stretch, stretch) for stretch in wanted)
+        self._readers = self._made(source, apart, min(parts.jobs, len(wanted)))
+
+    @asynccontextmanager
+    async def _begun(self, reader: CopyReader) -> AsyncIterator[Session]:
+        async with super()._begun(reader) as session:
+            # Its plan would be for all of the table.
+            await session.execute("SET LOCAL max_parallel_workers_per_gather = 0")
+            yield session
+
+    def _read_dumps(self, _rows: Future[None]) -> None:
+        before, after = self._dumps.values()
+        self._read(before, self._took)
+        with self._parts.after() as packer:
+            self._read(after, packer.write)
+            self._parts.add(Part(kind="after", database=self._database, object=packer.finish()))
+
+    async def _read_stretch(self, stretch: PageRange, session: Session) -> None:
+        rows, table = RowChecksum(), stretch.of.table
+
+        def take(piece: memoryview) -> None:
+            packer.write(piece)
+            self._tracker.add(len(piece))
+
+        with self._parts.rows(stretch.size) as packer:
+            size = await copy(session, stretch.statement, rows, take, self._look)
+            if packer.text_size != size:
+                raise Unavailable(
+                    f"Of {size} bytes of rows of {table.schema}.{table.name} {packer.text_size} came to be stored; the "
+                    "backup is made again.",
+                    reason=Reason.DUMP_FAILED,
+                )
+            part = Part(
+                kind="rows",
+                database=self._database,
+                object=packer.finish(),
+                schema=table.schema,
+                table=table.name,
+                columns=stretch.of.columns,
+            )
+        self._parts.add(part)
+        with self._lock:
+            self.sums.setdefault(stretch.of.key, RowChecksum()).include(rows)

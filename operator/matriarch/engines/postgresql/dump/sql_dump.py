@@ -1,0 +1,229 @@
+r"""The SQL text of one database: by pg_dump, and the rows of big tables by ourselves.
+
+    pg_dump --section=pre-data --section=data     all that comes before indexes, without the rows of big tables
+    COPY … FROM stdin; …                          their rows (copyout), of two tables in turns
+    pg_dump --section=post-data                   indexes, constraints, triggers
+
+All of them begin at once in one snapshot, so that each has its locks and its catalogues before anybody waits in front
+of them to alter a table; the last one then waits until it is read. Where no table is big it is one pg_dump.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+import threading
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from functools import partial
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.dump.copy_interleave import InterleavedWriter, TableRows
+from matriarch.engines.postgresql.dump.copy_reader import CopyReader, Sink, copy
+from matriarch.engines.postgresql.dump.large_tables import LargeTable
+from matriarch.engines.postgresql.dump.workers import share
+from matriarch.engines.postgresql.logical.row_checksum import RowChecksum
+from matriarch.engines.postgresql.server import PATIENT, Server, Session
+from matriarch.engines.postgresql.subprocesses import Subprocess
+
+# What pg_dump leaves to the server's settings, as our own sessions have it (server._SESSION): a restored table is read
+# by those. Every server reads either form. libpq sends PGTZ by itself, which would win over an option.
+_OPTIONS = f"-c bytea_output=hex -c lc_monetary=C -c statement_timeout=0 -c tcp_user_timeout={PATIENT}"
+"""pg_dump lifts the limit itself, but only after its first statements."""
+_ZONE = {"PGTZ": "UTC"}
+CURRENCY = b"SET lc_monetary = 'C';\n\n"
+"""Before what it writes: money is read by this setting too, and pg_dump does not say so."""
+
+READERS = 2  # sessions that read rows at the same time, each a table
+_LOOK = 0.5  # seconds between looks at whether to go on
+_LOCK_WAIT = "60000"  # milliseconds
+_HEAD = 4096  # bytes of a dump that say whether it is restricted
+
+
+@dataclass(frozen=True, slots=True)
+class DumpSource:
+    """What a dump is of. `label` begins the names of its sessions. `empty`: materialized views, as pg_dump's patterns,
+    that are not to be filled when it is loaded."""
+
+    server: Server
+    database: str
+    label: str
+    snapshot: str
+    encoding: str
+    empty: tuple[str, ...] = ()
+
+
+class SqlDump:
+    """Begins at once. `sink` gets the text in the thread that `write` is called in, and in others, one at a time."""
+
+    def __init__(
+        self,
+        source: DumpSource,
+        apart: Sequence[LargeTable],
+        sink: Sink,
+        stop: StopFlag,
+        shares: Sequence[Sequence[str]] = (),
+    ) -> None:
+        """`shares`: options of each pg_dump, where they are not to write the usual text."""
+        self._sink, self._stop = sink, stop
+        self._ended = StopFlag()
+        self._head = b""
+        self._dumped = 0
+        self._turns = InterleavedWriter(sink.rows)
+        self._their_turn = threading.Event()
+        self._lock = threading.Lock()
+        self._copied = 0
+        self.sums: dict[tuple[str, str], RowChecksum] = {}
+        """Of the tables that are read apart, as far as they were begun."""
+        self._waiting = deque[Callable[[Session], Awaitable[None]]](partial(self._read_table, one) for one in apart)
+        self._dumps: dict[str, Subprocess] = {}
+        try:
+            for number, share in enumerate(shares or _shares(apart), 1):
+                label = f"{source.label} {number}"
+                self._dumps[label] = _pg_dump(source, label, share)
+        except BaseException:
+            self.kill()
+            raise
+        self._readers = self._made(source, apart, min(READERS, len(apart)))
+
+    @staticmethod
+    def _made(source: DumpSource, apart: Sequence[LargeTable], count: int) -> dict[str, CopyReader]:
+        labels = [f"{source.label} rows {number}" for number in range(1, count + 1)]
+        return {label: CopyReader(source.server, source.database, label, source.snapshot, apart) for label in labels}
+
+    def write(self) -> None:
+        """The first failure ends all, and is raised when they have ended.
+
+        Raises Unavailable, Refused, asyncpg.PostgresError, OSError.
+        """
+        readers = iter(self._readers.values())
+        with ThreadPoolExecutor(1, thread_name_prefix="readers") as pool:
+            begin, count = lambda: self._begun(next(readers)), len(self._readers)
+            rows = pool.submit(share, self._waiting, count, begin, lambda session, read: read(session), self._ended)
+            try:
+                self._read_dumps(rows)
+            except BaseException:
+                if self._ended.is_set():
+                    rows.result()  # raises what has ended this
+                self._ended.set()
+                raise
+            rows.result()
+
+    @asynccontextmanager
+    async def _begun(self, reader: CopyReader) -> AsyncIterator[Session]:
+        try:
+            await reader.begin(self._look)
+            yield reader.session
+        finally:
+            reader.end()
+
+    def _read_dumps(self, rows: Future[None]) -> None:
+        first, *later = self._dumps.values()
+        self._read(first, self._took)
+        if not self._readers:
+            return
+        # psql obeys no command among the rows, which may come from a server that means ill (CVE-2025-8714).
+        key = secrets.token_hex(32) if self.restricted else ""
+        if key:
+            self._turns.around(f"\\restrict {key}\n\n")
+        self._their_turn.set()
+        rows.result()
+        if key:
+            self._turns.around(f"\\unrestrict {key}\n\n")
+        for child in later:
+            self._read(child, self._took)
+
+    async def _read_table(self, one: LargeTable, session: Session) -> None:
+        while not self._their_turn.wait(_LOOK):
+            self._look()
+        self.sums[one.key] = rows = RowChecksum()
+        with TableRows(self._turns, one.head) as text:
+            size = await copy(session, f"COPY {one.head} TO STDOUT", rows, text.take, self._look)
+            text.finish()
+        with self._lock:
+            self._copied += size
+
+    def _read(self, child: Subprocess, take: Callable[[memoryview], None]) -> None:
+        child.copy_out(take, self._look)
+        if child.wait(self._stop) != 0:
+            raise _explain(child.complaint)
+
+    def _took(self, text: memoryview) -> None:
+        if len(self._head) < _HEAD:
+            self._head += bytes(text[:_HEAD])
+        self._dumped += len(text)
+        self._sink.dump(text)
+
+    def _look(self) -> None:
+        self._stop.check()
+        self._ended.check()
+        for child in self._dumps.values():
+            if child.failed:
+                child.wait(self._stop)  # for its last words
+                raise _explain(child.complaint)
+
+    @property
+    def size(self) -> int:
+        """Bytes that came so far."""
+        return self._dumped + self._turns.size + self._copied
+
+    @property
+    def restricted(self) -> bool:
+        """Whether psql obeys no command in what pg_dump wrote. Known once that was read."""
+        return re.search(rb"^\\restrict \S+$", self._head, re.MULTILINE) is not None
+
+    @property
+    def sessions(self) -> set[str]:
+        """Names of those that have not ended."""
+        dumps = {label for label, child in self._dumps.items() if child.running}
+        return dumps | {label for label, reader in self._readers.items() if not reader.ended}
+
+    def kill(self) -> None:
+        """`write` ends soon after."""
+        self._ended.set()
+        for child in self._dumps.values():
+            child.kill()
+
+
+def _shares(apart: Sequence[LargeTable]) -> list[list[str]]:
+    """What each pg_dump is told to write."""
+    if not apart:
+        return [[]]
+    before = ["--section=pre-data", "--section=data"]
+    return [before + [f"--exclude-table-data={one.table.identifier}" for one in apart], ["--section=post-data"]]
+
+
+def _pg_dump(source: DumpSource, label: str, share: Sequence[str]) -> Subprocess:
+    conninfo, environment = source.server.libpq(source.database, name=label, options=_OPTIONS)
+    arguments = ["pg_dump", "--format=plain", "--no-tablespaces", f"--snapshot={source.snapshot}",
+                 f"--lock-wait-timeout={_LOCK_WAIT}", f"--encoding={source.encoding}", "--no-password", *share,
+                 *(f"--exclude-table-data={view}" for view in source.empty),
+                 "--dbname", conninfo]  # fmt: skip
+    return Subprocess(arguments, environment | _ZONE, stdout=True)
+
+
+def _explain(text: str) -> MatriarchError:
+    if "permission denied for large object" in text:
+        return Refused(
+            f"The role may not read large objects: {text}. A superuser can allow it by "
+            "ALTER ROLE … SET lo_compat_privileges = on.",
+            reason=Reason.PERMISSION_DENIED,
+        )
+    if re.search(r"permission denied|row-level security|must be (owner|superuser)", text):
+        return Refused(
+            f"The role may not read all of the database: {text}. It needs pg_read_all_data and BYPASSRLS.",
+            reason=Reason.PERMISSION_DENIED,
+        )
+    if "server version" in text and "mismatch" in text:
+        return Refused(f"pg_dump is older than the server: {text}", reason=Reason.VERSION_UNSUPPORTED)
+    if re.search(
+        r"conflict with recovery|terminating connection|server closed|could not (connect|receive|send)|connection to "
+        r"server|snapshot|lock timeout|does not exist|SSL|shutting down|starting up|recovery mode", text
+    ):  # fmt: skip
+        return Unavailable(f"The dump was interrupted by the server: {text}", reason=Reason.SOURCE_CHANGED)
+    return Unavailable(f"pg_dump failed: {text}", reason=Reason.DUMP_FAILED)

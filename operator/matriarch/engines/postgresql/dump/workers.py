@@ -1,0 +1,50 @@
+"""Threads with a session of the server and an event loop for each of them: they may wait where their work goes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractAsyncContextManager
+from typing import TypeVar
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.engines.postgresql.server import Session
+
+T = TypeVar("T")
+
+
+def share(
+    items: deque[T],
+    count: int,
+    connect: Callable[[], AbstractAsyncContextManager[Session]],
+    do: Callable[[Session, T], Awaitable[None]],
+    ended: StopFlag,
+) -> None:
+    """All items, by `count` threads at most. The first failure sets `ended`, and is raised when all have ended."""
+    failures: list[BaseException] = []
+
+    async def run() -> None:
+        async with connect() as session:
+            while items and not ended.is_set():
+                try:
+                    item = items.popleft()
+                except IndexError:  # another thread was faster
+                    return
+                await do(session, item)
+
+    def one() -> None:
+        try:
+            asyncio.run(run())
+        except BaseException as error:  # noqa: BLE001 - raised below
+            failures.append(error)
+            ended.set()
+
+    count = min(count, len(items))
+    if count:
+        with ThreadPoolExecutor(count, thread_name_prefix="rows") as pool:
+            for _ in range(count):
+                pool.submit(one)
+    if failures:
+        raise failures[0]

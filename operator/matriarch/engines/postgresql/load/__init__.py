@@ -1,0 +1,1 @@
+"""Restore of logical backups."""

@@ -1,0 +1,61 @@
+"""The sums over restored tables, by as many sessions as loaded them: as dump reads them, and to nothing. A row that is
+larger than the Job's memory comes in pieces, as it did when it was backed up."""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from dataclasses import replace
+from functools import partial
+
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.progress import ProgressTracker
+from matriarch.engines.postgresql.dump.copy_reader import copy
+from matriarch.engines.postgresql.dump.large_tables import LargeTable
+from matriarch.engines.postgresql.dump.parallel import PageRange, stretches
+from matriarch.engines.postgresql.dump.workers import share
+from matriarch.engines.postgresql.logical.fingerprint import find_tables
+from matriarch.engines.postgresql.logical.native import NATIVE
+from matriarch.engines.postgresql.logical.row_checksum import RowChecksum
+from matriarch.engines.postgresql.server import Server, Session
+from matriarch.repository.manifest_body import Table
+
+
+async def measure(
+    session: Session,
+    server: Server,
+    place: str,
+    tables: tuple[Table, ...],
+    jobs: int,
+    stop: StopFlag,
+    tracker: ProgressTracker,
+) -> dict[tuple[str, str], Table]:
+    """Of `tables`, those that are in the database `place` and were summed up as lines: what they are there. Nobody may
+    write to it. Raises as copyout.copy."""
+    if NATIVE is None:
+        return {}
+    there = {(t.schema, t.name): t for t in await find_tables(session)}
+    wanted = {
+        (t.schema, t.name): t
+        for t in tables
+        if t.columns and (found := there.get((t.schema, t.name))) and set(t.columns) <= set(found.columns)
+    }
+    waiting = deque(await stretches(session, [LargeTable(there[key], t.columns or ()) for key, t in wanted.items()]))
+    sums: defaultdict[tuple[str, str], list[RowChecksum]] = defaultdict(list)
+    before = tracker.tables_done
+
+    async def read(own: Session, stretch: PageRange) -> None:
+        rows = RowChecksum()
+        await copy(own, stretch.statement, rows, lambda _: None, stop.check)
+        sums[stretch.of.key].append(rows)
+        tracker.tables_done = before + len(sums)
+
+    connect = partial(server.session, place, name="matriarch restore")
+    await in_thread(lambda: share(waiting, jobs, connect, read, StopFlag()))
+    return {key: _as_measured(table, sums[key]) for key, table in wanted.items()}
+
+
+def _as_measured(table: Table, sums: list[RowChecksum]) -> Table:
+    rows = RowChecksum()
+    for one in sums:
+        rows.include(one)
+    return replace(table, rows=rows.rows, hash=rows.digest())

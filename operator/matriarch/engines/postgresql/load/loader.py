@@ -1,0 +1,207 @@
+"""The text of a logical backup, which a restore reads twice: to its end first of all, and later into databases.
+
+It is cut at the manifest's sections, with one psql for each. Big tables that lie beside it come last.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import Corrupt, MatriarchError, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.dump import directory_objects
+from matriarch.engines.postgresql.load import search_path, target
+from matriarch.engines.postgresql.load.parallel import ParallelLoad
+from matriarch.engines.postgresql.load.target import TargetDatabase
+from matriarch.engines.postgresql.logical import fingerprint, roles
+from matriarch.engines.postgresql.logical.fingerprint import quote
+from matriarch.engines.postgresql.logical.properties import create_sql, properties_sql
+from matriarch.engines.postgresql.server import Server, Session
+from matriarch.engines.postgresql.subprocesses import Subprocess, tool_version
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_body import Database, Properties, Section
+from matriarch.repository.stores.base import Store
+
+if TYPE_CHECKING:
+    from matriarch.engines.postgresql.load.restore import RestoreRequest
+
+_CONNECTION_LOST = 2  # psql's exit code
+
+
+def check_object(store: Store, opened: OpenedManifest, tracker: ProgressTracker, stop: StopFlag) -> None:
+    """Read, decrypt, decompress and digest all of it. Raises Corrupt that names the object."""
+    tracker.step("Checking", bytes_total=opened.body.size)
+    for piece in read_text(store, opened):
+        stop.check()
+        tracker.add(len(piece))
+    directory_objects.check(store, opened, tracker, stop)
+
+
+def read_text(store: Store, opened: OpenedManifest) -> Iterator[bytes]:
+    return directory_objects.read(store, opened, opened.body.object)
+
+
+async def load(
+    request: RestoreRequest,
+    server: Server,
+    session: Session,
+    opened: OpenedManifest,
+    places: dict[str, TargetDatabase],
+    wanted: list[Database],
+    made: set[str],
+) -> None:
+    """Second reading: each section to the psql it is for, then what lies beside. All digests are checked again. The
+    roles that it makes are added to `made` before they are."""
+    tracker, stop = request.tracker, request.stop
+    tracker.step("Loading", bytes_total=opened.body.size)
+    by_name = {d.name: d for d in wanted}
+    text = read_text(request.store, opened)
+    splitter = _Splitter(text, tracker)
+    for_all: list[str] = []
+
+    def heard(line: str) -> None:
+        if found := roles.PASSED_OVER.search(line):
+            tracker.warnings.append(found[0])
+
+    for section in opened.details.sections:
+        database = section.database
+        if section.kind == "roles":
+            tracker.note = "roles"
+            roles_sql, of_all = roles.split_settings(await asyncio.to_thread(splitter.whole, section))
+            # Not all that are new when the restore fails: somebody may have made one meanwhile.
+            there = await target.roles(session)
+            made |= roles.named(roles_sql) - there.keys()
+            if request.task.mode == "new" and await target.is_new(server, session):
+                roles_sql = roles.for_new_cluster(roles_sql, [role for role, is_super in there.items() if not is_super])
+                for_all += of_all
+            else:
+                roles_sql = roles.without_grants(roles_sql, there)
+            # Whole or not at all: the next attempt takes roles that are there for the target's own.
+            await _feed(server, "postgres", iter([memoryview(roles_sql)]), stop, "--single-transaction", heard=heard)
+        elif section.kind == "database" and database in by_name:
+            place = places[database]
+            tracker.note = f"database {database}"
+            properties = by_name[database].properties
+            await session.execute(create_sql(properties, place.temporary, session.get_server_version().major))
+            # Nobody but superusers before it is in its place.
+            await session.execute(f"ALTER DATABASE {quote(place.temporary)} CONNECTION LIMIT 0")
+            for setting in properties.settings:  # by it a CHECK may judge the rows, as it did at the source
+                if setting.role is None and setting.name.lower() == "timezone":
+                    zone = fingerprint.literal(setting.value)
+                    await session.execute(f"ALTER DATABASE {quote(place.temporary)} SET timezone = {zone}")
+            path = roles.assignment(f"search_path={await _path_of_rows(session, properties, for_all)}")
+            await session.execute(f"ALTER DATABASE {quote(place.temporary)} SET {path}")
+            rows = search_path.for_rows(splitter.pieces(section), await search_path.currency(session, properties))
+            await _feed(server, place.temporary, rows, stop, heard=heard)
+        else:
+            await asyncio.to_thread(splitter.skip, section)
+    await asyncio.to_thread(splitter.finish)
+    if opened.body.directory is not None:
+        # Older tools write nothing that an older server does not know.
+        older = session.get_server_version() < (17,) <= tool_version("pg_restore")
+        jobs = directory_objects.jobs(opened, request.task.jobs)
+        load = ParallelLoad(request.store, opened, server, jobs, tracker, stop, older=older)
+        for name, known in by_name.items():
+            into = places[name].temporary
+            left = await in_thread(partial(load.database, name, into))
+            currency = await search_path.currency(session, known.properties)
+            await _feed(server, into, search_path.for_rows(iter([memoryview(left)]), currency), stop, heard=heard)
+    for name, place in places.items():  # last: a setting could change how the text is read
+        await session.execute(f"ALTER DATABASE {quote(place.temporary)} RESET ALL")
+        for statement in properties_sql(by_name[name].properties, place.temporary):
+            await session.execute(statement)
+    if for_all:
+        await _feed(server, "postgres", iter([memoryview("".join(for_all).encode())]), stop, heard=heard)
+
+
+async def _path_of_rows(session: Session, properties: Properties, for_all: Sequence[str]) -> str:
+    """As searchpath.of_owner, with the settings `for_all` roles in force, which are loaded last."""
+    trial = session.transaction()
+    await trial.start()
+    try:
+        for statement in for_all:
+            if statement.lstrip().startswith('ALTER ROLE ALL SET "search_path" '):
+                await session.execute(statement)
+        return await search_path.of_owner(session, properties)
+    finally:
+        await trial.rollback()
+
+
+async def _feed(
+    server: Server,
+    database: str,
+    pieces: Iterator[bytes | memoryview],
+    stop: StopFlag,
+    *options: str,
+    heard: Callable[[str], None] = lambda _: None,
+) -> None:
+    """One section through one psql. Raises Corrupt (RestoreFailed) or Unavailable, with psql's words."""
+    conninfo, environment = server.libpq(database, name="matriarch restore")
+    # Not in one transaction: a failed restore's database is dropped whole, and thousands of tables need as many locks.
+    arguments = ["psql", "-X", "-q", "-w", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=terse", "-v", "SHOW_CONTEXT=never",
+                 *options, "--dbname", conninfo, "-f", "-"]  # fmt: skip
+    child = Subprocess(arguments, environment, stdin=True, on_line=heard)
+
+    def work() -> int:
+        for piece in pieces:
+            if not child.feed(piece, stop):
+                break
+        child.end_input()
+        return child.wait(stop)
+
+    try:
+        code = await asyncio.to_thread(work)
+    except (asyncio.CancelledError, MatriarchError):
+        # Before its input is closed: psql would take a cut stream for a finished one.
+        await asyncio.to_thread(child.kill)
+        raise
+    finally:
+        await asyncio.to_thread(child.kill)
+    if code != 0:
+        text = child.complaint
+        if code == _CONNECTION_LOST:
+            raise Unavailable(f"The connection to the target ended: {text}", reason=Reason.TARGET_UNAVAILABLE)
+        raise Corrupt(f"psql could not load into {database}: {text}", reason=Reason.RESTORE_FAILED)
+
+
+class _Splitter:
+    """The text's sections in order, cut at the manifest's offsets."""
+
+    def __init__(self, text: Iterator[bytes], tracker: ProgressTracker) -> None:
+        self._text, self._tracker = text, tracker
+        self._held = memoryview(b"")
+        self._offset = 0
+
+    def pieces(self, section: Section) -> Iterator[memoryview]:
+        if section.offset != self._offset:
+            raise Corrupt("The manifest's sections do not follow each other.", reason=Reason.MANIFEST_CORRUPT)
+        left = section.size
+        self._offset += section.size
+        while left:
+            if not self._held:
+                piece = next(self._text, None)
+                if piece is None:
+                    raise Corrupt("The text is shorter than its sections.", reason=Reason.OBJECT_CORRUPT)
+                self._held = memoryview(piece)
+            part, self._held = self._held[:left], self._held[left:]
+            left -= len(part)
+            self._tracker.add(len(part))
+            yield part
+
+    def whole(self, section: Section) -> bytes:
+        """One that is small."""
+        return b"".join(self.pieces(section))
+
+    def skip(self, section: Section) -> None:
+        for _ in self.pieces(section):
+            pass
+
+    def finish(self) -> None:
+        """Read to the end, where the digests are compared."""
+        if self._held or any(True for _ in self._text):
+            raise Corrupt("The text is longer than its sections.", reason=Reason.OBJECT_CORRUPT)

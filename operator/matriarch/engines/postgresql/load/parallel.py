@@ -1,0 +1,157 @@
+"""What a backup in a directory has beside its SQL, into databases that have all of that: rows, then what needs them.
+
+Rows go in by COPY, several objects at a time, with no psql in between: nothing in them is a command. Indexes and all
+else are pg_restore's, which knows what depends on what.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import deque
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.dump.copy_reader import watched
+from matriarch.engines.postgresql.dump.directory_objects import read
+from matriarch.engines.postgresql.dump.workers import share
+from matriarch.engines.postgresql.server import Server, Session
+from matriarch.engines.postgresql.subprocesses import Subprocess, tool_version
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_body import Part
+from matriarch.repository.stores.base import Store
+
+_NAME = "matriarch restore"
+_BY_PSQL = re.compile(rb"\d+; \d+ \d+ (MATERIALIZED VIEW DATA|EVENT TRIGGER|COMMENT - EVENT TRIGGER) ")
+"""In an archive's list: what may fail without ending the restore, see searchpath. All of it comes last."""
+
+
+def check_tool(opened: OpenedManifest) -> None:
+    """Raises Refused (VersionUnsupported) without a pg_restore that reads the backup's archives."""
+    made = re.search(r"\bpg_dump (\d+)", opened.body.origin.tool_version)
+    major, _ = tool_version("pg_restore")
+    if made is not None and major < int(made[1]):
+        raise Refused(
+            f"pg_restore is version {major}, and pg_dump {made[1]} wrote this backup: install client tools of that "
+            "version.",
+            reason=Reason.VERSION_UNSUPPORTED,
+        )
+
+
+_OWN = """
+SELECT set_config(name, substr(setting, length(name) + 2), false)
+FROM pg_catalog.pg_db_role_setting s JOIN pg_catalog.pg_database d ON d.oid = s.setdatabase,
+     unnest(s.setconfig) setting, split_part(setting, '=', 1) name
+WHERE d.datname = current_database() AND s.setrole = 0 AND lower(name) IN ('timezone', 'search_path')
+"""
+"""Time zone and search path of the database, by which a CHECK may judge the rows; the session began with others."""
+
+
+class ParallelLoad:
+    """Into one server. What it raises (Corrupt, Unavailable, asyncpg.PostgresError, OSError) leaves half a database."""
+
+    def __init__(
+        self,
+        store: Store,
+        opened: OpenedManifest,
+        server: Server,
+        jobs: int,
+        tracker: ProgressTracker,
+        stop: StopFlag,
+        *,
+        older: bool,
+    ) -> None:
+        """`older`: the server is, than PostgreSQL 17."""
+        self._store, self._opened, self._server = store, opened, server
+        self._jobs, self._tracker, self._stop = jobs, tracker, stop
+        self._older = older
+        self._ended = StopFlag()
+
+    def database(self, name: str, place: str) -> bytes:
+        """All that the backup has of database `name`, into the one that is called `place` now. Returns the SQL that
+        is left for psql: it fills materialized views and makes event triggers, of which one that fails is to end no
+        restore, and pg_restore knows only all or none."""
+        parts = [part for part in self._opened.details.parts if part.database == name]
+        self._tracker.note = f"rows of {name}"
+        self._rows([part for part in parts if part.kind == "rows"], place)
+        self._tracker.note = f"indexes of {name}"
+        return b"".join([self._after(part, place) for part in parts if part.kind == "after"])
+
+    def _rows(self, parts: Sequence[Part], place: str) -> None:
+        waiting = deque(parts)  # the biggest table first, and its stretches as they follow each other
+        share(waiting, self._jobs, partial(self._server.session, place, name=_NAME), self._copy, self._ended)
+
+    async def _copy(self, session: Session, part: Part) -> None:
+        assert part.table is not None
+        await session.execute("SET xmloption = content")  # a document is content too, as pg_dump has it
+        await session.execute(_OWN)
+        copying = session.copy_to_table(
+            part.table, schema_name=part.schema, columns=part.columns, source=self._pieces(part)
+        )
+        await watched(copying, self._look)
+
+    async def _pieces(self, part: Part) -> AsyncIterator[bytes]:
+        """The thread is this object's alone: it waits where the store does."""
+        for piece in read(self._store, self._opened, part.object):
+            self._look()
+            self._tracker.add(len(piece))
+            yield piece
+
+    def _look(self) -> None:
+        self._stop.check()
+        self._ended.check()
+
+    def _after(self, part: Part, place: str) -> bytes:
+        """pg_restore is parallel with a file only: here one in memory, as big as the text of indexes, triggers, …."""
+        conninfo, _ = self._server.libpq(place, name=_NAME)
+        with _in_memory(read(self._store, self._opened, part.object)) as archive:
+            if self._older:  # it refuses the transaction_timeout that pg_restore 17 begins with; searchpath drops it
+                return self._pg_restore(part, archive, "--no-tablespaces", "--file=-")
+            listed = self._pg_restore(part, archive, "--list").splitlines(keepends=True)
+            with _in_memory(line for line in listed if not _BY_PSQL.match(line)) as wanted:
+                self._pg_restore(part, archive, "--exit-on-error", f"--jobs={self._jobs}", "--no-password",
+                                 "--no-tablespaces", "--dbname", conninfo, wanted=wanted)  # fmt: skip
+            with _in_memory(line for line in listed if _BY_PSQL.match(line)) as wanted:
+                return self._pg_restore(part, archive, "--file=-", wanted=wanted)
+
+    def _pg_restore(self, part: Part, archive: int, *options: str, wanted: int | None = None) -> bytes:
+        """What it prints. `wanted`: a file with the lines of its list that it is to restore."""
+        _, environment = self._server.libpq(part.database, name=_NAME)
+        files = [archive] if wanted is None else [archive, wanted]
+        chosen = [] if wanted is None else [f"--use-list=/proc/self/fd/{wanted}"]
+        arguments = ["pg_restore", *options, *chosen, f"/proc/self/fd/{archive}"]
+        child = Subprocess(arguments, environment, stdout=True, files=files, group=True)
+        text = bytearray()
+        try:
+            child.copy_out(text.extend, self._stop.check, may_be_silent=True)
+            code = child.wait(self._stop)
+        finally:
+            child.kill()
+        if code != 0:
+            raise _explained(child.complaint, part.database)
+        return bytes(text)
+
+
+@contextmanager
+def _in_memory(text: Iterable[bytes]) -> Iterator[int]:
+    """A file, for as long as the block lasts."""
+    file = os.memfd_create("after")
+    try:
+        for piece in text:
+            view = memoryview(piece)
+            while view:
+                view = view[os.write(file, view) :]
+        yield file
+    finally:
+        os.close(file)
+
+
+def _explained(text: str, database: str) -> Corrupt | Unavailable:
+    if re.search(r"server closed|terminating connection|connection to server|shutting down|recovery mode", text):
+        return Unavailable(f"The connection to the target ended: {text}", reason=Reason.TARGET_UNAVAILABLE)
+    return Corrupt(f"pg_restore could not complete {database}: {text}", reason=Reason.RESTORE_FAILED)

@@ -1,0 +1,361 @@
+"""A restore: everything is checked before anything is touched, and compared before anything takes its place.
+
+Checking   manifest and key; the target; the whole object is read once, decrypted and digested
+Roles      missing ones are made
+Loading    each database into one of a temporary name, by psql
+Comparing  counts, hashes and sequences against the manifest, then pg_amcheck
+Switching  renamed into place in one transaction; replaced databases are dropped or kept
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+
+import asyncpg
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.error_text import safe_error_text as said
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql import databases, subscriptions
+from matriarch.engines.postgresql.amcheck import amcheck
+from matriarch.engines.postgresql.dump import directory_objects
+from matriarch.engines.postgresql.load import disk_space, target, unsaved_objects
+from matriarch.engines.postgresql.load.compare import measure
+from matriarch.engines.postgresql.load.loader import check_object, load
+from matriarch.engines.postgresql.load.parallel import check_tool
+from matriarch.engines.postgresql.load.target import TargetDatabase
+from matriarch.engines.postgresql.logical import extensions, fingerprint
+from matriarch.engines.postgresql.logical.fingerprint import Difference
+from matriarch.engines.postgresql.logical.properties import last_options
+from matriarch.engines.postgresql.server import Server, ServerFacts, Session, choose, look, undisturbed
+from matriarch.engines.postgresql.subprocesses import find_tool, tool_version
+from matriarch.jobs.result import RestoreResult
+from matriarch.jobs.spec import RestoreTask
+from matriarch.postgres.config.preload import AT_START, libraries
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_body import Database, Table
+from matriarch.repository.manifest_reader import find_trusted
+from matriarch.repository.stores.base import Store
+
+# The first minor releases whose psql knows \restrict.
+_RESTRICT = {13: 22, 14: 19, 15: 14, 16: 10, 17: 6}
+
+UNDO_FIRST = 30.0  # seconds; the next attempt does what is left
+UNDO_LAST = 600.0  # no attempt follows; each database that is dropped waits for a checkpoint
+_UNREACHED = (
+    asyncpg.PostgresError,
+    asyncpg.InterfaceError,
+    asyncpg.InternalClientError,
+    OSError,
+    TimeoutError,
+    MatriarchError,
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RestoreRequest:
+    store: Store
+    servers: list[Server]
+    keys: tuple[Kek, ...]
+    task: RestoreTask
+    tracker: ProgressTracker = field(default_factory=ProgressTracker)
+    stop: StopFlag = field(default_factory=StopFlag)
+    behind_door: bool = False
+    """Replace nothing unless the server keeps clients out."""
+
+
+async def restore(request: RestoreRequest) -> RestoreResult:
+    """Restore, or tell the result of the attempt that already did; safe to repeat with the same restore_id.
+
+    Raises errors.MatriarchError with the target as it was.
+    """
+    task = request.task
+    request.tracker.step("Checking")
+    opened = await asyncio.to_thread(find_trusted, request.store, task.backup, request.keys, task.allow_unencrypted)
+    if task.manifest_sha256 is not None and opened.manifest.sha256 != task.manifest_sha256:
+        raise Corrupt(
+            f"The manifest of {opened.body.name} is not the one that was written when the backup was made; the store "
+            "was altered or rolled back.",
+            reason=Reason.MANIFEST_CORRUPT,
+        )
+    wanted = _wanted(opened, task)
+    await asyncio.to_thread(_check_tools, wanted, task)
+    if opened.body.directory is not None:
+        await asyncio.to_thread(check_tool, opened)
+    server = await _target_server(request.servers)
+    session = await server.connect("postgres", name="matriarch restore")
+    try:
+        facts = await look(session)
+        await _check_target(facts, opened)
+        # On a full volume, too, what a restore has made can be dropped.
+        await session.execute("SET default_transaction_read_only = off")
+        if facts.version_number >= 140000:  # it is silent while others load, and keeps the lock meanwhile
+            await session.execute("SET idle_session_timeout = 0")
+        server = replace(server, parameters=undisturbed(facts.version_number))
+        await target.lock(session)
+        if (done := await target.finished(session, task.restore_id)) is not None:
+            places = await _places(session, task, wanted)
+            return await _settled(request, session, server, places, replace(done, already_done=True))
+        if request.behind_door:
+            await databases.refuse_unsaved(session, [d.name for d in wanted])
+        else:
+            await target.reopen_interrupted(session, [d.name for d in wanted])
+        await _check_libraries(session, wanted)
+        places = await _places(session, task, wanted)
+        if task.mode == "new":
+            await _refuse_filled(server, places)
+        await asyncio.to_thread(check_object, request.store, opened, request.tracker, request.stop)
+        own = task.mode == "in-place" and opened.body.origin.system_identifier == facts.system_identifier
+        return await _fill_and_switch(request, server, session, opened, wanted, places, own=own)
+    except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
+        raise _explain(error) from error
+    finally:
+        with contextlib.suppress(Exception):
+            await session.close(timeout=5)
+
+
+# SQLSTATE classes that say nothing about the request: connection, resources, intervention, system, plus locks.
+_PASSING = ("08", "53", "57", "58", "55")
+
+
+def _explain(error: Exception) -> MatriarchError:
+    text = said(error)
+    state = getattr(error, "sqlstate", None)
+    if state is None or state[:2] in _PASSING:
+        return Unavailable(f"The target failed during the restore: {text}", reason=Reason.TARGET_UNAVAILABLE)
+    return Corrupt(f"The target refused a step of the restore: {text}", reason=Reason.RESTORE_FAILED)
+
+
+def _wanted(opened: OpenedManifest, task: RestoreTask) -> list[Database]:
+    found = {d.name: d for d in opened.details.databases}
+    if missing := [name for name in task.databases if name not in found]:
+        raise Refused(
+            f"{opened.body.name} holds no database {missing[0]}; it holds {', '.join(found) or 'none'}.",
+            reason=Reason.BAD_SPEC,
+        )
+    return [found[name] for name in task.databases] if task.databases else list(found.values())
+
+
+def _check_tools(wanted: list[Database], task: RestoreTask) -> None:
+    if task.amcheck:
+        find_tool("pg_amcheck")
+    major, minor = tool_version("psql")
+    first = max(major, min(_RESTRICT))  # older ones never learned it
+    if any(d.restricted for d in wanted) and (major, minor) < (first, _RESTRICT.get(first, 0)):
+        raise Refused(
+            f"psql {major}.{minor} is too old for this dump; install {first}.{_RESTRICT[first]} or later.",
+            reason=Reason.VERSION_UNSUPPORTED,
+        )
+    if not task.trust_source and (loose := [d.name for d in wanted if not d.restricted]):
+        raise Refused(
+            f"The dump of {loose[0]} was made by a pg_dump that does not restrict psql's commands: a superuser of its "
+            "source could run programs here. Say that the source is trusted, if it is.",
+            reason=Reason.VERSION_UNSUPPORTED,
+        )
+
+
+async def _target_server(servers: list[Server]) -> Server:
+    try:
+        return await choose(servers, "primary")
+    except Unavailable as error:
+        raise Unavailable(str(error), reason=Reason.TARGET_UNAVAILABLE) from error
+
+
+async def _check_target(facts: ServerFacts, opened: OpenedManifest) -> None:
+    if facts.role != "primary":
+        raise Refused("The target is a replica; restore into the primary.", reason=Reason.TARGET_IS_REPLICA)
+    if not facts.superuser:
+        raise Refused("A restore needs a superuser of the target.", reason=Reason.PERMISSION_DENIED)
+    source = int(opened.body.origin.server_version.split(".")[0])
+    if facts.version_number // 10000 < source:
+        raise Refused(
+            f"The target is PostgreSQL {facts.version} and the backup is of {opened.body.origin.server_version}; "
+            "restore into the same or a later version.",
+            reason=Reason.VERSION_UNSUPPORTED,
+        )
+
+
+async def _check_libraries(session: Session, wanted: list[Database]) -> None:
+    loaded = libraries(await session.fetchval("SELECT pg_catalog.current_setting('shared_preload_libraries')"))
+    for database in wanted:
+        if lacking := [name for name in AT_START if name in database.extensions and name not in loaded]:
+            raise Refused(
+                f"{database.name} has the extension {lacking[0]}, which PostgreSQL can only load at its start: name it "
+                "in shared_preload_libraries of the target, and restore again.",
+                reason=Reason.BAD_SPEC,
+            )
+        if extensions.BY_NAME in database.extensions:
+            raise Refused(
+                f"{database.name} has the extension {extensions.BY_NAME}, which can't be made in a database that a "
+                "restore fills. Restore a physical backup, or load this one by hand (docs/recovery).",
+                reason=Reason.BAD_SPEC,
+            )
+
+
+async def _places(session: Session, task: RestoreTask, wanted: list[Database]) -> list[TargetDatabase]:
+    existing = {r[0] for r in await session.fetch("SELECT datname FROM pg_catalog.pg_database")}
+    places = []
+    if "postgres" in (d.name for d in wanted):  # of an older version's backup
+        raise Refused(
+            "The database postgres can't be restored: every restore is led from there. Name the others by --database.",
+            reason=Reason.BAD_SPEC,
+        )
+    for index, database in enumerate(wanted):
+        temporary, old = target.names_for(task.restore_id, database.name, index)
+        last = last_options(database.properties)
+        places.append(TargetDatabase(database.name, temporary, old, database.name in existing, last))
+    return places
+
+
+async def _refuse_filled(server: Server, places: list[TargetDatabase]) -> None:
+    for place in places:
+        if place.replaces and (thing := await target.held(server, place.name)) is not None:
+            raise target.refuse_filled(place.name, thing)
+
+
+async def _fill_and_switch(
+    request: RestoreRequest,
+    server: Server,
+    session: Session,
+    opened: OpenedManifest,
+    wanted: list[Database],
+    places: list[TargetDatabase],
+    *,
+    own: bool,
+) -> RestoreResult:
+    """`own`: the server goes back to data of its own."""
+    task, tracker = request.task, request.tracker
+    temporary = [p.temporary for p in places]
+    made: set[str] = set()  # roles
+    await target.drop_unfinished(session, server, temporary)
+    await disk_space.refuse_full(server)
+    try:
+        by_name = dict(zip([d.name for d in wanted], places, strict=True))
+        async with disk_space.watched(server, request.stop):
+            await load(request, server, session, opened, by_name, wanted, made)
+        names = {place.temporary: name for name, place in by_name.items()}
+        disabled = await subscriptions.disable(session, temporary, own=own)
+        jobs = directory_objects.jobs(opened, task.jobs)
+        tracker.step("Comparing", tables_total=sum(len(d.tables) for d in wanted))
+        for database, place in zip(wanted, places, strict=True):
+            await _compare(server, database, place, tracker, jobs, request.stop)
+        if task.amcheck:
+            tracker.step("Amcheck")
+            for database, place in zip(wanted, places, strict=True):
+                await _amcheck(server, database, place, jobs, request.stop)
+        request.stop.check()
+        tracker.step("Switching")
+        result = RestoreResult(
+            backup_id=opened.body.id,
+            backup_name=opened.body.name,
+            databases=tuple(d.name for d in wanted),
+            tables=sum(len(d.tables) for d in wanted),
+            rows=sum(t.rows for d in wanted for t in d.tables),
+            sequences=sum(len(d.sequences) for d in wanted),
+            amcheck=task.amcheck,
+            subscriptions=subscriptions.listed([(names[place], name) for place, name in disabled]),
+            own=own,
+        )
+        await target.switch(session, server, places, task.restore_id, result, behind_door=request.behind_door)
+    except BaseException as error:
+        final = isinstance(error, (Refused, Corrupt))
+        within = UNDO_LAST if final else UNDO_FIRST
+        await asyncio.shield(_undo(session, server, temporary, made, within, task.restore_id))
+        raise
+    tracker.step("Finishing")
+    return await _settled(request, session, server, places, result)
+
+
+async def _settled(
+    request: RestoreRequest, session: Session, server: Server, places: list[TargetDatabase], result: RestoreResult
+) -> RestoreResult:
+    old = [place.old for place in places]
+    # By hand nobody made a safety backup, and who has the old ones dropped said so.
+    lacking = await unsaved_objects.find(session, server, old) if request.behind_door else {}
+    keep_all = request.task.keep_old and request.task.mode == "in-place"  # what `new` replaces is empty
+    kept = await target.settle(session, server, places, keep=old if keep_all else lacking)
+    left = subscriptions.listed(await subscriptions.with_slots(session, kept))
+    return replace(result, kept=kept, left=left, unsaved=unsaved_objects.listed(lacking))
+
+
+async def _undo(
+    session: Session, server: Server, temporary: list[str], made: set[str], within: float, restore_id: str
+) -> None:
+    """As far as the target can be reached; the next attempt finds the temporary databases by their names.
+
+    Nothing where the switch counts all the same: who waits for a replica's word can be ended after the commit."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(within):
+            with contextlib.suppress(*_UNREACHED):
+                if await target.finished(session, restore_id) is not None:
+                    return
+            for name in temporary:  # each by itself: the room that it holds may be all that the server lacks
+                with contextlib.suppress(*_UNREACHED):
+                    await target.drop(session, server, [name])
+            with contextlib.suppress(*_UNREACHED):
+                await target.drop_roles(session, made)
+
+
+async def _compare(
+    server: Server, database: Database, place: TargetDatabase, tracker: ProgressTracker, jobs: int, stop: StopFlag
+) -> None:
+    session = await server.connect(place.temporary, name="matriarch restore")
+    try:
+        if said := await databases.analyze(session, database.name):
+            tracker.warnings.append(said)
+        done = tracker.tables_done
+        known = await measure(session, server, place.temporary, database.tables, jobs, stop, tracker)
+        tracker.tables_done = done
+        differences = await compare_database(session, database, tracker, known)
+    finally:
+        await session.close(timeout=5)
+    if differences:
+        raise different(database.name, differences)
+
+
+async def compare_database(
+    session: Session, database: Database, tracker: ProgressTracker, known: Mapping[tuple[str, str], Table] | None = None
+) -> list[Difference]:
+    """The database behind `session` against what the manifest says of `database`. `known`: tables as they are there."""
+    done = tracker.tables_done
+
+    def progress(tables: int) -> None:
+        tracker.tables_done = done + tables
+
+    unlogged = set(database.unlogged_skipped)
+    found = await fingerprint.compare(
+        session,
+        tables=database.tables,
+        sequences=database.sequences,
+        large_objects=database.large_objects,
+        measured_before=known,
+        progress=progress,
+    )
+    # Tables whose rows were not dumped are restored empty.
+    return [d for d in found if d.extra_table not in unlogged]
+
+
+def different(name: str, differences: list[Difference]) -> Corrupt:
+    some = "; ".join(map(str, differences[:5]))
+    more = f"; and {len(differences) - 5} more" if len(differences) > 5 else ""
+    return Corrupt(f"Database {name} differs from the backup: {some}{more}.", reason=Reason.VERIFICATION_FAILED)
+
+
+async def _amcheck(server: Server, database: Database, place: TargetDatabase, jobs: int, stop: StopFlag) -> None:
+    """pg_amcheck over the new database; its extension is only there for as long as that takes."""
+    session = await server.connect(place.temporary, name="matriarch restore")
+    try:
+        had = await session.fetchval("SELECT true FROM pg_catalog.pg_extension WHERE extname = 'amcheck'")
+        await session.execute("CREATE EXTENSION IF NOT EXISTS amcheck WITH SCHEMA pg_catalog")
+        options = [f"--jobs={max(jobs, 2)}", "--database", place.temporary]
+        await amcheck(options, server.environment(name="matriarch restore"), database.name, stop)
+        if not had:
+            await session.execute("DROP EXTENSION amcheck")
+    finally:
+        await session.close(timeout=5)

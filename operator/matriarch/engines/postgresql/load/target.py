@@ -1,0 +1,280 @@
+"""The server a restore writes to: what it must be like, and the one step in which restored databases take their places.
+
+Databases are filled under temporary names. The switch renames all of them, and records that this restore is done, in a
+single transaction of the database `postgres`: after a crash it has happened for all databases or for none.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import json
+from collections.abc import AsyncIterator, Collection, Sequence
+from dataclasses import dataclass
+
+import asyncpg
+
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.jsonclass import decode, encode
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql import subscriptions
+from matriarch.engines.postgresql.databases import BEFORE, REPLACED, TEMPORARY
+from matriarch.engines.postgresql.logical.fingerprint import literal, quote
+from matriarch.engines.postgresql.logical.roles import revoke_parameters
+from matriarch.engines.postgresql.server import Server, Session
+from matriarch.jobs.result import RestoreResult
+from matriarch.postgres.config.preload import CLOSED
+
+_LOCK = 0x6D61_7472_6961_7263  # "matriarc": one restore at a time on a server
+_LOCK_WAIT = 100.0  # seconds; a vanished Job's session is gone by then (tcp keepalives)
+_SWITCH_WAIT = 60.0  # seconds to end the application's sessions
+
+
+@dataclass(frozen=True, slots=True)
+class TargetDatabase:
+    """One database of the backup and its names in the target."""
+
+    name: str
+    temporary: str
+    old: str  # the name a replaced database gets
+    replaces: bool
+    last: str  # options of ALTER DATABASE, once it has its name
+
+
+_UNFINISHED = rf"^{TEMPORARY}[0-9a-f]{{10}}_[0-9]+$"
+"""What names_for makes, and nobody else."""
+
+
+def names_for(restore_id: str, name: str, index: int) -> tuple[str, str]:
+    """Temporary name and the replaced database's name, the same for every attempt of one restore."""
+    short = hashlib.sha256(restore_id.encode()).hexdigest()[:10]
+    room = 63 - len(BEFORE) - len(short)
+    kept, own = name, short
+    if len(name.encode()) > room:  # the hash tells names apart that begin alike; others are as older versions made them
+        kept = name.encode()[:room].decode(errors="ignore")
+        own = hashlib.sha256(f"{restore_id} {name}".encode()).hexdigest()[:10]
+    return f"{TEMPORARY}{short}_{index}", f"{kept}{BEFORE}{own}"
+
+
+async def lock(session: Session) -> None:
+    """Hold the server for one restore, as long as the session lives. Raises Unavailable (TargetUnavailable)."""
+    waited = 0.0
+    while not await session.fetchval("SELECT pg_catalog.pg_try_advisory_lock($1)", _LOCK):
+        if waited >= _LOCK_WAIT:
+            raise Unavailable("Another restore is at work on this server.", reason=Reason.TARGET_UNAVAILABLE)
+        await asyncio.sleep(2)
+        waited += 2
+
+
+async def finished(session: Session, restore_id: str) -> RestoreResult | None:
+    """The result of an attempt that already switched."""
+    try:
+        text = await session.fetchval("SELECT result::text FROM matriarch.restores WHERE id = $1", restore_id)
+    except (asyncpg.UndefinedTableError, asyncpg.InvalidSchemaNameError):
+        return None
+    return None if text is None else decode(RestoreResult, json.loads(text))
+
+
+async def holds_something(session: Session) -> str | None:
+    """A thing of the user's in this database, for a message; None when it is as good as new."""
+    found: str | None = await session.fetchval("""
+        SELECT format('%s.%s', n.nspname, c.relname) FROM pg_catalog.pg_class c
+        JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+        WHERE n.nspname NOT IN ('pg_catalog', 'information_schema') AND n.nspname !~ '^pg_(toast|temp)'
+          AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = 'pg_catalog.pg_class'::regclass
+                          AND d.objid = c.oid AND d.deptype = 'e')
+        UNION ALL
+        SELECT format('%s.%s()', n.nspname, p.proname) FROM pg_catalog.pg_proc p
+        JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
+        WHERE n.nspname NOT IN ('pg_catalog', 'information_schema')
+          AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = 'pg_catalog.pg_proc'::regclass
+                          AND d.objid = p.oid AND d.deptype = 'e')
+        UNION ALL
+        SELECT format('large object %s', oid) FROM pg_catalog.pg_largeobject_metadata
+        LIMIT 1
+    """)
+    return found
+
+
+async def drop(session: Session, server: Server, names: Sequence[str]) -> None:
+    for name in names:
+        await subscriptions.drop(session, server, name)
+        await session.execute(f"DROP DATABASE IF EXISTS {quote(name)} WITH (FORCE)")
+
+
+async def drop_unfinished(session: Session, server: Server, own: Sequence[str]) -> None:
+    """What attempts before this one left, also of other restores: whoever holds the lock is the only one at work."""
+    found = await session.fetch("SELECT datname::text FROM pg_catalog.pg_database WHERE datname ~ $1", _UNFINISHED)
+    for (name,) in found:
+        try:
+            await drop(session, server, [name])
+        except (asyncpg.PostgresError, MatriarchError, TimeoutError):  # such as a publisher that does not answer
+            if name in own:
+                raise
+
+
+async def switch(
+    session: Session,
+    server: Server,
+    places: Sequence[TargetDatabase],
+    restore_id: str,
+    result: RestoreResult,
+    *,
+    behind_door: bool = False,
+) -> None:
+    """Put every restored database in its place, atomically.
+
+    No database is closed for it: whoever is killed in here leaves the old or the new one under its name, open for
+    clients. Raises Unavailable (TargetUnavailable) with everything as it was before. `behind_door`: Refused when the
+    door is open, for then somebody may have written since the safety backup.
+    """
+    await session.execute(
+        "CREATE SCHEMA IF NOT EXISTS matriarch; CREATE TABLE IF NOT EXISTS matriarch.restores "
+        "(id text PRIMARY KEY, finished timestamptz NOT NULL DEFAULT now(), result jsonb NOT NULL)"
+    )
+    waited = 0.0
+    while True:
+        if behind_door:  # before anybody's session is ended
+            await _refuse_open_door(session)
+        try:
+            async with session.transaction():
+                async with _sent_away(server, [n for p in places for n in (p.name, p.temporary)]):
+                    await _rename(session, places, restore_id)
+                await session.execute(
+                    "INSERT INTO matriarch.restores (id, result) VALUES ($1, $2::jsonb)",
+                    restore_id,
+                    json.dumps(encode(result)),
+                )
+                if behind_door:  # last: nobody gets in between this look and the commit
+                    await _refuse_open_door(session)
+            return
+        except asyncpg.ObjectInUseError as error:
+            waited += 5  # PostgreSQL itself waits for 5 s before it says so
+            if waited >= _SWITCH_WAIT:
+                raise Unavailable(
+                    f"The database stays in use, so that it can't be replaced: {error}. Its prepared transactions and "
+                    "sessions have to end first.",
+                    reason=Reason.TARGET_UNAVAILABLE,
+                ) from error
+
+
+async def _rename(session: Session, places: Sequence[TargetDatabase], restore_id: str) -> None:
+    """PostgreSQL locks a database before it looks who is in it. Whoever comes then waits for the end of the transaction
+    and, by name, never gets into what was replaced."""
+    for p in places:
+        if p.replaces:
+            old = quote(p.old)
+            await subscriptions.hand_over(session, p.name, p.temporary)
+            await session.execute(f"ALTER DATABASE {quote(p.name)} RENAME TO {old}")
+            await session.execute(f"COMMENT ON DATABASE {old} IS {literal(REPLACED + restore_id)}")
+            await session.execute(f"ALTER DATABASE {old} CONNECTION LIMIT 0 IS_TEMPLATE false")
+        await session.execute(f"ALTER DATABASE {quote(p.temporary)} RENAME TO {quote(p.name)}")
+        await session.execute(f"ALTER DATABASE {quote(p.name)} {p.last}")
+
+
+@contextlib.asynccontextmanager
+async def _sent_away(server: Server, names: list[str]) -> AsyncIterator[None]:
+    """End all sessions in these databases for as long as the block lasts, also of those who come again. It has to end
+    before the commit, for then the names are those of databases in use."""
+
+    async def end(session: Session) -> None:
+        while True:
+            await session.fetch(
+                "SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity WHERE datname = ANY($1)",
+                names,
+            )
+            await asyncio.sleep(0.05)
+
+    async with server.session("postgres", name="matriarch restore") as session:
+        ending = asyncio.create_task(end(session))
+        try:
+            yield
+        finally:
+            ending.cancel()
+            await asyncio.gather(ending, return_exceptions=True)
+
+
+async def _refuse_open_door(session: Session) -> None:
+    """The cluster's controller opens it when the Restore was deleted, also while a node that nobody hears still runs
+    this Job."""
+    door = await session.fetchval("SELECT pg_catalog.pg_read_file($1, 0, 64, true)", CLOSED)
+    if door is not None and door != "closed":  # for the moment, as after a clock that jumped
+        raise Unavailable("The server has just begun to lead.", reason=Reason.TARGET_UNAVAILABLE)
+    if door is None:
+        raise Refused(
+            "The server lets clients in again, so this restore was given up meanwhile, and what they wrote stays. Make "
+            "a new Restore.",
+            reason=Reason.TARGET_OPEN,
+        )
+
+
+async def reopen_interrupted(session: Session, names: Sequence[str]) -> None:
+    """What an attempt of an older version left closed."""
+    rows = await session.fetch(
+        "SELECT datname FROM pg_catalog.pg_database WHERE datname = ANY($1) AND NOT datallowconn", list(names)
+    )
+    for row in rows:
+        await session.execute(f"ALTER DATABASE {quote(row[0])} ALLOW_CONNECTIONS true")
+
+
+async def settle(
+    session: Session, server: Server, places: Sequence[TargetDatabase], *, keep: Collection[str]
+) -> tuple[str, ...]:
+    """After the switch: drop the replaced databases but for those to `keep`. Returns the names of those that are still
+    there, as are all that name a slot at a publisher."""
+    there: list[str] = []
+    for place in places:
+        if not await session.fetchval("SELECT true FROM pg_catalog.pg_database WHERE datname = $1", place.old):
+            continue
+        if place.old not in keep and not await subscriptions.with_slots(session, [place.old]):
+            try:
+                await drop(session, server, [place.old])
+                continue
+            # A replication slot in use, a publisher that does not answer: the restore is none the worse for it.
+            except (asyncpg.PostgresError, MatriarchError, TimeoutError):
+                pass
+        there.append(place.old)
+    return tuple(there)
+
+
+async def roles(session: Session) -> dict[str, bool]:
+    """Each with whether it is a superuser."""
+    return {r[0]: r[1] for r in await session.fetch("SELECT rolname, rolsuper FROM pg_catalog.pg_roles")}
+
+
+async def drop_roles(session: Session, names: set[str]) -> None:
+    """Those that a failed restore made; whatever they own by now keeps them."""
+    for name in sorted(names):
+        with contextlib.suppress(asyncpg.PostgresError):
+            async with session.transaction():  # a right to a parameter holds a role as a table of its own does
+                for revoke in await revoke_parameters(session, name):
+                    await session.execute(revoke)
+                await session.execute(f"DROP ROLE {quote(name)}")
+
+
+def refuse_filled(name: str, thing: str) -> Refused:
+    return Refused(
+        f"Database {name} of the target is not empty (it holds {thing}); restore into a new cluster, or in place.",
+        reason=Reason.TARGET_NOT_EMPTY,
+    )
+
+
+async def held(server: Server, database: str) -> str | None:
+    session = await server.connect(database, name="matriarch restore")
+    try:
+        return await holds_something(session)
+    finally:
+        await session.close(timeout=5)
+
+
+async def is_new(server: Server, session: Session) -> bool:
+    """No database holds anything yet, so that no other application lives with the roles as they are."""
+    found = await session.fetch(
+        "SELECT datname, datallowconn FROM pg_catalog.pg_database "
+        "WHERE datname NOT IN ('postgres', 'template0', 'template1')"
+    )
+    for name, open_ in found:
+        if not open_ or await held(server, name) is not None:
+            return False
+    return True

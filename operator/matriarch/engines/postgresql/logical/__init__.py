@@ -1,0 +1,1 @@
+"""What logical backup and restore share: table checksums, roles, database properties and SQL parsing."""

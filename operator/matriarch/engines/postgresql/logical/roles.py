@@ -1,0 +1,314 @@
+"""Roles as SQL that can be run on any server, again and again: what is missing is made, what is there stays as it is.
+
+Own text in place of pg_dumpall, which can leave no role out, fails on the first one that exists and would set the
+password of the target's own roles back (docs/decisions/backup-engine.md). A role that exists keeps its password: the
+target's Secrets hold the current one, not the backup's.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
+
+import asyncpg
+
+from matriarch.engines.postgresql.logical.fingerprint import literal, quote
+from matriarch.engines.postgresql.logical.sql_statements import Statements
+from matriarch.engines.postgresql.server import Session
+
+# The operator's own roles and PostgreSQL's belong to the server, not to the application.
+_OURS = "rolname !~ '^pg_' AND rolname !~ '^matriarch_' AND rolname <> 'postgres'"
+_ROLES = """
+    SELECT oid, *, rolvaliduntil::pg_catalog.text AS until, -- 'infinity' too, which no datetime can be
+           shobj_description(oid, 'pg_authid') AS comment FROM pg_catalog.{table} WHERE {ours}
+    ORDER BY rolname COLLATE "C"
+"""
+_HASH = "pg_catalog.hashnameextended(rolname, 0)"
+"""Of a name's bytes: each database reads names by its own encoding, whoever wrote them."""
+_CREATE = re.compile(rb'^ *CREATE ROLE "((?:[^"]|"")+)"', re.MULTILINE)
+_GRANT = re.compile(rb'^GRANT "(?:[^"]|"")+" TO "((?:[^"]|"")+)"(?: WITH [A-Z, ]+)?;\n', re.MULTILINE)
+_FOR_ALL = re.compile(
+    rb"(?:\s|--[^\n]*\n)*(?:ALTER ROLE ALL SET |DO \$\w+\$\nBEGIN\n  BEGIN GRANT "
+    rb"|GRANT (?:SET|ALTER SYSTEM) ON PARAMETER )"
+)
+SKIP_MARKER = "passed over: "
+"""Starts the warning for a skipped statement. Stored backups contain it in their SQL: do not reword it."""
+PASSED_OVER = re.compile(f"{SKIP_MARKER}.*")
+"""In a line of psql: what the target does not know, or can't do."""
+
+
+@dataclass(frozen=True, slots=True)
+class RolesText:
+    sql: str
+    passwords: bool  # False: this login may not read pg_authid
+    known: frozenset[int]  # the names of all that there were, by _HASH
+
+
+async def dump_roles(session: Session) -> RolesText:
+    """Attributes, password verifiers, settings, comments, rights to parameters, security labels and memberships of
+    every role of the application. `session` is in a transaction with one snapshot: a membership is to name no role that
+    came after the others were read."""
+    try:
+        async with session.transaction():  # a savepoint: a refusal must not end the caller's transaction
+            roles = await session.fetch(_ROLES.format(table="pg_authid", ours=_OURS))
+        passwords = True
+    except asyncpg.InsufficientPrivilegeError:
+        roles = await session.fetch(_ROLES.format(table="pg_roles", ours=_OURS))
+        passwords = False
+    settings: dict[int, list[str]] = {}
+    for row in await session.fetch(
+        "SELECT setrole, setconfig FROM pg_catalog.pg_db_role_setting WHERE setdatabase = 0"
+    ):
+        settings[row["setrole"]] = row["setconfig"]
+    granted, labels = await _parameters(session), await _labels(session)
+
+    # Rights were granted to these inside the databases; a server without the operator needs the names to load them.
+    # One whose initdb was told another name lacks postgres too, and event triggers have to be a superuser's.
+    names = await session.fetch("""
+        SELECT rolname, CASE WHEN rolname = 'postgres' AND rolsuper THEN 'SUPERUSER ' ELSE '' END AS options
+        FROM pg_catalog.pg_roles WHERE rolname ~ '^matriarch_' OR rolname = 'postgres' ORDER BY 1
+    """)
+    parts = [_if_missing(n["rolname"], f"CREATE ROLE {quote(n['rolname'])} {n['options']}NOLOGIN;") for n in names]
+    parts += [
+        _create(
+            role,
+            settings.get(role["oid"], ()),
+            [*granted.get(role["oid"], ()), *labels.get(role["oid"], ())],
+            passwords=passwords,
+        )
+        for role in roles
+    ]
+    parts.append(await _memberships(session))
+    parts += [do_block(f"BEGIN\n  {grant}\nEND") for grant in granted.get(0, ())]
+    parts += [f"ALTER ROLE ALL SET {assignment(item)};" for item in settings.get(0, ())]
+    text = "\n".join(("-- Roles. Those that exist stay as they are.\n", *parts)) + "\n"
+    known = await session.fetch(f"SELECT {_HASH} FROM pg_catalog.pg_roles")  # noqa: S608 - made of constants
+    return RolesText(text, passwords, frozenset(name for (name,) in known))
+
+
+async def others(session: Session, known: Collection[int]) -> dict[int, str]:
+    """Roles that are not among `known`: a database whose snapshot is younger than these may name them."""
+    late = f"SELECT {_HASH}, rolname FROM pg_catalog.pg_roles WHERE {_HASH} <> ALL ($1::bigint[])"  # noqa: S608 - as above
+    return {row[0]: row[1] for row in await session.fetch(f"{late} ORDER BY rolname", list(known))}
+
+
+def names_only(names: Iterable[str]) -> str:
+    """Makes roles that can do nothing, where they are missing: rights that a database gives them need the names."""
+    made = (_if_missing(name, f"CREATE ROLE {quote(name)} NOLOGIN;") for name in names)
+    return "\n".join(("-- Roles that came while the backup ran", "SET client_encoding = 'UTF8';", *made)) + "\n"
+
+
+def came_late(names: Sequence[str]) -> str:
+    """A sentence on them."""
+    more = f" and {len(names) - 5} more" if len(names) > 5 else ""
+    return (
+        f"Roles that came while the backup ran are restored by their names alone, without login: {', '.join(names[:5])}"
+        f"{more}. The next backup has all of them."
+    )
+
+
+def _create(role: asyncpg.Record, settings: Iterable[str], tried: Iterable[str], *, passwords: bool) -> str:
+    name = quote(role["rolname"])
+    options = [
+        word if role[column] else f"NO{word}"
+        for column, word in (
+            ("rolsuper", "SUPERUSER"),
+            ("rolinherit", "INHERIT"),
+            ("rolcreaterole", "CREATEROLE"),
+            ("rolcreatedb", "CREATEDB"),
+            ("rolcanlogin", "LOGIN"),
+            ("rolreplication", "REPLICATION"),
+            ("rolbypassrls", "BYPASSRLS"),
+        )
+    ]
+    if role["rolconnlimit"] != -1:
+        options.append(f"CONNECTION LIMIT {role['rolconnlimit']}")
+    if passwords and role["rolpassword"] is not None:
+        options.append(f"PASSWORD {literal(role['rolpassword'])}")
+    if role["until"] is not None:
+        options.append(f"VALID UNTIL {literal(role['until'])}")
+    statements = [f"CREATE ROLE {name} WITH {' '.join(options)};"]
+    statements += [f"ALTER ROLE {name} SET {assignment(item)};" for item in settings]
+    statements += tried
+    if role["comment"]:
+        statements.append(f"COMMENT ON ROLE {name} IS {literal(role['comment'])};")
+    return _if_missing(role["rolname"], *statements)
+
+
+def _if_missing(role: str, *statements: str) -> str:
+    body = "\n    ".join(statements)
+    return do_block(f"BEGIN\n  {_missing(role)}{body}\n  END IF;\nEND")
+
+
+def _missing(role: str) -> str:
+    exists = f"SELECT FROM pg_catalog.pg_roles WHERE rolname = {literal(role)}"
+    return f"IF NOT EXISTS ({exists}) THEN\n    "
+
+
+def for_new_cluster(text: bytes, there: Iterable[str]) -> bytes:
+    """The text for a cluster whose bootstrap made the roles `there`: they become what they were in the backup.
+
+    Only LOGIN and the password with its end stay: the new cluster's Secret logs in with them. Rewritten here, not by
+    the backup, so that older backups have it too.
+    """
+    sql = text.decode()
+    for role in there:
+        create = re.escape(f"{_missing(role)}CREATE ROLE {quote(role)} WITH ")
+        options = r"([A-Z0-9 ]*?)(?: PASSWORD '[^']*')?(?: VALID UNTIL '[^']*')?;"
+        alter = f"IF true THEN\n    ALTER ROLE {quote(role)} WITH "
+        sql = re.sub(create + options, lambda found, alter=alter: f"{alter}{found[1].replace('NOLOGIN ', '')};", sql)  # type: ignore[misc]
+    return sql.encode()
+
+
+def named(text: bytes) -> set[str]:
+    """The roles that this text makes where they are missing."""
+    return {name.decode().replace('""', '"') for name in _CREATE.findall(text)}
+
+
+def without_grants(text: bytes, members: Iterable[str]) -> bytes:
+    """The text without memberships of `members`: what was revoked since the backup is not to come back."""
+    kept = {quote(member)[1:-1].encode() for member in members}
+    return _GRANT.sub(lambda found: b"" if found[1] in kept else found[0], text)
+
+
+def split_settings(text: bytes) -> tuple[bytes, list[str]]:
+    """The text without the settings of all roles and what all may set, and these: they could change how the rest of a
+    backup is read.
+
+    They are its last statements. Any role can give itself a setting whose value has such a line.
+    """
+    statements = list(Statements([text]))
+    end = len(statements)
+    while end and _FOR_ALL.match(statements[end - 1].text):
+        end -= 1
+    return b"".join(s.text for s in statements[:end]), [s.text.decode() for s in statements[end:]]
+
+
+def do_block(body: str) -> str:
+    """An anonymous block whose quotes nothing inside can end."""
+    tag = "$matriarch$"
+    while tag in body:
+        tag = tag[:-1] + "_$"
+    return f"DO {tag}\n{body}\n{tag};\n"
+
+
+async def _parameters(session: Session) -> dict[int, list[str]]:
+    """GRANT … ON PARAMETER for a DO block, by the OID of who has the right; 0: everybody.
+
+    The next major version may not have the parameter, nor a newer extension: that fails no restore."""
+    found: dict[int, list[str]] = {}
+    for row in await _rights(session):
+        to = quote(row["name"]) if row["grantee"] else "PUBLIC"
+        grant = f"GRANT {row['privilege']} ON PARAMETER {_parameter(row['parameter'])} TO {to}"
+        grant += " WITH GRANT OPTION" if row["grantable"] else ""
+        found.setdefault(row["grantee"], []).append(_tried(grant, "undefined_object OR invalid_name"))
+    return found
+
+
+async def _labels(session: Session) -> dict[int, list[str]]:
+    """SECURITY LABEL for a DO block, by the OID of the role. By such ones extensions tell whom they show masked data.
+
+    A provider that is loaded in the application's database alone, or not at all, fails no restore, and is told."""
+    found: dict[int, list[str]] = {}
+    for row in await session.fetch("""
+        SELECT oid, rolname, provider, label FROM pg_catalog.pg_shseclabel JOIN pg_catalog.pg_roles ON oid = objoid
+        WHERE classoid = 'pg_catalog.pg_authid'::regclass ORDER BY rolname, provider
+    """):
+        role = f"FOR {quote(row['provider'])} ON ROLE {quote(row['rolname'])}"
+        found.setdefault(row["oid"], []).append(_tried(f"SECURITY LABEL {role} IS {literal(row['label'])}", "OTHERS"))
+    return found
+
+
+def _tried(statement: str, failures: str) -> str:
+    return (
+        f"BEGIN {statement}; EXCEPTION WHEN {failures} THEN "
+        f"RAISE WARNING '{SKIP_MARKER}% (%)', {literal(statement)}, SQLERRM; END;"
+    )
+
+
+async def revoke_parameters(session: Session, role: str) -> list[str]:
+    """What takes them from a role, which can't be dropped before."""
+    names = {row["parameter"] for row in await _rights(session) if row["grantee"] and row["name"] == role}
+    return [f"REVOKE ALL ON PARAMETER {_parameter(name)} FROM {quote(role)} CASCADE;" for name in sorted(names)]
+
+
+async def _rights(session: Session) -> list[asyncpg.Record]:
+    if not await session.fetchval("SELECT pg_catalog.to_regclass('pg_catalog.pg_parameter_acl') IS NOT NULL"):
+        return []  # before PostgreSQL 15
+    return await session.fetch("""
+        SELECT parname AS parameter, a.grantee, pg_catalog.pg_get_userbyid(a.grantee) AS name,
+               a.privilege_type AS privilege, bool_or(a.is_grantable) AS grantable
+        FROM pg_catalog.pg_parameter_acl, pg_catalog.aclexplode(paracl) a
+        GROUP BY 1, 2, 3, 4 ORDER BY parname COLLATE "C", 4
+    """)
+
+
+async def _memberships(session: Session) -> str:
+    rows = await session.fetch(f"""
+        SELECT r.rolname AS role, m.rolname AS member, to_jsonb(a) AS options
+        FROM pg_catalog.pg_auth_members a
+        JOIN pg_catalog.pg_roles r ON r.oid = a.roleid AND r.rolname !~ '^matriarch_'
+        JOIN (SELECT oid, rolname FROM pg_catalog.pg_roles WHERE {_OURS}) m ON m.oid = a.member
+        ORDER BY 1, 2, a.grantor
+    """)  # noqa: S608 - made of constants
+    merged: dict[tuple[str, str], dict[str, bool]] = {}
+    for row in rows:  # one member may have a role from several grantors: the union is what it can do
+        options = json.loads(row["options"])
+        seen = merged.setdefault((row["role"], row["member"]), {})
+        for key in ("admin_option", "inherit_option", "set_option"):  # the last two since PostgreSQL 16
+            if key in options:
+                seen[key] = seen.get(key, False) or options[key]
+    lines = []
+    for (role, member), options in sorted(merged.items()):
+        words = [f"{key.removesuffix('_option').upper()} {str(value).upper()}" for key, value in options.items()]
+        if list(options) == ["admin_option"]:  # before 16 only the true form exists
+            words = ["ADMIN OPTION"] if options["admin_option"] else []
+        grant = f"GRANT {quote(role)} TO {quote(member)}"
+        lines.append(f"{grant} WITH {', '.join(words)};" if words else f"{grant};")
+    return "\n".join(lines)
+
+
+# Values of these are lists: each item is quoted by itself, or `a, b` would become one name.
+_LISTS = {"local_preload_libraries", "search_path", "session_preload_libraries", "shared_preload_libraries",
+          "temp_tablespaces", "unix_socket_directories"}  # fmt: skip
+
+
+def assignment(item: str) -> str:
+    """`name=value` of pg_db_role_setting as it stands after SET."""
+    name, _, value = item.partition("=")
+    return f"{_parameter(name)} TO {setting_value(name, value)}"
+
+
+def setting_value(name: str, value: str) -> str:
+    if name.lower() not in _LISTS:
+        return literal(value)
+    return ", ".join(literal(part) for part in _split_list(value)) or literal("")
+
+
+def _parameter(name: str) -> str:
+    return ".".join(quote(part) for part in name.split("."))
+
+
+def _split_list(value: str) -> list[str]:
+    """The items of a list parameter: commas between, double quotes around what holds special signs."""
+    items: list[str] = []
+    current, quoted, was_quoted = "", False, False
+    position = 0
+    while position < len(value):
+        sign = value[position]
+        if quoted and sign == '"' and value[position + 1 : position + 2] == '"':
+            current += '"'
+            position += 1
+        elif sign == '"':
+            quoted, was_quoted = not quoted, True
+        elif sign == "," and not quoted:
+            items.append(current if was_quoted else current.strip())
+            current, was_quoted = "", False
+        elif quoted or not (sign.isspace() and (was_quoted or not current)):
+            current += sign
+        position += 1
+    if current or was_quoted:
+        items.append(current if was_quoted else current.strip())
+    return items

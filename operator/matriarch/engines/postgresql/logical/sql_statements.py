@@ -1,0 +1,143 @@
+r"""SQL text as pg_dump and pg_dumpall write it, cut into its statements.
+
+A line in a quoted value, a function's body or a table's rows may look like any statement. So quotes are followed as
+psql and the server follow them, and what can't be told is refused: nobody who decides by a statement's words is to be
+fooled by a value. Any encoding of a server will do, for in all of them ASCII stands for itself.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+
+from matriarch.common.errors import Corrupt
+from matriarch.common.reasons import Reason
+
+_TOKEN = re.compile(
+    rb"""
+    (?P<blank>\s+|--[^\n]*)
+    | (?P<value>[eE]'(?:[^'\\]+|''|\\.)*+' | '(?:[^']+|'')*+'
+                | \$(?P<tag>(?:[A-Za-z_\x80-\xff][\w\x80-\xff]*)?)\$.*?\$(?P=tag)\$)
+    | (?P<name>"(?:[^"]+|"")*+")
+    | (?P<word>(?![eE]')[A-Za-z_\x80-\xff][\w$\x80-\xff]*|[\d.]+)
+    | (?P<command>\\(?:un)?restrict\ \S+\n)
+    | (?P<sign>/(?!\*)|\$\d+|[^'"$/\\A-Za-z_\x80-\xff])
+    """,
+    re.VERBOSE | re.DOTALL,
+)
+_FUNCTION = re.compile(rb"CREATE (?:OR REPLACE )?(?:FUNCTION|PROCEDURE) ")
+_ROWS_END = b"\\.\n"
+
+
+@dataclass(frozen=True, slots=True)
+class Statement:
+    text: bytes
+    """As it stands there, with the comments before it and the line's end after it."""
+    outline: bytes
+    """What is in no quotes and no parentheses, one blank between: `ALTER TABLE ONLY shop . t ADD CONSTRAINT c CHECK ( )
+    ;`. A value is `'`; a quoted name `""`."""
+
+
+class Statements:
+    """One after the other, out of pieces of any size. Raises Corrupt (RestoreFailed) for what no dump holds."""
+
+    def __init__(self, pieces: Iterable[bytes | memoryview]) -> None:
+        self._pieces = iter(pieces)
+        self._data = b""
+        self._from = 0  # where the next statement begins
+
+    def __iter__(self) -> Iterator[Statement]:
+        while (statement := self.next()) is not None:
+            yield statement
+
+    def next(self) -> Statement | None:
+        """None at the end. After a COPY … FROM stdin its `rows` have to be read first."""
+        outline: list[bytes] = []
+        at, depth, bodies = self._from, 0, 0
+        while True:
+            found = _TOKEN.match(self._data, at)
+            if found is None or found.end() == len(self._data):  # the rest of it may be in the next piece
+                at -= self._from
+                if self._more():
+                    continue
+                found = _TOKEN.match(self._data, at)
+                if found is None:
+                    if outline or at != len(self._data):
+                        raise _not_understood(self._data[at:] or b"its end")
+                    return None
+            kind, token, at = found.lastgroup, found[0], found.end()
+            if kind == "blank":
+                continue
+            if kind == "command":
+                if outline:
+                    raise _not_understood(token)
+                return self._cut(at, token.split()[0])
+            if token == b")":
+                depth -= 1
+            if depth == 0:
+                outline.append({"value": b"'", "name": b'""'}.get(kind or "", token))
+                bodies += _opened(outline, bodies) if kind == "word" else 0
+            if token == b"(":
+                depth += 1
+            if token == b";" and depth == 0 and bodies == 0:
+                return self._cut(at + self._data.startswith(b"\n", at), b" ".join(outline))
+
+    def rows(self) -> Iterator[bytes]:
+        """The lines after a COPY … FROM stdin, and the one that ends them."""
+        data, at_line_start = self._data[self._from :], True
+        self._data, self._from = b"", 0
+        while True:
+            if at_line_start and data.startswith(_ROWS_END):
+                end = len(_ROWS_END)
+            else:
+                first = data.find(b"\\")  # one character is looked for six times as fast as four
+                end = data.find(b"\n" + _ROWS_END, max(first - 1, 0)) + 1 if first >= 0 else 0
+                end += len(_ROWS_END) if end else 0
+            if end:
+                self._data = data[end:]
+                yield data[:end]
+                return
+            cut = max(len(data) - len(_ROWS_END), 0)  # the end may be cut in two
+            if cut:
+                yield data[:cut]
+                at_line_start = data.startswith(b"\n", cut - 1)
+            piece = next(self._pieces, None)
+            if piece is None:
+                raise Corrupt("The dump ends among a table's rows.", reason=Reason.RESTORE_FAILED)
+            data = data[cut:] + piece
+
+    def rest(self) -> Iterator[bytes]:
+        """All from the statement on that `next` did not understand, as it stands there."""
+        yield self._data[self._from :]
+        self._data, self._from = b"", 0
+        yield from map(bytes, self._pieces)
+
+    def _more(self) -> bool:
+        """Go on in the text, which begins with the statement from here on; False at its end."""
+        held = self._data[self._from :]
+        pieces, size = [held], 0
+        while size <= len(held) and (piece := next(self._pieces, None)) is not None:  # a long one is not read too often
+            pieces.append(bytes(piece))
+            size += len(piece)
+        self._data, self._from = b"".join(pieces), 0
+        return size > 0
+
+    def _cut(self, end: int, outline: bytes) -> Statement:
+        begin, self._from = self._from, end
+        return Statement(self._data[begin:end], outline)
+
+
+def _opened(outline: list[bytes], bodies: int) -> int:
+    """What the last word does to the number of open bodies, as psql counts: BEGIN ATOMIC … END holds statements."""
+    word = outline[-1].upper()
+    if word not in (b"BEGIN", b"CASE", b"END") or not _FUNCTION.match(b" ".join(outline[:5]).upper()):
+        return 0
+    if word == b"END":
+        return -1 if bodies else 0
+    return 1 if word == b"BEGIN" or bodies else 0
+
+
+def _not_understood(text: bytes) -> Corrupt:
+    some = text[:60].decode(errors="replace")
+    return Corrupt(f"The dump holds SQL that pg_dump does not write: {some!r}.", reason=Reason.RESTORE_FAILED)

@@ -1,0 +1,36 @@
+"""Of which server a backup says to be, and that it is the one that was asked for."""
+
+from __future__ import annotations
+
+from matriarch import __version__
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.server import ServerFacts
+from matriarch.repository.manifest_body import Origin
+from matriarch.repository.spec import ClusterIdentity
+
+
+def require_system(cluster: ClusterIdentity | None, facts: ServerFacts) -> None:
+    """Raises Refused (BadSpec) when another system answers than the cluster's."""
+    wanted = cluster.system_identifier if cluster else None
+    if wanted is not None and wanted != facts.system_identifier:
+        raise Refused(
+            f"The server is system {facts.system_identifier}, the cluster is system {wanted}: check the connection.",
+            reason=Reason.BAD_SPEC,
+        )
+
+
+def origin_of(cluster: ClusterIdentity | None, facts: ServerFacts, *tools: str) -> Origin:
+    """`tools`: what beside this program took part, with its version. Raises as `require_system`."""
+    require_system(cluster, facts)
+    return Origin(
+        namespace=cluster.namespace if cluster else None,
+        cluster=cluster.name if cluster else None,
+        cluster_uid=cluster.uid if cluster else None,
+        instance=facts.instance,
+        system_identifier=facts.system_identifier,
+        timeline=facts.timeline,
+        source=facts.role,
+        server_version=facts.version,
+        tool_version=", ".join((f"matriarch {__version__}", *tools)),
+    )

@@ -1,0 +1,1 @@
+"""Restore of physical backups, and point-in-time recovery (PITR)."""

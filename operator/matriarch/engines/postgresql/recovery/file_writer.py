@@ -1,0 +1,85 @@
+"""A file that a restore fills: its name until all is on the disk, and the place of one piece in it.
+
+Has the kernel begin to write a file out while the next ones are still read from the store.
+
+Otherwise all of a restore's bytes wait in memory for the sync at its end, and the disk stands still until then. This is
+speed alone: whether all is on the disk is what fsync says, at the end. Without Linux's call it does nothing.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+from pathlib import Path
+from typing import Any
+
+from matriarch.engines.postgresql.basebackup.exclude import CONTROL
+from matriarch.engines.postgresql.basebackup.file_map import File
+from matriarch.engines.postgresql.recovery.merge import Span
+
+_WRITE = 2  # SYNC_FILE_RANGE_WRITE: starts, does not wait
+
+
+def _find() -> Any:
+    try:
+        call = ctypes.CDLL(None).sync_file_range
+    except (AttributeError, OSError):
+        return None
+    call.argtypes = [ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint]
+    return call
+
+
+_call = _find()
+
+
+def begin(fd: int) -> None:
+    """All of the file that is not on the disk yet. Never raises."""
+    if _call is not None:
+        _call(fd, 0, 0, _WRITE)
+
+
+UNFINISHED = ".restoring"  # ending of pg_control until all else is on the disk
+
+
+def name(file: File) -> str:
+    """Below the directory, while it is filled."""
+    return file.path + (UNFINISHED if file.path == CONTROL else "")
+
+
+def create(root: Path, file: File) -> None:
+    os.close(_open(root, file))
+
+
+class Writer:
+    """One piece's place in its file."""
+
+    def __init__(self, root: Path, file: File, where: list[Span]) -> None:
+        self.fd = _open(root, file)
+        self._where, self._next = where, 0
+
+    def write(self, data: memoryview, position: int) -> None:
+        """What of `data`, which is at `position` in the piece, belongs into the file. In the piece's order."""
+        end = position + len(data)
+        while self._next < len(self._where):
+            span = self._where[self._next]
+            begin, stop = max(span.at, position), min(span.at + span.size, end)
+            if begin < stop:
+                self._put(data[begin - position : stop - position], span.offset + begin - span.at)
+            if span.at + span.size > end:
+                return
+            self._next += 1
+
+    def _put(self, data: memoryview, offset: int) -> None:
+        while data:
+            count = os.pwrite(self.fd, data, offset)
+            data, offset = data[count:], offset + count
+
+    def close(self, *, good: bool = True) -> None:
+        """Not `good`: it is written once more, so that the disk need not have it yet."""
+        if good:
+            begin(self.fd)
+        os.close(self.fd)
+
+
+def _open(root: Path, file: File) -> int:
+    return os.open(root / name(file), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, file.mode | 0o600)

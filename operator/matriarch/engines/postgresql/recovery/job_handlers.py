@@ -1,0 +1,73 @@
+"""Job handlers for the recovery of a physical backup. `jobs/kinds.py` names them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql import subscriptions
+from matriarch.engines.postgresql.recovery.plan import await_archived, find_way
+from matriarch.engines.postgresql.recovery.volume import RecoveryRequest, answered, recover
+from matriarch.jobs.backup_result import describe
+from matriarch.jobs.result import Result
+from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import RecoverTask, VerifyTask
+from matriarch.postgres.lsn import format_lsn
+
+
+async def run_recovery(job: Job, task: RecoverTask) -> Result:
+    """Restore the backup onto an instance's volume and replay WAL up to the recovery target."""
+    request = RecoveryRequest(
+        spec=job.spec,
+        task=task,
+        store=job.store,
+        keys=job.keys,
+        key_folder=job.folder,
+        tracker=job.tracker,
+        stop=job.stop,
+    )
+    done = await recover(request)
+    message = answered(done, task.moment)
+    return Result(
+        ok=True,
+        task="recover",
+        reason=Reason.COMPLETED,
+        message=message,
+        recover=done,
+        warnings=subscriptions.warnings(done.subscriptions, own=done.own),
+    )
+
+
+def check_recovery(job: Job, task: VerifyTask) -> Result:
+    """Check that the backup and the WAL archive reach the recovery target. Changes nothing."""
+    assert task.moment is not None
+    store, folder = job.find_cluster()
+    if task.written is not None:
+        job.tracker.step("Waiting")
+        until = task.moment.value if task.moment.kind == "time" else "the restore's beginning"
+        job.tracker.note = f"Waits until what was written up to {until} is archived."
+        await_archived(store, job.keys, task.written, job.stop.sleep)  # if it does not come, the check says what lacks
+        job.tracker.step("Checking")
+    way = find_way(
+        store,
+        task.backup,
+        job.keys,
+        task.moment,
+        allow_unencrypted=task.allow_unencrypted,
+        manifest_sha256=task.manifest_sha256,
+        written=task.written,
+        pause=job.stop.sleep,
+    )
+    message = f"{way.opened.body.name} and all of its objects are there"
+    if way.route is not None:
+        message += f", and WAL leads on to {format_lsn(way.route.end)} on timeline {way.route.timeline}"
+    # Room is made by this: an incremental backup takes that of all it inherits.
+    backup = replace(describe(store, way.opened), size=way.opened.body.restored_size, folder=folder)
+    return Result(
+        ok=True,
+        task="verify",
+        reason=Reason.COMPLETED,
+        message=f"{message}.",
+        backup=backup,
+        warnings=(way.choice,) if way.choice else (),
+    )

@@ -1,0 +1,207 @@
+"""A physical backup into an empty directory.
+
+Checking    the directory, the manifest, the map, and that every pack is there; of an incremental one for all its chain
+Restoring   packs in threads: decrypted, decompressed, every digest compared, written where the map says; those whose
+            content another directory has already are not fetched (reuse.py)
+Finishing   settings of recovery, everything synced, pg_control last: without it PostgreSQL starts nothing half restored
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import itertools
+import os
+import shutil
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.common.workers import work
+from matriarch.decide.restore.pitr import LATEST, Target
+from matriarch.engines.postgresql.basebackup.exclude import CONTROL
+from matriarch.engines.postgresql.basebackup.file_map import FileMap
+from matriarch.engines.postgresql.recovery import file_writer, reuse, settings
+from matriarch.engines.postgresql.recovery import standalone as alone
+from matriarch.engines.postgresql.recovery.merge import SourcePack
+from matriarch.engines.postgresql.recovery.unpacking import merged, read_packs
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_reader import find_trusted
+from matriarch.repository.stores.base import Store
+
+SYNCING = 8  # files at a time
+_AUTO_CONF = "postgresql.auto.conf"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PhysicalRestoreRequest:
+    """`restore_command` None: only the WAL of the backup. `timeline`: that recovery follows, None: the backup's.
+    `accept_suspect`: also one whose pages were bad. `reuse`: another data directory, of whose files what is the same is
+    taken instead of fetched; it is only read, and `tracker.reused` says how much that was. `alone`: for a person who
+    starts it by hand, wherever that is; who does not ask for it starts it with settings of his own.
+    """
+
+    store: Store
+    keys: tuple[Kek, ...]
+    backup: str
+    directory: Path
+    target: Target = LATEST
+    restore_command: str | None = None
+    timeline: int | None = None
+    allow_unencrypted: bool = False
+    accept_suspect: bool = False
+    reuse: Path | None = None
+    alone: bool = False
+    workers: int = 2
+    tracker: ProgressTracker = field(default_factory=ProgressTracker)
+    stop: StopFlag = field(default_factory=StopFlag)
+
+
+def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
+    """Fill the directory. Raises MatriarchError with the directory as empty as it was."""
+    request.tracker.step("Checking")
+    if request.reuse is not None:
+        reuse.refuse(request.reuse, request.directory)
+    _refuse_filled(request.directory)
+    opened = find(request.store, request.backup, request.keys, request.allow_unencrypted)
+    if opened.body.suspect and not request.accept_suspect:
+        raise Refused(
+            f"{opened.body.name} is Suspect: pages failed their checksum when it was made; choose another backup, or "
+            "say that this one is accepted.",
+            reason=Reason.SUSPECT,
+        )
+    contents, sources = merged(request.store, opened, request.keys)
+    try:
+        made = _make_directory(request.directory)
+    except OSError as error:
+        raise _not_filled(request, error) from error
+    try:
+        _fill(request, contents, sources)
+    except OSError as error:
+        _empty(request.directory, made)
+        raise _not_filled(request, error) from error
+    except BaseException:
+        _empty(request.directory, made)
+        raise
+    return opened
+
+
+def _not_filled(request: PhysicalRestoreRequest, error: OSError) -> Unavailable:
+    return Unavailable(
+        f"The directory could not be filled: {error.strerror} ({error.filename or request.directory}).",
+        reason=Reason.TARGET_UNAVAILABLE,
+    )
+
+
+def find(store: Store, backup: str, keys: tuple[Kek, ...], allow_unencrypted: bool) -> OpenedManifest:
+    return find_trusted(store, backup, keys, allow_unencrypted, "physical")
+
+
+def _refuse_filled(directory: Path) -> None:
+    try:
+        names = sorted(p.name for p in directory.iterdir())
+    except FileNotFoundError:
+        return
+    except OSError as error:
+        raise Refused(
+            f"{directory} can't be used as a directory ({error.strerror}).", reason=Reason.TARGET_NOT_EMPTY
+        ) from error
+    if "postmaster.pid" in names:
+        raise Refused(
+            f"{directory} has a postmaster.pid: a server runs there, or ran; restore into an empty directory.",
+            reason=Reason.TARGET_NOT_EMPTY,
+        )
+    if names:
+        raise Refused(
+            f"{directory} is not empty (it holds {names[0]}); restore into an empty directory.",
+            reason=Reason.TARGET_NOT_EMPTY,
+        )
+
+
+def _make_directory(directory: Path) -> bool:
+    """Whether it was made by us."""
+    try:
+        directory.mkdir(mode=0o700, parents=True)
+    except FileExistsError:
+        directory.chmod(0o700)  # PostgreSQL starts in no other
+        return False
+    return True
+
+
+def _empty(directory: Path, made: bool) -> None:
+    """It was empty, so all that is in it is ours."""
+    for path in directory.iterdir():
+        if path.is_dir():
+            shutil.rmtree(path, ignore_errors=True)
+        else:
+            path.unlink(missing_ok=True)
+    if made:
+        with contextlib.suppress(OSError):
+            directory.rmdir()
+
+
+def _fill(request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[SourcePack]) -> None:
+    root, tracker = request.directory, request.tracker
+    tracker.step("Restoring", bytes_total=sum(s.pack.size for s in sources))
+    for folder in contents.directories:
+        (root / folder.path).mkdir(mode=folder.mode | 0o700)
+    for file in contents.files:
+        if not file.pieces:
+            file_writer.create(root, file)
+    with reuse.opened(request.reuse) as old:
+        read_packs(request.store, sources, request.workers, tracker, request.stop, root, old)
+    tracker.step("Finishing")
+    _settle(root, contents)
+    how = (request.target, request.restore_command, request.timeline)
+    with (root / _AUTO_CONF).open("a", encoding="utf-8") as conf:
+        conf.write(alone.settings(settings.wanted(*how)) if request.alone else settings.settings(*how))
+    if request.alone:
+        alone.let_in(root)
+    (root / "recovery.signal").touch(mode=0o600)
+    _sync(root, contents, request.stop)
+    (root / (CONTROL + file_writer.UNFINISHED)).rename(root / CONTROL)
+    _sync_path(root / "global")
+    _sync_path(root)
+    _sync_path(root.parent)
+
+
+def _settle(root: Path, contents: FileMap) -> None:
+    """Sizes, modes and times as they were."""
+    for file in contents.files:
+        path = root / file_writer.name(file)
+        if path.stat().st_size != file.size:
+            os.truncate(path, file.size)
+        path.chmod(file.mode)
+        os.utime(path, (file.mtime, file.mtime))
+
+
+def _sync(root: Path, contents: FileMap, stop: StopFlag) -> None:
+    """One syncfs writes everything out at the disk's speed; then each fsync finds it done, or tells of an error."""
+    fd = os.open(root, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        with contextlib.suppress(AttributeError, OSError):
+            ctypes.CDLL(None, use_errno=True).syncfs(fd)
+    finally:
+        os.close(fd)
+    names = itertools.chain(
+        (file_writer.name(file) for file in contents.files),
+        (_AUTO_CONF, "recovery.signal"),
+        (folder.path for folder in contents.directories),
+    )
+    # Each fsync makes the disk empty its cache, which it does for several at once in the same time.
+    # One name after the other: a future for each of many files takes more memory than all of the map.
+    work(names, SYNCING, lambda: lambda _, name: _sync_path(root / name), stop)
+    _sync_path(root)
+
+
+def _sync_path(path: Path) -> None:
+    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        os.fsync(fd)
+    finally:
+        os.close(fd)

@@ -1,0 +1,213 @@
+"""Packs read back, every digest compared: into the files of a restore, or only to see that all is whole."""
+
+from __future__ import annotations
+
+import hashlib
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import TypeVar
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.common.workers import work
+from matriarch.engines.postgresql.basebackup.file_map import File, FileMap, Pack, Piece
+from matriarch.engines.postgresql.basebackup.objects import Sealing, damaged, read_object
+from matriarch.engines.postgresql.recovery import file_writer, reuse
+from matriarch.engines.postgresql.recovery.merge import Destination, Merge, SourcePack, everything, spans
+from matriarch.repository import lineage
+from matriarch.repository.catalog import Catalog
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.stores.base import Store
+
+T = TypeVar("T")
+
+
+def verify(
+    store: Store,
+    opened: OpenedManifest,
+    tracker: ProgressTracker,
+    stop: StopFlag,
+    workers: int = 2,
+    keys: tuple[Kek, ...] = (),
+    *,
+    chain: bool = True,
+    known: Catalog | None = None,
+) -> tuple[str, ...]:
+    """Read every byte and compare every digest, of an incremental backup and of all that it builds on; writes nothing.
+
+    The names of those below it, the full one last; they are not read without `chain`. `keys` open them; `known`:
+    the store's manifests, where they were read already. Raises Corrupt that names the object, Refused.
+    """
+    tracker.step("Checking")
+    merged(store, opened, keys, known)  # that its parents have what it inherits
+    below = []
+    for link in lineage.links(store, opened, keys, known) if chain else [opened]:
+        if link is not opened:
+            below.append(link.body.name)
+        sealing, contents = read_map(store, link)
+        tracker.step("Checking", bytes_total=contents.size)
+        read_packs(store, everything(sealing, contents), workers, tracker, stop)
+    return tuple(below)
+
+
+def merged(
+    store: Store, opened: OpenedManifest, keys: tuple[Kek, ...], known: Catalog | None = None
+) -> tuple[FileMap, list[SourcePack]]:
+    """What a restore lays down, and the packs it comes from: of a full backup all, of a chain those that are needed.
+
+    Every map is read and every pack of the chain is there in its size when this returns. Raises Corrupt, Refused.
+    """
+    first, newest = read_map(store, opened)
+    merge, sources = Merge(newest), list[SourcePack]()
+    for link in lineage.links(store, opened, keys, known):
+        sealing, contents = (first, newest) if link is opened else read_map(store, link)
+        try:
+            sources += merge.add(sealing, contents)
+        except ValueError as error:
+            raise damaged(link.body.object.path, str(error)) from None
+    if not merge.is_complete:
+        raise damaged(opened.body.object.path, "it inherits from a backup that is not named")
+    return newest, sources
+
+
+def read_map(store: Store, opened: OpenedManifest) -> tuple[Sealing, FileMap]:
+    """The map, and that every object it names is there in its size. Raises Corrupt."""
+    body = opened.body
+    sealing = Sealing(backup_id=body.id, origin=body.origin, dek=opened.dek, encryption=body.encryption)
+    wanted = body.object
+    size = wanted.text_size
+    pack = Pack(
+        path=wanted.path,
+        object_id=wanted.object_id,
+        stored_size=wanted.stored_size,
+        stored_sha256=wanted.stored_sha256,
+        size=size,
+    )
+    text = b"".join(bytes(piece) for piece in read_object(store, pack, sealing, "map"))
+    if hashlib.sha256(text).hexdigest() != wanted.text_sha256:
+        raise damaged(wanted.path, "its content is not the one the manifest was made of")
+    contents = FileMap.from_json(text, backup=body.id)
+    there = {e.key: e.size for e in store.list(wanted.path.rpartition("/")[0])}
+    for pack in contents.packs:
+        if pack.path not in there:
+            raise Corrupt(f"The object {store.address}/{pack.path} is gone.", reason=Reason.OBJECT_MISSING)
+        if there[pack.path] != pack.stored_size:
+            raise damaged(pack.path, f"it has {there[pack.path]} bytes in place of {pack.stored_size}")
+    return sealing, contents
+
+
+def read_packs(
+    store: Store,
+    sources: Sequence[SourcePack],
+    workers: int,
+    tracker: ProgressTracker,
+    stop: StopFlag,
+    root: Path | None = None,
+    old: reuse.ExistingDirectory | None = None,
+) -> None:
+    """Every pack through `workers` threads, every piece of it to its place below `root`, every digest compared."""
+    lock = threading.Lock()
+
+    def write(piece: Piece, place: Destination) -> file_writer.Writer:
+        assert root is not None
+        return file_writer.Writer(root, place.file, spans(piece, place))
+
+    def take(old: reuse.ExistingDirectory, source: SourcePack) -> bool:
+        read = 0
+
+        def look(size: int) -> None:
+            nonlocal read
+            stop.check()
+            read += size
+            tracker.add(size)
+
+        taken = reuse.take(old, source, write, look)
+        # All of the pack is done, or it is fetched and counted then.
+        tracker.count((source.pack.size if taken is not None else 0) - read)
+        with lock:
+            tracker.reused += taken or 0
+        return taken is not None
+
+    def one(_: int, source: SourcePack) -> None:
+        if old is not None and take(old, source):
+            return
+
+        def writer(piece: Piece) -> file_writer.Writer | None:
+            place = source.places.get(piece.at)
+            return write(piece, place) if root is not None and place is not None else None
+
+        flow = _Flow(source.pack, source.pieces, writer)
+        try:
+            for data in read_object(store, source.pack, source.sealing, "pack"):
+                stop.check()
+                flow.take(data)
+                tracker.add(len(data))
+            flow.finish()
+        finally:
+            flow.close()
+
+    work(apart(sources, workers), workers, lambda: one, stop)
+
+
+def apart(sources: Sequence[T], workers: int) -> list[T]:
+    """Neighbours hold parts of one file, whose lock only one writer has: each worker begins elsewhere in the list."""
+    stretch = -(-len(sources) // max(1, workers))
+    return [sources[at] for first in range(stretch) for at in range(first, len(sources), stretch)]
+
+
+class _Flow:
+    """The content of a pack, cut into its pieces."""
+
+    def __init__(
+        self, pack: Pack, pieces: tuple[tuple[File, Piece], ...], writer: Callable[[Piece], file_writer.Writer | None]
+    ) -> None:
+        self._pack, self._make = pack, writer
+        self._pieces: Iterator[tuple[File, Piece]] = iter(pieces)
+        self._now: tuple[File, Piece] | None = None
+        self._writer: file_writer.Writer | None = None
+        self._digest = hashlib.sha256()
+        self._done = 0
+
+    def take(self, data: memoryview) -> None:
+        while data:
+            if self._now is None and not self._begin():
+                raise damaged(self._pack.path, "it holds more than its pieces")
+            assert self._now is not None
+            _, piece = self._now
+            part = data[: piece.size - self._done]
+            data = data[len(part) :]
+            self._digest.update(part)
+            if self._writer is not None:
+                self._writer.write(part, self._done)
+            self._done += len(part)
+            if self._done == piece.size:
+                self._end()
+
+    def _begin(self) -> bool:
+        self._now = next(self._pieces, None)
+        if self._now is None:
+            return False
+        self._writer = self._make(self._now[1])
+        self._digest, self._done = hashlib.sha256(), 0
+        return True
+
+    def _end(self) -> None:
+        assert self._now is not None
+        file, piece = self._now
+        if self._digest.hexdigest() != piece.sha256:
+            raise damaged(self._pack.path, f"{file.path} in it is not what was backed up (SHA-256)")
+        self.close()
+        self._now = None
+
+    def finish(self) -> None:
+        if self._now is not None or next(self._pieces, None) is not None:
+            raise damaged(self._pack.path, "it ends before its last piece")
+
+    def close(self) -> None:
+        if self._writer is not None:
+            self._writer.close()
+            self._writer = None

@@ -1,0 +1,331 @@
+"""Fills the volume of an instance: of a new cluster's first one, or in place.
+
+    lock ▸ pgdata.new emptied ▸ backup laid down ▸ WAL replayed, promoted, stopped ▸ new identifier ▸ mark ▸ renamed
+
+`pgdata.new` is what an agent throws away when it starts, and `pgdata` appears whole, by one rename, with the mark
+inside that names the Restore. So a run that is killed anywhere leaves nothing that could pass as data, the next one
+begins with an empty folder, and one that finds the mark of its own Restore tells what the finished run did.
+
+In place there is a `pgdata`, which is read (a delta restore takes from it what is the same) and not touched: what is
+made appears as `pgdata.restored-UID`, and an agent lets it take the place of the other when the Lease says so.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.jsonclass import decode, encode
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.decide.restore.pitr import LATEST
+from matriarch.engines.postgresql.recovery import restore as filling
+from matriarch.engines.postgresql.recovery import system_identifier
+from matriarch.engines.postgresql.recovery.plan import RecoveryPlan, find_way
+from matriarch.engines.postgresql.recovery.replay import NotReached, Replayed, replay, restore_command, serving_wal
+from matriarch.engines.postgresql.recovery.settings import settings
+from matriarch.engines.postgresql.subprocesses import find_tool
+from matriarch.engines.postgresql.wal_archive.config import ArchiveConfig
+from matriarch.jobs.result import RecoverResult
+from matriarch.jobs.spec import JobSpec, RecoverTask, RecoveryTarget
+from matriarch.postgres.controldata import ControlData, parse_controldata
+from matriarch.postgres.lsn import format_lsn, parse_lsn
+from matriarch.postgres.restore_marker import MARK, RESTORED, restored_by
+from matriarch.postgres.volume_lock import VolumeLock
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.names import timestamp
+from matriarch.repository.spec import ClusterIdentity
+from matriarch.repository.stores.base import Store
+
+_LOCK_WAIT = 120.0  # seconds: a run before this one may still be ending
+_AUTO_CONF = "postgresql.auto.conf"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RecoveryRequest:
+    """`key_folder`: where the keys that `spec` names are files."""
+
+    spec: JobSpec
+    task: RecoverTask
+    store: Store
+    keys: tuple[Kek, ...]
+    key_folder: str
+    tracker: ProgressTracker = field(default_factory=ProgressTracker)
+    stop: StopFlag = field(default_factory=StopFlag)
+
+    @property
+    def volume(self) -> Path:
+        return Path(self.task.volume)
+
+    @property
+    def pgdata(self) -> Path:
+        """What is there, or nothing yet."""
+        return self.volume / "pgdata"
+
+    @property
+    def made(self) -> Path:
+        """Where what was recovered appears."""
+        return self.pgdata.with_name(f"pgdata.{RESTORED}{self.task.restore_id}") if self.task.replaces else self.pgdata
+
+
+async def recover(request: RecoveryRequest) -> RecoverResult:
+    """Fill the volume, or tell what an earlier run of the same Restore put there. Raises MatriarchError."""
+    async with _locked(request):
+        if (done := _done(request)) is not None:
+            return done
+        request.tracker.step("Checking")
+        way = await asyncio.to_thread(_look, request)
+        new = request.pgdata.with_name("pgdata.new")
+        await in_thread(lambda: _begin_anew(new))
+        await in_thread(lambda: _lay_down(request, way, new))
+        replayed = await _replay(request, way, new)
+        return await in_thread(lambda: _finish(request, way, new, replayed))
+
+
+@asynccontextmanager
+async def _locked(request: RecoveryRequest) -> AsyncIterator[None]:
+    """The lock that an agent's supervisor takes as well: never two at one volume."""
+    try:
+        lock = VolumeLock(str(request.volume / "lock"))
+    except OSError as error:
+        raise Unavailable(
+            f"The volume cannot be written to ({error.strerror}).", reason=Reason.TARGET_UNAVAILABLE
+        ) from None
+    end = time.monotonic() + _LOCK_WAIT
+    while not lock.take():
+        if time.monotonic() > end:
+            raise Unavailable("Another Pod works on this volume.", reason=Reason.TARGET_UNAVAILABLE)
+        await asyncio.sleep(1.0)
+    try:
+        yield
+    finally:
+        lock.drop()
+
+
+def _done(request: RecoveryRequest) -> RecoverResult | None:
+    """Raises Refused for data that is not this Restore's where there should be none: it is never touched."""
+    try:
+        text = (request.made / MARK).read_text()
+    except FileNotFoundError:
+        text = ""
+    if restored_by(text) == request.task.restore_id:
+        return decode(RecoverResult, json.loads(text)["result"])
+    if request.task.replaces:
+        return None
+    other = (request.pgdata, *(request.pgdata.with_name(f"pgdata.{word}") for word in ("ready", "old")))
+    found = [path for path in other if path.exists()]
+    if found:
+        raise Refused(
+            f"The volume holds data already ({found[0].name}) that is not of this restore; it was not changed.",
+            reason=Reason.TARGET_NOT_EMPTY,
+        )
+    return None
+
+
+def _look(request: RecoveryRequest) -> RecoveryPlan:
+    task = request.task
+    return find_way(
+        request.store,
+        task.backup,
+        request.keys,
+        task.moment,
+        allow_unencrypted=task.allow_unencrypted,
+        manifest_sha256=task.manifest_sha256,
+        written=task.written,
+        pause=request.stop.sleep,
+    )
+
+
+def _begin_anew(new: Path) -> None:
+    """What a run before this one left: half a backup, or a copy that was not renamed."""
+    try:
+        if new.exists():
+            shutil.rmtree(new)
+            _sync(new.parent)
+    except OSError as error:
+        raise Unavailable(
+            f"What an earlier attempt left cannot be removed: {error.strerror}.", reason=Reason.TARGET_UNAVAILABLE
+        ) from None
+
+
+def _lay_down(request: RecoveryRequest, way: RecoveryPlan, new: Path) -> None:
+    command = restore_command(_socket(request)) if way.route is not None else None
+    timeline = way.route.timeline if way.route is not None else None
+    filling.restore(
+        filling.PhysicalRestoreRequest(
+            store=request.store,
+            keys=request.keys,
+            backup=way.opened.body.file,
+            directory=new,
+            target=way.target,
+            restore_command=command,
+            timeline=timeline,
+            reuse=request.pgdata if request.task.replaces and request.pgdata.is_dir() else None,
+            allow_unencrypted=request.task.allow_unencrypted,
+            tracker=request.tracker,
+            stop=request.stop,
+        )
+    )
+    # What the source's ALTER SYSTEM said is not for this server, nor for the agent's, which writes the file anew.
+    (new / _AUTO_CONF).write_text(settings(way.target, command, timeline), encoding="utf-8")
+
+
+def _socket(request: RecoveryRequest) -> Path:
+    """Short, and on no volume."""
+    return Path(tempfile.gettempdir()) / f"wal-{request.task.restore_id[:8]}.sock"
+
+
+async def _replay(request: RecoveryRequest, way: RecoveryPlan, new: Path) -> Replayed:
+    tracker, body = request.tracker, way.opened.body
+    assert body.physical is not None
+    begin = parse_lsn(body.physical.start_lsn)
+    floors = (await asyncio.to_thread(_control, new)).critical
+    tracker.step("Replaying", bytes_total=way.wal)
+
+    async def run() -> Replayed:
+        with tempfile.TemporaryDirectory(prefix="pg-") as folder:
+            return await replay(new, Path(folder), floors, begin, tracker, own=_is_own(request, way))
+
+    if way.route is not None:
+        async with serving_wal(_archive(request, new)):
+            return await _or_to_its_end(request.task.moment, way, new, run)
+    return await _or_to_its_end(request.task.moment, way, new, run)
+
+
+def _is_own(request: RecoveryRequest, way: RecoveryPlan) -> bool:
+    """Whether a cluster goes back to data of its own. A Restore in place gives it another system identifier, and who
+    deletes and adopts it another uid."""
+    replaced, origin = request.task.replaced, way.opened.body.origin
+    if replaced is None:
+        return False
+    return origin.system_identifier == replaced.system_identifier or (origin.cluster_uid or None) == replaced.uid
+
+
+async def _or_to_its_end(
+    moment: RecoveryTarget, way: RecoveryPlan, new: Path, run: Callable[[], Awaitable[Replayed]]
+) -> Replayed:
+    """PostgreSQL knows that it is past a target only by WAL that comes after it, and there may be none.
+
+    `immediate` of a server that was idle while it was backed up: there is no WAL after the point at which the copy
+    is consistent. All of that WAL is the same moment. And a time after which nothing was committed, where it is known
+    that the archive is whole up to it. And an LSN behind the last record that there is: the check has seen that WAL
+    reaches it.
+
+    The second run has no archive but what the first one left in pg_wal, and so ends where that did: a commit after the
+    time that was archived meanwhile would come in otherwise.
+    """
+    try:
+        return await run()
+    except NotReached:
+        if moment.kind not in ("immediate", "lsn") and way.whole is None:
+            raise
+    timeline = way.route.timeline if moment.kind != "immediate" and way.route is not None else None
+    await asyncio.to_thread((new / _AUTO_CONF).write_text, settings(LATEST, None, timeline), encoding="utf-8")
+    replayed = await run()
+    # The last record before a hole goes on behind it, so that a replay ends a little before an LSN there.
+    short = moment.kind == "lsn" and way.route is not None and way.route.goes_on_after(replayed.lsn)
+    if short or (way.whole is not None and replayed.lsn < way.whole):
+        reaches = format_lsn(way.whole) if way.whole is not None else moment.value
+        raise Unavailable(
+            f"Replay ended at {format_lsn(replayed.lsn)}, and what was committed up to {moment.value} reaches to "
+            f"{reaches}: a file in between was not given, or is damaged.",
+            reason=Reason.TARGET_UNAVAILABLE,
+        )
+    return replayed
+
+
+def _archive(request: RecoveryRequest, new: Path) -> ArchiveConfig:
+    return ArchiveConfig(
+        cluster=ClusterIdentity(namespace="", name="", uid=""),  # nothing is stored
+        store=request.spec.required_store,
+        pgdata=str(new),
+        keys=request.spec.keys,
+        key_folder=request.key_folder,
+        socket=str(_socket(request)),
+        spool=str(request.volume / "archive-spool"),
+        mode="fetch",
+        max_rate=request.spec.max_rate,
+        parent=os.getpid(),
+    )
+
+
+def _finish(request: RecoveryRequest, way: RecoveryPlan, new: Path, replayed: Replayed) -> RecoverResult:
+    request.tracker.step("Finishing")
+    control, physical = _control(new), way.opened.body.physical
+    assert physical is not None
+    if request.task.moment.kind == "latest" and way.route is not None and way.route.goes_on_after(replayed.lsn):
+        raise Unavailable(
+            f"Replay ended at {format_lsn(replayed.lsn)} although the archive reaches {format_lsn(way.route.end)} on"
+            f" timeline {way.route.timeline}: a file in between was not given, or is damaged. What is before it can be"
+            " had by a target of that LSN.",
+            reason=Reason.TARGET_UNAVAILABLE,
+        )
+    if control.state != "shut down":
+        raise Unavailable(f"The copy is {control.state!r} and was to be stopped.", reason=Reason.TARGET_UNAVAILABLE)
+    system = system_identifier.renew(new, system_identifier.new_identifier())
+    (new / "recovery.signal").unlink(missing_ok=True)
+    until = timestamp(way.route.until) if way.route is not None else way.opened.body.finished
+    result = RecoverResult(
+        backup_name=way.opened.body.file,
+        system_identifier=system,
+        timeline=replayed.timeline,
+        lsn=format_lsn(replayed.lsn),
+        last_commit=timestamp(replayed.last_commit) if replayed.last_commit is not None else None,
+        archived_until=until,
+        size=way.opened.body.restored_size,
+        wal=max(0, replayed.lsn - parse_lsn(physical.start_lsn)),
+        reused=request.tracker.reused,
+        subscriptions=replayed.subscriptions,
+        own=_is_own(request, way),
+    )
+    if control.timeline != replayed.timeline or _control(new).timeline != replayed.timeline:
+        raise Corrupt(
+            f"The copy is on timeline {control.timeline} and not on {replayed.timeline}.", reason=Reason.RESTORE_FAILED
+        )
+    mark = new / MARK
+    mark.write_text(json.dumps({"restore": request.task.restore_id, "result": encode(result)}, sort_keys=True))
+    mark.chmod(0o600)
+    _sync(mark)
+    for folder in (new, new / "global", new / "pg_wal"):
+        _sync(folder)
+    new.rename(request.made)
+    _sync(request.volume)
+    return result
+
+
+def _control(pgdata: Path) -> ControlData:
+    done = subprocess.run(
+        [find_tool("pg_controldata"), "-D", str(pgdata)],
+        env={"PATH": os.environ.get("PATH", ""), "LC_ALL": "C"},
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
+    return parse_controldata(done.stdout)
+
+
+def _sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def answered(result: RecoverResult, moment: RecoveryTarget) -> str:
+    """For people."""
+    what = "its end" if moment.kind in ("backup", "latest") else f"{moment.kind} {moment.value}".strip()
+    last = f", last commit {result.last_commit}" if result.last_commit else ""
+    return f"{result.backup_name} is replayed to {what}: {result.lsn}{last}, timeline {result.timeline}."

@@ -1,0 +1,1 @@
+"""Continuous WAL archiving: upload, fetch, verify and expire WAL files."""

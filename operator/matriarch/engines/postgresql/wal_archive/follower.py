@@ -1,0 +1,220 @@
+"""Another site's archive for a standby that follows it for ever, in place of a recovery that ends.
+
+To such a standby nothing is the end: whatever cannot be given now is `missing`, PostgreSQL looks at its other sources,
+and asks again. It asks every 5 s, the store is asked less often. What keeps the way from going on is remembered for the
+agent.
+
+PostgreSQL finds a new timeline by asking for one number after the other until one has no history. Ours have gaps,
+numbers that elections claimed and never used, so those get a history of nothing, as they have in pg_wal.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Literal
+
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.decide.replica_cluster.archive_follower import carries
+from matriarch.engines.postgresql.wal_archive.fetcher import Fetcher, FetchResult
+from matriarch.engines.postgresql.wal_archive.names import WalName, parse
+from matriarch.engines.postgresql.wal_archive.plan import Backoff
+from matriarch.engines.postgresql.wal_archive.report import ArchiveReason, FollowerReport
+from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
+from matriarch.postgres.lsn import segment_name
+from matriarch.postgres.timeline import TOMBSTONE, Switch, history_file, parse_history
+
+log = logging.getLogger(__name__)
+
+ANSWER = 15.0  # seconds; PostgreSQL waits for nothing else meanwhile, and a download goes on without it
+LINE_EVERY = 10.0  # seconds between two looks for new timelines
+FIRST_PAUSE, LONGEST_PAUSE = 1.0, 10.0  # between two questions for a segment that is not there
+GAP_AFTER = 60.0  # a later segment is stored first now and then, by seconds
+
+
+class ArchiveFollower(Fetcher):
+    """As Fetcher. `own_system` also says which database system is here."""
+
+    def __init__(
+        self,
+        open_vault: Callable[[], WalRepository],
+        own_system: Callable[[], int],
+        spool: Path,
+        *,
+        prefetch: int,
+        parallel: int = 4,
+    ) -> None:
+        super().__init__(open_vault, own_system, spool, prefetch=prefetch, parallel=parallel)
+        self._system = own_system
+        self.closed = False
+        """Nothing is given any more: what PostgreSQL has then is all that it promotes with."""
+        self._timeline, self._line = 0, tuple[Switch, ...]()
+        self._looked = -LINE_EVERY
+        self._line_of: float | None = None  # when the store showed it
+        self._looking = asyncio.Lock()
+        self._given = ""
+        self._absent: tuple[str, float, Backoff] | None = None  # segment, since when, when to ask again
+        self._at_end: float | None = None
+        self._gap = ""
+        self._errors: dict[Literal["line", "file"], tuple[MatriarchError, float]] = {}  # the newest, and since when
+        self._last = ""  # the segment of which only the beginning is there, and was given
+
+    async def fetch(self, text: str) -> FetchResult:
+        name = parse(text)
+        if name is None:
+            return FetchResult("no", f"{text} is no name of a file that is archived")
+        found = False
+        try:
+            async with asyncio.timeout(ANSWER):
+                found = not self.closed and await self._offer(name)
+        except TimeoutError:
+            log.info("%s is still on its way", name)
+        except MatriarchError as error:
+            self._fail("file", error)
+        if self.closed or not found:
+            return FetchResult("missing", f"{name} is not in the source's archive now")
+        return FetchResult("ok", str(self._spool / name.text))
+
+    async def report(self) -> FollowerReport:
+        """With a look at the store where the last one is old."""
+        with contextlib.suppress(MatriarchError):
+            await self._know_line()
+        now = time.monotonic()
+        errors = [error for error, _ in self._errors.values()]
+        refusals = [error for error in errors if not isinstance(error, Unavailable)]
+        error = next(iter(refusals or errors), None)
+        return FollowerReport(
+            store=self._vault.address if self._vault is not None else "",
+            timeline=self._timeline,
+            line=tuple((s.timeline, s.parent, s.lsn) for s in self._line),
+            given=self._given,
+            ended=None if self._at_end is None else now - self._at_end,
+            failing=None if error is None else now - min(since for _, since in self._errors.values()),
+            gap=self._gap,
+            looked=None if self._line_of is None else now - self._line_of,
+            error=str(error or ""),
+            reason=str(getattr(error, "reason", "")),
+            refused=bool(refusals),
+        )
+
+    async def _offer(self, name: WalName) -> bool:
+        await self._know_line()
+        if name.kind == "history":
+            return await self._history(name)
+        if name.kind != "segment":
+            return await self._get(name)
+        if not carries(name.timeline, name.end, self._timeline, self._line):
+            self._errors.pop("file", None)  # it is of a file that is not wanted any more
+            return False
+        now = time.monotonic()
+        absent = self._absent if self._absent is not None and self._absent[0] == name.text else None
+        if absent is not None and now < absent[2].until:
+            return False
+        if await self._get(name):
+            self._absent, self._at_end, self._gap, self._given = None, None, "", name.text
+            self._errors.pop("file", None)
+            await self._look_ahead(name)
+            return True
+        if self._last != name.text and await self._beginning(name):
+            self._last = self._given = name.text
+            return True
+        if not await self._still_carries(name):
+            return False
+        since, pause = (absent[1], absent[2]) if absent is not None else (now, Backoff())
+        self._absent = (name.text, since, pause.longer(now, first=FIRST_PAUSE, longest=LONGEST_PAUSE))
+        self._at_end = time.monotonic()
+        self._errors.pop("file", None)
+        return False
+
+    async def _history(self, name: WalName) -> bool:
+        if name.timeline > self._timeline:
+            return False
+        if await self._get(name):
+            return True
+        if name.timeline == self._timeline:
+            return False
+        await self._in_thread(lambda: (self._spool / name.text).write_text(TOMBSTONE))
+        return True
+
+    async def _beginning(self, name: WalName) -> bool:
+        """Of the segment in which the source was stopped for good, its demotion stores what there is. It is given once:
+        PostgreSQL keeps it in pg_wal, and looks there next."""
+        vault = self._vault
+        assert vault is not None
+        data = await self._in_thread(lambda: vault.get(WalName(f"{name.text}.partial", "partial")))
+        if data is None:
+            return False
+        if not await self._still_carries(name):  # a promotion stores one, too, after the new timeline's history
+            return False
+        await self._in_thread(lambda: (self._spool / name.text).write_bytes(data))
+        return True
+
+    async def _still_carries(self, name: WalName) -> bool:
+        """By a line that is read after the segment was found missing: a new timeline may be why."""
+        self._looked = -LINE_EVERY
+        await self._know_line()
+        return carries(name.timeline, name.end, self._timeline, self._line)
+
+    async def _know_line(self) -> None:
+        async with self._looking:
+            if time.monotonic() - self._looked < LINE_EVERY:
+                return
+            began = self._looked = time.monotonic()
+            try:
+                await self._prepare()
+                await self._in_thread(self._look)
+            except MatriarchError as error:
+                self._fail("line", error)
+                raise
+            self._line_of = began
+            self._errors.pop("line", None)
+
+    def _look(self) -> None:
+        vault = self._vault
+        assert vault is not None
+        if not self._timeline:
+            self._check_owner(vault)
+        at = self._timeline
+        while (found := vault.timeline_after(at)) is not None:
+            at = found
+            history = vault.get(WalName(history_file(found), "history"))
+            if history is not None:
+                self._timeline, self._line = found, parse_history(found, history.decode())
+            elif not self._timeline:
+                self._timeline = found
+        absent = self._absent
+        if absent is not None and time.monotonic() - absent[1] > GAP_AFTER:
+            name = parse(absent[0])
+            assert name is not None
+            self._gap = name.text if self._goes_on_after(vault, name) else ""
+
+    def _goes_on_after(self, vault: WalRepository, segment: WalName) -> bool:
+        """Whether WAL behind it is there, of its own timeline or of one that came after it."""
+        later = (s.timeline for s in self._line if s.timeline > segment.timeline)
+        names = (segment_name(timeline, segment.start) for timeline in (segment.timeline, *later))
+        return any(vault.goes_on_after(WalName(name, "segment")) for name in names)
+
+    def _check_owner(self, vault: WalRepository) -> None:
+        here, there = str(self._system()), vault.owner()
+        if there is None:
+            raise Refused(f"{vault.address} is no cluster's folder: correct replica.source.archive", reason="NoArchive")
+        if there != here:
+            raise Refused(
+                f"{vault.address} is of database system {there}, and this cluster is a copy of {here}: correct"
+                " replica.source.archive",
+                reason=ArchiveReason.OTHER_SYSTEM,
+            )
+
+    def _fail(self, what: Literal["line", "file"], error: MatriarchError) -> None:
+        before, since = self._errors.get(what, (None, time.monotonic()))
+        if before is not None and isinstance(before, Unavailable) != isinstance(error, Unavailable):
+            since = time.monotonic()  # an outage is given up by its own length
+        if str(error) != str(before):
+            log.warning("%s", error)
+        self._errors[what] = (error, since)
+        if not isinstance(error, Unavailable):
+            self._vault = None  # credentials and keys are files, which a rotation replaces: read them again

@@ -1,0 +1,162 @@
+"""Store maintenance (the task `tend`): check that a store lost nothing, and expire archived WAL.
+
+Each run takes one step of the expiry: inspect, mark, wait or delete. The controller records the findings in the
+cluster's status. A run can be killed at any time, and it deletes nothing while expected data is missing.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta
+
+from matriarch.common.progress import size
+from matriarch.common.reasons import Reason
+from matriarch.decide.backup.wal_retention import ExpiryAction, Step
+from matriarch.decide.restore.wal_gaps import holes
+from matriarch.engines.postgresql.wal_archive import expire
+from matriarch.engines.postgresql.wal_archive.expire import ArchiveSnapshot
+from matriarch.engines.postgresql.wal_archive.listing import histories
+from matriarch.engines.postgresql.wal_archive.restorable import base_of
+from matriarch.jobs.result import GapResult, MaintenanceResult, Result, WalResult
+from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import MaintenanceTask
+from matriarch.postgres.lsn import format_lsn, parse_lsn
+from matriarch.repository import catalog, integrity, manifest_reader, ownership, sharing
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.names import timestamp
+from matriarch.repository.stores.base import Store
+
+GAPS = 3
+"""The newest that are told: a Job's word is short."""
+
+
+def tend(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, uid: str = "") -> MaintenanceResult:
+    """One look, and one step of the expiry, for the cluster of this UID. Raises MatriarchError when the store does not
+    answer."""
+    store.check()
+    if store.get(ownership.OWNER) is None:
+        lost = integrity.what_is_lost(store, catalog.Catalog((), ()), task.expected)
+        return MaintenanceResult(backups=0, head=task.expected.head, lost=lost)
+    if uid:
+        sharing.note(store, uid)
+    if not task.wal:
+        known = catalog.read_catalog(store)
+        lost = integrity.what_is_lost(store, known, task.expected)
+        return MaintenanceResult(
+            backups=len(known.manifests),
+            head=integrity.head(store, known, task.expected.head),
+            lost=lost,
+            other_keys=manifest_reader.other_keys(store, known, keys),
+        )
+    looked = expire.look(
+        store,
+        keys,
+        timedelta(days=task.window_days),
+        expected=task.expected,
+        elsewhere=tuple(_lsn(text) for text in task.elsewhere),
+        uid=uid,
+    )
+    gaps = _gaps(store, keys, looked)
+    turn = expire.carry_out(store, looked) if task.delete else looked.turn
+    return MaintenanceResult(
+        backups=len(looked.known.manifests),
+        head=integrity.head(store, looked.known, task.expected.head),
+        lost=looked.archive.lost,
+        wal=_wal(looked, turn, task, gaps),
+        other_keys=manifest_reader.other_keys(store, looked.known, keys),
+    )
+
+
+def _lsn(text: str) -> int:
+    """0 for what is none, which freezes."""
+    try:
+        return parse_lsn(text)
+    except ValueError:
+        return 0
+
+
+def _gaps(store: Store, keys: tuple[Kek, ...], looked: ArchiveSnapshot) -> tuple[GapResult, ...] | str:
+    """Of the good backups: others lead nowhere, whatever WAL there is."""
+    good = {b.id for b in looked.archive.backups if b.good}
+    bases = [base_of(m.body) for m in looked.known.manifests if m.body.id in good]
+    lines, unread = histories(store, looked.listing, keys)
+    why = {timeline: str(error) for timeline, error in unread.items()}
+    found = holes(bases, looked.listing.segments, lines, looked.archive.now, why)
+    if isinstance(found, str):
+        return found
+    return tuple(
+        GapResult(since=timestamp(h.since), until=timestamp(h.until) if h.until else None, lacking=h.lacking)
+        for h in found[-GAPS:]
+    )
+
+
+def _wal(
+    looked: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, gaps: tuple[GapResult, ...] | str
+) -> WalResult:
+    plan, files = looked.plan, looked.listing.files
+    deleted = turn.gone if task.delete and turn.step is Step.DELETE else ()
+    going, taken = set(plan.gone), set(deleted)
+    left = going - taken
+    kept = [s for s in files if s.name.text not in going]
+    segments = [s.name for s in files if s.name.kind == "segment" and s.name.text not in taken]
+    # When the step was not taken, nothing comes back for it; when more is left than one run takes, the next goes on.
+    again = _rest(turn, looked) if task.delete else None
+    newest = max((n.text for n in segments), default=None)  # by timeline, then by LSN
+    return WalResult(
+        step=turn.step.value if task.delete else Step.NOTHING.value,
+        going=len(left),
+        going_bytes=looked.size(left),
+        deleted=len(deleted),
+        deleted_bytes=looked.size(deleted),
+        kept=len(kept),
+        kept_bytes=sum(s.size for s in kept),
+        before=format_lsn(plan.before) if plan.frozen is None else None,
+        because=plan.because,
+        again=None if again is None else timestamp(again),
+        frozen=plan.frozen,
+        newest=newest,
+        gaps=None if isinstance(gaps, str) else gaps,
+        unsure=gaps[:256] if isinstance(gaps, str) else None,
+    )
+
+
+def _rest(turn: ExpiryAction, looked: ArchiveSnapshot) -> datetime | None:
+    if turn.step is Step.DELETE and len(turn.gone) < len(looked.plan.gone):
+        return looked.archive.now
+    return turn.until
+
+
+def said(found: MaintenanceResult) -> str:
+    """The result as a sentence."""
+    if found.lost:
+        return f"The store lacks what it had: {found.lost[0]}"
+    if found.wal is None:
+        return f"The store has all {found.backups} backups that it should."
+    wal = found.wal
+    if wal.frozen is not None:
+        return wal.frozen
+    if wal.deleted:
+        return f"{wal.deleted} files ({size(wal.deleted_bytes)}) of the archive are deleted, {wal.kept} stay."
+    if wal.going:
+        when = f" and go after {wal.again}" if wal.again else ""
+        idle = f"{wal.going} files ({size(wal.going_bytes)})"
+        return f"{idle} of the archive are needed by nothing{when}; {wal.kept} stay."
+    return f"All {wal.kept} files of the archive stay: {wal.because} needs them."
+
+
+def run_maintenance(job: Job, task: MaintenanceTask) -> Result:
+    """The Job handler, which `jobs/kinds.py` names."""
+    store = job.store
+    owner, system = store.get(ownership.OWNER), job.spec.cluster.system_identifier
+    if owner is not None and system is not None:
+        ownership.check_owner(store, owner, system)
+    found = tend(store, job.keys, task, job.spec.cluster.uid)
+    if task.sweep and owner is not None and not found.lost:
+        catalog.sweep(store, integrity.lacking(store, task.expected))
+    return Result(
+        ok=True,
+        task="tend",
+        reason=Reason.COMPLETED,
+        message=said(found),
+        tend=found,
+        backups=found.backups,
+    )

@@ -1,0 +1,135 @@
+"""Every file of an archive, read to its last byte: decrypted, its digest compared, and that it is what its name says.
+
+Of an encrypted file without its key only the beginning is read, which tells how big it has to be.
+"""
+
+from __future__ import annotations
+
+import functools
+import time
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+import zstandard
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.common.workers import work
+from matriarch.engines.postgresql.verify import UNOPENED, not_given
+from matriarch.engines.postgresql.wal_archive import objects, segment
+from matriarch.engines.postgresql.wal_archive.keyring import Keyring
+from matriarch.engines.postgresql.wal_archive.listing import ArchivedFile
+from matriarch.engines.postgresql.wal_archive.names import ENCRYPTED
+from matriarch.postgres.lsn import SEGMENT_SIZE
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.stores.base import Store, beginning
+
+WORKERS = 4  # each holds a file up to three times, 48 MiB
+_BEGINNING = 1 << 20  # bytes: more than a header with its slots
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveVerification:
+    """By keys in the store, each with why. `unproven`: in the clear and without a checksum, as they were once written:
+    a changed byte behind the first page would not be seen."""
+
+    files: int
+    damaged: Mapping[str, str]
+    unopened: Mapping[str, str]
+    unproven: int
+
+
+def reread(
+    store: Store,
+    files: Iterable[ArchivedFile],
+    keys: tuple[Kek, ...],
+    system: int,
+    tracker: ProgressTracker,
+    stop: StopFlag,
+    *,
+    allow_unencrypted: bool = False,
+) -> ArchiveVerification:
+    """`system`: whose WAL it has to be. Raises Unavailable when the store is away, which says nothing about a file."""
+    files = tuple(files)
+    tracker.step("Reading WAL", bytes_total=sum(SEGMENT_SIZE for s in files if s.name.holds_wal))
+    reader = _Reader(store, keys, system, tracker, allow_unencrypted=allow_unencrypted)
+    work(files, WORKERS, lambda: lambda _, stored: reader.read(stored), stop)
+    return reader.result(len(files))
+
+
+class _Reader:
+    """Used by several threads; what they add to is changed in one step each."""
+
+    def __init__(
+        self, store: Store, keys: tuple[Kek, ...], system: int, tracker: ProgressTracker, *, allow_unencrypted: bool
+    ) -> None:
+        self._store, self._keys, self._system, self._tracker = store, keys, system, tracker
+        self._plain_is_well = allow_unencrypted or not keys
+        self._added_slot = functools.cache(store.get)
+        self._opened: set[str] = set()  # ids of data keys
+        self._damaged: dict[str, str] = {}
+        self._unopened: dict[str, tuple[str, str]] = {}  # why, and the id of the data key
+        self._gone: list[str] = []
+        self._unproven: list[str] = []
+
+    def read(self, stored: ArchivedFile, *, again: bool = True) -> None:
+        try:
+            if stored.key.endswith(ENCRYPTED):
+                self._read_sealed(stored)
+            else:
+                self._read_plain(stored)
+        except (Corrupt, Refused) as error:
+            if error.reason == Reason.OBJECT_MISSING:
+                self._gone.append(stored.key)
+            else:
+                self._damaged[stored.key] = str(error)
+        except Unavailable as error:
+            fault = not_given(self._store, error)
+            if again:  # it may have been the store that was away for a moment
+                self.read(stored, again=False)
+            else:
+                self._damaged[stored.key] = fault
+
+    def result(self, listed: int) -> ArchiveVerification:
+        # Files of one data key have the same slot: where others open, this one's was altered.
+        altered = {key for key, (_, dek) in self._unopened.items() if dek in self._opened}
+        damaged = self._damaged | dict.fromkeys(altered, "Its key slot was altered.")
+        unopened = {key: why for key, (why, _) in self._unopened.items() if key not in altered}
+        return ArchiveVerification(listed - len(self._gone), damaged, unopened, len(self._unproven))
+
+    def _read_sealed(self, stored: ArchivedFile) -> None:
+        body = self._store.get(stored.key) if self._keys else beginning(self._store, stored.key, _BEGINNING)
+        if body is None:  # retention took it since it was listed
+            self._gone.append(stored.key)
+            return
+        peeked = objects.peek(stored.name, body)
+        if stored.size != peeked.size:
+            raise Corrupt(f"It has {stored.size} bytes in place of {peeked.size}.", reason=Reason.OBJECT_CORRUPT)
+        try:
+            # A keyring of its own: one that knows the data key already would not look at this file's slot.
+            dek = Keyring(self._keys, time.time).open(peeked.header.dek_id, peeked.slots, self._added_slot)
+        except Refused as error:
+            if error.reason not in (Reason.KEY_MISSING, Reason.WRONG_KEY):
+                raise
+            self._unopened[stored.key] = (UNOPENED[Reason(error.reason)], peeked.header.dek_id)
+            self._tracker.add(len(body))
+            return
+        self._opened.add(dek.id)
+        self._check(stored, objects.unseal(stored.name, body, system=self._system, dek=dek))
+
+    def _read_plain(self, stored: ArchivedFile) -> None:
+        body = self._store.get(stored.key)
+        if body is None:
+            self._gone.append(stored.key)
+            return
+        self._check(stored, objects.expand(stored.name, body))
+        if not zstandard.get_frame_parameters(body).has_checksum:
+            self._unproven.append(stored.key)
+        if not self._plain_is_well:
+            self._unopened[stored.key] = (UNOPENED[Reason.UNENCRYPTED], "")
+
+    def _check(self, stored: ArchivedFile, data: bytes) -> None:
+        segment.check(stored.name, data, self._system)
+        self._tracker.add(len(data))

@@ -1,0 +1,65 @@
+"""A complete backup in the words of a Job's result."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from matriarch.jobs.result import BackupResult, DatabaseResult, PhysicalResult
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_body import Physical
+from matriarch.repository.stores.base import Store
+
+
+def describe(store: Store, opened: OpenedManifest) -> BackupResult:
+    body, physical = opened.body, opened.body.physical
+    return BackupResult(
+        id=body.id,
+        name=body.file,
+        sequence=body.sequence,
+        started=body.started,
+        finished=body.finished,
+        size=body.size,
+        stored_size=body.stored_size,
+        location=f"{store.address}/{body.object.path}",
+        sha256=body.object.stored_sha256,
+        manifest=opened.manifest.key,
+        manifest_sha256=opened.manifest.sha256,
+        encrypted=body.encryption is not None,
+        key_id=body.encryption.slots[0]["kek"] if body.encryption else None,
+        server_version=body.origin.server_version,
+        system_identifier=body.origin.system_identifier,
+        timeline=body.origin.timeline,
+        snapshot_lsn=body.snapshot_lsn,
+        source=body.origin.source,
+        instance=body.origin.instance,
+        databases=tuple(
+            DatabaseResult(name=d.name, owner=d.properties.owner, size=d.size)
+            for d in sorted(opened.details.databases, key=lambda d: d.size, reverse=True)[:10]
+        ),
+        tables=body.tables,
+        rows=body.rows,
+        physical=PhysicalResult(
+            start_lsn=physical.start_lsn,
+            files=physical.files,
+            pages=physical.pages,
+            pages_checked=physical.pages_checked,
+            bad_pages=physical.bad_pages,
+            **_lineage(physical),
+        )
+        if physical is not None
+        else None,
+    )
+
+
+def _lineage(physical: Physical) -> dict[str, Any]:
+    own = physical.lineage
+    if own is None:
+        return {}
+    because = own.because if own.because is None or len(own.because) <= 300 else own.because[:299] + "…"
+    return {
+        "type": own.type,
+        "parent": own.parent,
+        "increments": own.increments,
+        "full_because": because,
+        "whole_size": own.whole_size,
+    }

@@ -1,0 +1,1 @@
+"""Configuration files of PostgreSQL and PgBouncer, and validation of parameters. Pure."""

@@ -1,0 +1,205 @@
+"""Parameters with rules beyond their type and range, where PostgreSQL does not start with a wrong value. Pure.
+
+Stricter than PostgreSQL where that is simpler: what is taken here, PostgreSQL takes.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Callable, Iterable, Mapping
+
+from matriarch.postgres.config.catalogue import Parameter, time_zones
+from matriarch.postgres.config.preload import LIBRARIES, SESSION_LIBRARIES, libraries
+
+Check = Callable[[Parameter, str], str | None]
+
+LANGUAGES = [
+    "en_US", "en_AU", "en_CA", "en_GB", "en_IE", "en_IN", "en_NZ", "en_ZA", "ar_SA", "bg_BG", "ca_ES", "cs_CZ",
+    "da_DK", "de_AT", "de_CH", "de_DE", "el_GR", "es_AR", "es_ES", "es_MX", "et_EE", "fa_IR", "fi_FI", "fr_BE",
+    "fr_CA", "fr_CH", "fr_FR", "he_IL", "hi_IN", "hr_HR", "hu_HU", "id_ID", "it_CH", "it_IT", "ja_JP", "ko_KR",
+    "lt_LT", "lv_LV", "nb_NO", "nl_BE", "nl_NL", "pl_PL", "pt_BR", "pt_PT", "ro_RO", "ru_RU", "sk_SK", "sl_SI",
+    "sr_RS", "sv_SE", "th_TH", "tr_TR", "uk_UA", "vi_VN", "zh_CN", "zh_TW",
+]  # fmt: skip
+"""Locales of the image beside C, each with UTF-8: the list in its Containerfile."""
+LOCALES = ("C", "C.UTF-8", "C.utf8", "POSIX", *(f"{name}.{end}" for name in LANGUAGES for end in ("UTF-8", "utf8")))
+"""PostgreSQL does not start with another."""
+
+
+def special_problem(parameter: Parameter, value: str, *, own_image: bool = False) -> str | None:
+    """Why `value`, which has the right type, cannot be set, as the end of a sentence; None when it can.
+
+    `own_image`: the user brings the image, so what it has of libraries and locales is not known here.
+    """
+    check = (_OWN_IMAGE if own_image else {}).get(parameter.name) or _CHECKS.get(parameter.name)
+    return check(parameter, value) if check else None
+
+
+def _list_of(what: str, allowed: Iterable[str]) -> Check:
+    words = tuple(allowed)
+
+    def check(_: Parameter, value: str) -> str | None:
+        stray = [word for word in libraries(value) if word not in words]
+        return f"{stray[0]} is no {what} of the image: use any of {', '.join(words)}" if stray else None
+
+    return check
+
+
+def _in_a_session(_: Parameter, value: str) -> str | None:
+    """A library that can't be loaded there refuses every login."""
+    stray = [word for word in libraries(value) if word not in SESSION_LIBRARIES]
+    return f"{stray[0]} is loaded at the start alone: name it in shared_preload_libraries" if stray else None
+
+
+def _none(_: Parameter, value: str) -> str | None:
+    return "the image has no such libraries, and every login would fail: leave it empty" if libraries(value) else None
+
+
+_WORD = r'(?:[^\s,"][^\s,]*|"(?:[^"]|"")*")'
+
+
+def _identifiers(_: Parameter, value: str) -> str | None:
+    """As PostgreSQL's own SplitIdentifierString. A running server ignores what is wrong; none starts with it."""
+    good = not value.strip() or re.fullmatch(rf"\s*{_WORD}\s*(,\s*{_WORD}\s*)*", value)
+    return None if good else f"{value!r} is no list of names: write them with commas between them"
+
+
+def _any_of(*words: str) -> Check:
+    def check(_: Parameter, value: str) -> str | None:
+        stray = [part.strip() for part in value.lower().split(",") if part.strip() not in words]
+        empty = not value.strip()
+        return None if empty or not stray else f"{stray[0]!r} is not known: write any of {', '.join(words)}"
+
+    return check
+
+
+def _functions(_: Parameter, value: str) -> str | None:
+    return None if re.fullmatch(r"[\w, \t]*", value, re.ASCII) else f"{value!r} is no list of functions of PostgreSQL"
+
+
+def _access_method(_: Parameter, value: str) -> str | None:
+    return None if value and len(value.encode()) < 64 else "it names the access method of new tables, such as heap"
+
+
+def _names(_: Parameter, value: str) -> str | None:
+    stray = [word for word in libraries(value) if not re.fullmatch(r"[\w$./@-]+", word)]
+    return f"{stray[0]!r} is not the name of a file: write names with commas between them" if stray else None
+
+
+_OFFSET = re.compile(r"[-+]?1?\d|(UTC|GMT)[-+]1?\d")
+
+
+def _zone(_: Parameter, value: str) -> str | None:
+    if value.lower() in time_zones() or _OFFSET.fullmatch(value):
+        return None
+    close = difflib.get_close_matches(value.lower(), time_zones(), n=1)
+    hint = f" (did you mean {time_zones()[close[0]]}?)" if close else ""
+    return f"{value!r} is not a time zone: write a name such as Europe/Berlin{hint}"
+
+
+def _locale(_: Parameter, value: str) -> str | None:
+    return None if value in LOCALES else f"{value!r} is not a locale of the image: write C, or one such as de_DE.UTF-8"
+
+
+def _one_of(*words: str) -> Check:
+    return lambda _, value: None if value.lower() in words else f"{value!r} is not one of {', '.join(words)}"
+
+
+_STYLES = ("iso", "sql", "postgres", "german")
+_ORDERS = ("dmy", "mdy", "ymd")
+
+
+def _date_style(_: Parameter, value: str) -> str | None:
+    words = [word.lower() for word in libraries(value)]
+    stray = [word for word in words if word not in _STYLES + _ORDERS]
+    if stray:
+        return f"{stray[0]!r} is not known: write a style and an order, as in iso, dmy"
+    twice = [kind for kind in (_STYLES, _ORDERS) if len(set(words) & set(kind)) > 1]
+    return f"{value!r} contradicts itself: write one style and one order, as in iso, dmy" if twice else None
+
+
+_ENCODING = re.compile(
+    r"utf8|unicode|sqlascii|latin([1-9]|10)|iso8859[5-8]|koi8[ru]|win(866|874|125[0-8])|euc(jp|cn|kr|tw)|sjis|big5|gbk|uhc"
+)
+
+
+def _encoding(_: Parameter, value: str) -> str | None:
+    plain = re.sub(r"[^a-z0-9]", "", value.lower())
+    return None if _ENCODING.fullmatch(plain) else f"{value!r} is not a known encoding: write a name such as UTF8"
+
+
+def _whole(parameter: Parameter, value: str) -> int:
+    return int(parameter.number(value).to_integral_value())
+
+
+def _banks(parameter: Parameter, value: str) -> str | None:
+    blocks = _whole(parameter, value)
+    return None if blocks % 16 == 0 else f"{value} is {blocks} blocks of 8kB, and only multiples of 16 will do"
+
+
+def _ring(parameter: Parameter, value: str) -> str | None:
+    size = _whole(parameter, value)
+    return None if size == 0 or size >= 128 else f"{value} is too little: write 0, or 128kB or more"
+
+
+def _stack(parameter: Parameter, value: str) -> str | None:
+    return (
+        None if _whole(parameter, value) <= 7168 else f"{value} is more than the container's stack: write 7MB or less"
+    )
+
+
+_HIDES_WARNINGS = ("error", "log", "fatal", "panic")
+
+
+def _log_level(_: Parameter, value: str) -> str | None:
+    if value.lower() not in _HIDES_WARNINGS:
+        return None
+    return f"{value!r} hides cancelled waits for replication, which are found by their warning: write warning or lower"
+
+
+def _per_transaction(_: Parameter, __: str) -> str | None:
+    return "it belongs to each transaction and cannot be set for all: use the one that begins with default_"
+
+
+_CHECKS: Mapping[str, Check] = {
+    "backtrace_functions": _functions,
+    "client_encoding": _encoding,
+    "commit_timestamp_buffers": _banks,
+    "createrole_self_grant": _any_of("set", "inherit"),
+    "datestyle": _date_style,
+    "debug_io_direct": _any_of("data", "wal", "wal_init"),
+    "default_table_access_method": _access_method,
+    "lc_messages": _locale,
+    "lc_monetary": _locale,
+    "lc_numeric": _locale,
+    "lc_time": _locale,
+    "local_preload_libraries": _none,
+    "log_min_messages": _log_level,
+    "log_timezone": _zone,
+    "max_stack_depth": _stack,
+    "multixact_member_buffers": _banks,
+    "multixact_offset_buffers": _banks,
+    "notify_buffers": _banks,
+    "serializable_buffers": _banks,
+    "restrict_nonsystem_relation_kind": _any_of("view", "foreign-table"),
+    "search_path": _identifiers,
+    "session_preload_libraries": _in_a_session,
+    "shared_preload_libraries": _list_of("library", LIBRARIES),
+    "subtransaction_buffers": _banks,
+    "temp_tablespaces": _identifiers,
+    "timezone": _zone,
+    "timezone_abbreviations": _one_of("default", "australia", "india"),
+    "transaction_buffers": _banks,
+    "transaction_deferrable": _per_transaction,
+    "transaction_isolation": _per_transaction,
+    "transaction_read_only": _per_transaction,
+    "vacuum_buffer_usage_limit": _ring,
+    "wal_consistency_checking": _any_of(
+        "all", "heap", "heap2", "btree", "hash", "gin", "gist", "sequence", "spgist", "brin", "generic"
+    ),
+}
+
+_OWN_IMAGE: Mapping[str, Check] = {
+    **dict.fromkeys((n for n in _CHECKS if n.endswith("_preload_libraries")), _names),
+    **dict.fromkeys((n for n, check in _CHECKS.items() if check is _locale), _names),
+}

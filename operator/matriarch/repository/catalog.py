@@ -1,0 +1,251 @@
+"""What a store holds: its backups by their manifests, what was left behind, and how a backup goes away.
+
+Manifests are believed, listings are not: an object without a manifest is no backup, and what the catalogue does not
+understand is shown and never deleted.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Literal
+
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.repository import names
+from matriarch.repository.manifest import FullManifest, Manifest
+from matriarch.repository.stores.base import ObjectExists, Store
+
+DATA = ("logical", "physical")  # folders of data objects
+RECORDS = ("running/", "tombstones/", "manifests/")  # written in one go, whoever runs
+Kind = Literal["logical", "physical"]
+FRESH = timedelta(minutes=15)  # a running backup renews its marker every minute; older than this, it is dead
+FORGOTTEN = timedelta(hours=48)  # leftovers without any marker, which no backup at work lacks
+
+
+@dataclass(frozen=True, slots=True)
+class BrokenManifest:
+    """A manifest that can't be read: shown, never deleted, and whatever it stood for stays."""
+
+    key: str
+    error: MatriarchError
+
+    @property
+    def id(self) -> str:
+        return _id(self.key)
+
+
+@dataclass(frozen=True, slots=True)
+class Catalog:
+    """Newest first, without what `whole` brings. `broken` are manifests that are damaged or of a later format."""
+
+    manifests: tuple[Manifest, ...]
+    broken: tuple[BrokenManifest, ...]
+
+    @property
+    def newest_sequence(self) -> int:
+        """The highest number used, counting broken ones by their names."""
+        used = [m.body.sequence for m in self.manifests]
+        used += [int(number) for b in self.broken if (number := _sequence(b.key)).isdecimal()]
+        return max(used, default=0)
+
+
+def _id(key: str) -> str:
+    return key.removesuffix(".json").rpartition("-")[2]
+
+
+def _sequence(key: str) -> str:
+    return key.rpartition("/")[2].partition("-")[0]
+
+
+def read_catalog(store: Store, wanted: Callable[[str], bool] = lambda _: True) -> Catalog:
+    """Every manifest in the store, each checked for damage (no key needed); `wanted`: only of such ids."""
+    manifests: list[Manifest] = []
+    broken: list[BrokenManifest] = []
+    for entry in store.list("manifests"):
+        if not wanted(_id(entry.key)):
+            continue
+        try:
+            raw = store.get(entry.key)
+            if raw is not None:  # deleted since it was listed
+                manifests.append(FullManifest.parse(raw, where=entry.key).light)
+        except (Corrupt, Refused) as error:
+            broken.append(BrokenManifest(entry.key, error))
+    manifests.sort(key=lambda m: (m.body.sequence, m.body.finished), reverse=True)
+    return Catalog(tuple(manifests), tuple(broken))
+
+
+def whole(store: Store, manifest: Manifest) -> FullManifest:
+    """With what a catalogue leaves out. Raises Unavailable when it is not the one any more that was listed."""
+    if isinstance(manifest, FullManifest):
+        return manifest
+    raw = store.get(manifest.key)
+    if raw is None or hashlib.sha256(raw).hexdigest() != manifest.sha256:
+        what = "deleted" if raw is None else "replaced"
+        raise Unavailable(
+            f"The manifest {manifest.key} was {what} meanwhile; try again.", reason=Reason.STORE_UNAVAILABLE
+        )
+    return FullManifest.parse(raw, where=manifest.key)
+
+
+def newest(store: Store) -> tuple[int, str | None]:
+    """The highest sequence number in use and the SHA-256 of its manifest: what the next one builds on."""
+    keys = [e.key for e in (*store.list("manifests"), *store.list("tombstones"))]
+    last = max((k for k in keys if _sequence(k).isdecimal()), key=lambda k: (int(_sequence(k)), k), default=None)
+    if last is None:
+        return 0, None
+    raw = store.get(last)
+    return int(_sequence(last)), None if raw is None else hashlib.sha256(raw).hexdigest()
+
+
+def find(store: Store, wanted: str, kind: Kind | None = None) -> FullManifest:
+    """The one backup `wanted` names, see names.find; with `kind`, `latest` is the newest of that kind.
+
+    Raises Refused (BackupNotFound, BackupAmbiguous, ManifestMissing) and Corrupt (ManifestCorrupt); never falls back
+    from a damaged backup to another one.
+    """
+    catalog = read_catalog(store)
+    exact = names.parse(wanted)
+    wanted_id = exact.id if exact else wanted
+    for broken in catalog.broken:
+        newest = _sequence(broken.key).isdecimal() and int(_sequence(broken.key)) == catalog.newest_sequence
+        if broken.id == wanted_id or (wanted == "latest" and newest):
+            raise broken.error
+    chosen = [m for m in catalog.manifests if wanted != "latest" or kind in (None, m.body.kind)]
+    if not chosen and catalog.manifests:
+        raise Refused(f"The store holds no complete {kind} backup.", reason=Reason.BACKUP_NOT_FOUND)
+    known = [names.BackupCandidate(m.name, m.body.resource) for m in chosen]
+    try:
+        name = names.find(wanted, known)
+    except Refused as error:
+        if error.reason == Reason.BACKUP_NOT_FOUND and _has_object(store, wanted_id):
+            raise Refused(
+                f"{wanted} has data in the store but no manifest: it was never completed, or its manifest was deleted. "
+                "It can't be trusted; choose another backup.",
+                reason=Reason.MANIFEST_MISSING,
+            ) from None
+        raise
+    manifest = next(m for m in catalog.manifests if m.name == name)
+    if kind not in (None, manifest.body.kind):
+        how = "into an empty directory" if manifest.body.kind == "physical" else "into a running server"
+        raise Refused(
+            f"{manifest.body.name} is a {manifest.body.kind} backup: it is restored {how}.", reason=Reason.BAD_SPEC
+        )
+    return whole(store, manifest)
+
+
+def _has_object(store: Store, backup_id: str) -> bool:
+    return any(_backup_of(e.key) == backup_id for folder in DATA for e in store.list(folder))
+
+
+def _backup_of(key: str) -> str | None:
+    """The id of the backup that a data object belongs to; None for what is none of ours."""
+    parts = key.split("/")
+    if parts[0] == "physical" and len(parts) == 3:
+        return parts[1]
+    name = names.parse(parts[1]) if len(parts) in (2, 3) else None
+    return name.id if name is not None else None
+
+
+def is_complete(store: Store, manifest: Manifest) -> bool:
+    """Its data is there in full size, as far as a listing tells."""
+    body = manifest.body
+    if body.beside is None:
+        return store.size(body.object.path) == body.object.stored_size
+    sizes = {e.key: e.size for e in store.list(_folder(manifest))}
+    first = sizes.pop(body.object.path, None)
+    return first == body.object.stored_size and (len(sizes), sum(sizes.values())) == body.beside
+
+
+def _folder(manifest: Manifest) -> str:
+    return manifest.body.object.path.rpartition("/")[0]
+
+
+def marker_key(backup_id: str) -> str:
+    """Renewed while a backup runs: whoever sweeps leaves its objects alone."""
+    return f"running/{backup_id}.json"
+
+
+def tombstone_key(manifest: Manifest) -> str:
+    return f"tombstones/{manifest.key.rpartition('/')[2]}"
+
+
+def delete_backup(store: Store, manifest: Manifest, look: Callable[[], None] | None = None) -> None:
+    """Tombstone, manifest, data, in this order: after any of them it is a whole backup or none at all.
+
+    Added key slots stay: a manifest could name those of another backup or of the archive, and they are a few bytes.
+    `look` is called once the tombstone is there: what it raises takes it away again, and the backup stays.
+    """
+    tombstone = tombstone_key(manifest)
+    with contextlib.suppress(ObjectExists):  # an earlier try got this far
+        store.put(tombstone, whole(store, manifest).raw, if_absent=True)
+    if look is not None:
+        try:
+            look()
+        except Refused:
+            store.delete(tombstone)
+            raise
+    store.delete(manifest.key)
+    if any(e.key.endswith(f"-{manifest.body.id}.json") for e in store.list("manifests")):
+        return  # somebody wrote a second manifest of this id: the data goes with the last one
+    store.delete(manifest.body.object.path)
+    if manifest.body.beside is not None:
+        for entry in list(store.list(_folder(manifest))):
+            store.delete(entry.key)
+
+
+def _named(catalog: Catalog) -> set[str]:
+    """Another attempt of a logical backup may have left an object of another name; what has a folder goes by that."""
+    return {m.body.object.path if m.body.beside is None else _folder(m) for m in catalog.manifests}
+
+
+def _is_of(named: set[str], key: str) -> bool:
+    return key in named or key.rpartition("/")[0] in named
+
+
+def sweep(store: Store, lacks: Callable[[Catalog], bool] | None = None) -> list[str]:
+    """Remove what dead backups left; returns the keys. Never a running backup; nothing while a manifest is broken.
+
+    A leftover is an object under logical/ or physical/, or an unfinished upload, that belongs to no manifest's backup:
+    gone at once when its marker is stale or its deletion was begun, else after FORGOTTEN. So is a record that was half
+    written when its writer was killed. `lacks`: whether the store lost manifests, whose data would look like that; then
+    nothing goes, and where nobody can say nothing by its age.
+    """
+    now = store.now()
+    markers = {e.key.removeprefix("running/").removesuffix(".json"): now - e.modified for e in store.list("running")}
+    # A backup of a big database has ten thousands of objects: only those that no manifest names are held.
+    catalog = read_catalog(store)
+    named = _named(catalog)
+    objects = [e for folder in DATA for e in store.list(folder) if not _is_of(named, e.key)]
+    uploads = list(store.unfinished())
+    if objects or uploads:  # their manifest may have been written in between
+        catalog = read_catalog(store)
+        named = _named(catalog)
+    if catalog.broken or (lacks is not None and lacks(catalog)):
+        return []
+    complete = {m.body.id for m in catalog.manifests}
+    tombstones = {_id(e.key) for e in store.list("tombstones")}
+    gone: list[str] = []
+
+    def dead(backup_id: str | None, age: timedelta) -> bool:
+        if backup_id in markers:
+            return markers[backup_id] > FRESH and age > FRESH
+        return (lacks is not None and age > FORGOTTEN) or (backup_id in tombstones and age > FRESH)
+
+    for upload in uploads:
+        age = now - upload.begun
+        if dead(_backup_of(upload.key), age) or (upload.key.startswith(RECORDS) and age > FRESH):
+            store.discard(upload)
+            gone.append(f"upload of {upload.key}")
+    for entry in objects:
+        owner = _backup_of(entry.key)
+        if owner is not None and not _is_of(named, entry.key) and dead(owner, now - entry.modified):
+            store.delete(entry.key)
+            gone.append(entry.key)
+    for backup_id, age in markers.items():
+        if age > FRESH or backup_id in complete:
+            store.delete(marker_key(backup_id))
+    return gone

@@ -1,0 +1,1 @@
+"""Encryption of stored objects, keys, and the recovery bundle."""

@@ -1,0 +1,257 @@
+"""The manifest: what a complete backup is, written last. No manifest, no backup.
+
+Its body is readable without a key (times, sizes, digests: enough to list), its details are not (names of databases,
+tables and roles). An HMAC under a key derived from the backup's data key covers every byte of the body; the stored
+form is canonical JSON, so that one changed byte is seen even before a key is there.
+"""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import hashlib
+import hmac
+import json
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Self
+
+from isal import isal_zlib
+
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.jsonclass import decode, encode
+from matriarch.common.reasons import Reason
+from matriarch.repository import names
+from matriarch.repository.crypto.format import canonical, seal, unseal
+from matriarch.repository.crypto.keys import Dek, Kek, open_slots
+from matriarch.repository.manifest_body import Body, Details, Origin
+from matriarch.repository.names import BackupName
+
+FORMAT = 1
+
+
+@dataclass(frozen=True, slots=True)
+class Manifest:
+    """What a manifest says without a key. Who wrote it is only known after it was opened."""
+
+    body: Body
+    sha256: str
+    """Of its bytes in the store."""
+    next_xid: int | None = field(default=None, kw_only=True)
+    """Physical: transactions from this number on, of 64 bits, began after its end. None: it does not say."""
+    summaries: Mapping[str, str] = field(default_factory=dict, kw_only=True)
+    """Physical: SHA-256 of the server's newest WAL summaries of before its beginning, by their names."""
+
+    @property
+    def name(self) -> BackupName:
+        name = names.parse(self.body.name)
+        assert name is not None
+        return name
+
+    @property
+    def key(self) -> str:
+        """Its key in the store."""
+        return manifest_key(self.body.sequence, self.body.id)
+
+
+@dataclass(frozen=True, slots=True)
+class FullManifest(Manifest):
+    """With its bytes as they were written, which grow with the number of tables: a store's worth of them is too much
+    to be held."""
+
+    raw: bytes
+
+    @property
+    def light(self) -> Manifest:
+        return Manifest(_with_details(self.body, None), self.sha256, next_xid=self.next_xid, summaries=self.summaries)
+
+    @classmethod
+    def parse(cls, raw: bytes, *, where: str) -> Self:
+        """Raises Corrupt (ManifestCorrupt) for any altered byte, Refused (VersionUnsupported) for a later format."""
+        try:
+            outer = json.loads(raw)
+            body, more = outer["body"], outer["more"]["body"] if "more" in outer else {}
+            next_xid, told = more.get("next_xid"), more.get("summaries", {})
+            intact = canonical(outer) == raw and isinstance(body, dict) and type(next_xid) in (int, type(None))
+            intact = intact and isinstance(told, dict) and all(isinstance(digest, str) for digest in told.values())
+            intact = intact and all(_digest(part["body"]) == part["sha256"] for part in _parts(outer))
+        except (ValueError, KeyError, TypeError, AttributeError, UnicodeError, RecursionError):
+            intact = False
+        if not intact:
+            raise Corrupt(f"The manifest {where} is damaged: it is not as it was written.", reason=_CORRUPT)
+        if body.get("format") != FORMAT:
+            raise Refused(
+                f"The manifest {where} has format {body.get('format')}; this program reads {FORMAT}: use a newer one.",
+                reason=Reason.VERSION_UNSUPPORTED,
+            )
+        try:
+            sha256 = hashlib.sha256(raw).hexdigest()
+            parsed = cls(decode(Body, body), sha256, raw, next_xid=next_xid, summaries=told)
+        except (ValueError, TypeError) as error:
+            raise Corrupt(f"The manifest {where} is no manifest: {error}.", reason=_CORRUPT) from None
+        if where != parsed.key:
+            raise Corrupt(f"The manifest {where} belongs elsewhere: it is {parsed.key}.", reason=_CORRUPT)
+        if not _is_consistent(parsed.body):
+            raise Corrupt(f"The manifest {where} is made up: its names do not follow from its id.", reason=_CORRUPT)
+        return parsed
+
+    def open(self, keys: Iterable[Kek], extra_slots: Iterable[Mapping[str, Any]] = ()) -> OpenedManifest:
+        """Authenticate and read all. Raises Refused (KeyMissing, WrongKey) and Corrupt (ManifestCorrupt)."""
+        encryption = self.body.encryption
+        if encryption is None:
+            if not isinstance(self.body.details, dict):
+                raise Corrupt(f"The manifest of {self.body.name} has no details.", reason=_CORRUPT)
+            return OpenedManifest(self, None, _details(self.body.details, self.body.name))
+        slots = (*encryption.slots, *extra_slots)
+        return self.open_with(open_slots(encryption.dek, slots, keys, what=f"Backup {self.body.name}"))
+
+    def open_with(self, dek: Dek) -> OpenedManifest:
+        """The same with the data key itself, as its writer has it. Raises Corrupt (ManifestCorrupt)."""
+        outer = json.loads(self.raw)
+        if not all(
+            hmac.compare_digest(_mac(dek, part["body"]).encode(), str(part.get("hmac")).encode())
+            for part in _parts(outer)
+        ):
+            raise Corrupt(
+                f"The manifest of {self.body.name} was not written by a holder of its key, or was altered since.",
+                reason=_CORRUPT,
+            )
+        try:
+            sealed = base64.b64decode(str(self.body.details), validate=True)
+        except ValueError:  # not base64, or not even ASCII
+            raise Corrupt(f"The manifest of {self.body.name} has no details.", reason=_CORRUPT) from None
+        packed = unseal(sealed, dek=dek, context=_details_context(self.body))
+        try:
+            details = json.loads(isal_zlib.decompress(packed, wbits=31))
+        # What a holder of the key wrote that is no details. isal's stub has no class.
+        except (isal_zlib.error, ValueError, RecursionError):  # type: ignore[misc]
+            raise Corrupt(f"The details of {self.body.name} are not readable.", reason=_CORRUPT) from None
+        return OpenedManifest(self, dek, _details(details, self.body.name))
+
+    def unread(self) -> OpenedManifest:
+        """For who may write and not read: what can be said without the key, and no details."""
+        return OpenedManifest(self, None, Details(sections=(), databases=(), role_passwords=False))
+
+
+def _is_consistent(body: Body) -> bool:
+    """Whether its names follow from each other. A key of the store is made of them, also to delete what lies there, and
+    whoever may write to the store can write a manifest: it must not say of another's objects that they are its own.
+    """
+    name = names.parse(body.name)
+    if name is None or (str(name), name.id) != (body.name, body.id):
+        return False
+    encrypted = body.encryption is not None
+    endings = {"compressed": body.object.codec != "none", "encrypted": encrypted}
+    if body.physical is not None:
+        file = str(name)
+        kind, path = "physical", f"physical/{body.id}/map.json.zst{'.enc' if encrypted else ''}"
+    elif body.directory is not None:
+        file = str(name)
+        kind, path = "logical", name.member("before.sql", **endings)
+    else:
+        file = name.file(**endings)
+        kind, path = "logical", f"logical/{file}"
+    if (body.kind, body.file, body.object.path) != (kind, file, path):
+        return False
+    return (body.encryption is None or _DEK_ID.fullmatch(body.encryption.dek) is not None) and _is_moment(body.finished)
+
+
+def _is_moment(text: str) -> bool:
+    try:
+        return names.parse_timestamp(text).tzinfo is not None
+    except ValueError:
+        return False
+
+
+_DEK_ID = re.compile("[0-9a-f]{32}")
+_CORRUPT = Reason.MANIFEST_CORRUPT
+
+
+@dataclass(frozen=True, slots=True)
+class OpenedManifest:
+    """An authenticated manifest with its details and the data key (None: a backup in the clear, or `unread`)."""
+
+    manifest: FullManifest
+    dek: Dek | None
+    details: Details
+
+    @property
+    def body(self) -> Body:
+        return self.manifest.body
+
+
+def manifest_key(sequence: int, backup_id: str) -> str:
+    return f"manifests/{sequence:010d}-{backup_id}.json"
+
+
+def write(
+    body: Body,
+    details: Details,
+    dek: Dek | None,
+    *,
+    next_xid: int | None = None,
+    summaries: Mapping[str, str] | None = None,
+) -> FullManifest:
+    """The finished manifest; `body.details` is filled in here.
+
+    Older programs take a body with a field that they do not know for damaged, and pass over what lies beside it: there
+    is what they can do without.
+    """
+    if dek is None:
+        filled = _with_details(body, encode(details))
+    else:
+        assert body.encryption is not None
+        packed = isal_zlib.compress(canonical(encode(details)), 1, wbits=31)
+        sealed = seal(dek, _details_context(body), "gzip", packed, body.encryption.slots)
+        filled = _with_details(body, base64.b64encode(sealed).decode())
+    outer = _signed(dek, encode(filled))
+    more = {"next_xid": next_xid, "summaries": summaries}
+    if told := {name: value for name, value in more.items() if value not in (None, {})}:
+        outer["more"] = _signed(dek, told)
+    raw = canonical(outer)
+    return FullManifest(filled, hashlib.sha256(raw).hexdigest(), raw, next_xid=next_xid, summaries=summaries or {})
+
+
+def _signed(dek: Dek | None, value: Any) -> dict[str, Any]:
+    return {"body": value, "sha256": _digest(value), "hmac": None if dek is None else _mac(dek, value)}
+
+
+def _parts(outer: dict[str, Any]) -> list[dict[str, Any]]:
+    return [outer, outer["more"]] if "more" in outer else [outer]
+
+
+def _digest(value: Any) -> str:
+    return hashlib.sha256(canonical(value)).hexdigest()
+
+
+def _with_details(body: Body, details: str | dict[str, Any] | None) -> Body:
+    return dataclasses.replace(body, details=details)
+
+
+def _mac(dek: Dek, body: Any) -> str:
+    return hmac.digest(dek.manifest_key(), canonical(body), "sha256").hex()
+
+
+def _details(value: Any, name: str) -> Details:
+    try:
+        return decode(Details, value)
+    except (ValueError, TypeError) as error:
+        raise Corrupt(f"The details of {name} are not readable: {error}.", reason=_CORRUPT) from None
+
+
+def object_context(*, origin: Origin, backup_id: str, path: str, codec: str, role: str = "logical") -> dict[str, Any]:
+    """What a data object is bound to: its key fits nothing else. Roles: logical, pack, map."""
+    return {
+        "format": FORMAT,
+        "cluster": origin.cluster_uid,
+        "system": origin.system_identifier,
+        "backup": backup_id,
+        "role": role,
+        "path": path,
+        "codec": codec,
+    }
+
+
+def _details_context(body: Body) -> dict[str, Any]:
+    return {"format": FORMAT, "backup": body.id, "role": "details", "sequence": body.sequence}

@@ -1,0 +1,55 @@
+"""Backup resources as the API server has them: which one a person means, and which a restore has proven.
+
+Plain objects in and out, so that the command line and the REST API need no models for it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.decide.jobs import Phase
+from matriarch.repository import names
+
+Record = Mapping[str, Any]
+
+
+def status(record: Record) -> Mapping[str, Any]:
+    """Empty until the operator has written one."""
+    found: Mapping[str, Any] = record.get("status") or {}
+    return found
+
+
+def named(wanted: str, backups: Iterable[Record]) -> Record:
+    """The one Backup that `wanted` names: by the resource's own name, whatever became of it, else among the complete
+    ones by every form that names.find knows.
+
+    Raises Refused (BackupNotFound, BackupAmbiguous: the message has those that it could be).
+    """
+    found = {backup["metadata"]["name"]: backup for backup in backups}
+    if wanted in found:
+        return found[wanted]
+    files = {
+        name: file
+        for name, backup in found.items()
+        if status(backup).get("phase") == Phase.COMPLETE
+        and (file := names.parse(status(backup).get("backupName") or "")) is not None
+    }
+    if not files:
+        raise Refused(
+            f"There is no Backup {wanted}, and no complete one that it could name.", reason=Reason.BACKUP_NOT_FOUND
+        )
+    chosen = names.find(wanted, [names.BackupCandidate(file, name) for name, file in files.items()])
+    return next(found[name] for name, file in files.items() if file == chosen)
+
+
+def proven(backups: Iterable[Record], restores: Iterable[Record], schedules: Iterable[Record]) -> frozenset[str]:
+    """ids of the backups that a Restore brought back; a drill proves one as a Restore does."""
+    restored = {status(r).get("backupName") for r in restores if status(r).get("phase") == Phase.COMPLETE}
+    drills = [drill for schedule in schedules for drill in status(schedule).get("drills") or ()]
+    return frozenset(
+        {s["id"] for s in map(status, backups) if s.get("id") and s.get("backupName") in restored}
+        | {d["backupId"] for d in drills if d.get("result") == "Passed" and d.get("backupId")}
+    )

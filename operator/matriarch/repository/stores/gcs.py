@@ -1,0 +1,500 @@
+"""A bucket of Google Cloud Storage as a store.
+
+The client library does the requests, and tries each of them once: how long a store may be away, and that SIGTERM ends
+the waiting, are decided here and not in its retries. Two rules as for S3: a conditional write whose answer was lost is
+settled by looking, never by trying harder; a read goes on where it broke, on the very same generation of the object.
+
+One big object on its way into Google Cloud Storage: a resumable upload, by the protocol's own words.
+
+Parts go one after the other, each from an immutable buffer, one on its way while the next one fills. After any failure
+the store is asked how much it has; nothing is assumed, and nothing is sent twice that it has. What is not finished is
+never seen. The whole object's CRC-32C goes with its last part, and is compared with what the store computed.
+"""
+
+from __future__ import annotations
+
+import secrets
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+from urllib.parse import quote
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.repository.spec import GcsStore
+from matriarch.repository.stores.base import SMALL, Entry, ObjectExists, UnfinishedUpload
+from matriarch.repository.stores.gcs_errors import explain, unavailable
+from matriarch.repository.stores.gcs_protocol import (
+    BINARY,
+    Crc,
+    UploadSessionExpired,
+    header,
+    is_missing,
+    is_taken,
+    length,
+    may_have_worked,
+    raise_unless,
+    status_of,
+    stored_crc,
+)
+from matriarch.repository.stores.retry import with_retries
+
+if TYPE_CHECKING:
+    pass
+
+T = TypeVar("T")
+
+OUTAGE = 180.0  # seconds a store may be away in the middle of the work before it fails
+CONNECT_TIMEOUT = 5.0
+READ_TIMEOUT = 60.0  # seconds without a byte of an answer until a request counts as lost
+GOOGLE = "https://storage.googleapis.com"
+_PIECE = 1 << 20
+_PAGE = 1000  # entries of a list in one answer
+
+
+class Gcs:
+    """See store.Store."""
+
+    def __init__(
+        self,
+        spec: GcsStore,
+        stop: StopFlag | None = None,
+        *,
+        outage: float | None = None,
+        connections: int | None = None,
+    ) -> None:
+        """`outage`: seconds that a call waits for a store that is away; `connections`: calls at the same time."""
+        self._spec, self._patience = spec, outage
+        self._connections = connections or 10  # several objects at once
+        self._stop = stop or StopFlag()
+        self._prefix = spec.prefix.strip("/") + "/" if spec.prefix.strip("/") else ""
+        self._url = (spec.endpoint or GOOGLE).rstrip("/")
+        self._made: Any = None
+        self._making = threading.Lock()
+
+    @property
+    def address(self) -> str:
+        return f"gs://{self._spec.bucket}/{self._prefix}".rstrip("/")
+
+    @property
+    def client(self) -> Any:
+        """The library's, over `session`."""
+        with self._making:
+            if self._made is None:
+                from matriarch.repository.stores.gcs_client import make_client
+
+                self._made = make_client(self._spec, self._url, self._connections, self.address)
+            return self._made
+
+    @property
+    def session(self) -> Any:
+        """For what the library does not offer as one request: reading on in the middle, and the parts of an upload."""
+        return self.client._http  # noqa: SLF001 - the session that was given to it
+
+    @property
+    def timeout(self) -> tuple[float, float]:
+        return CONNECT_TIMEOUT, READ_TIMEOUT
+
+    def blob(self, key: str) -> Any:
+        return self.client.bucket(self._spec.bucket).blob(self._prefix + key)
+
+    def check(self) -> None:
+        self.call(self._look, outage=15.0)
+
+    def now(self) -> datetime:
+        date = self.call(self._look)
+        return parsedate_to_datetime(date).astimezone(UTC) if date else datetime.now(UTC)
+
+    def _look(self) -> str | None:
+        """The shortest list there is; the Date of its answer."""
+        _, date = self._described(self._objects, prefix=self._prefix, maxResults="1", fields="kind")
+        return date
+
+    @property
+    def _objects(self) -> str:
+        return f"{self._url}/storage/v1/b/{quote(self._spec.bucket, safe='')}/o"
+
+    def _object(self, key: str) -> str:
+        return f"{self._objects}/{quote(self._prefix + key, safe='')}"
+
+    def _described(self, url: str, **params: str) -> tuple[dict[str, Any], str | None]:
+        """What a GET says, and when by the store's clock. An answer that lost its body is an error here."""
+        answer = self.session.get(url, params={**params, "prettyPrint": "false"}, timeout=self.timeout)
+        raise_unless(answer, 200)
+        found = answer.json()
+        if not isinstance(found, dict) or "kind" not in found:
+            raise ConnectionError("the answer is not whole")
+        return found, answer.headers.get("Date")
+
+    def get(self, key: str) -> bytes | None:
+        def once() -> bytes:
+            with self._opened(key, {}) as answer:
+                size, data = length(answer), bytearray()
+                for piece in answer.iter_content(_PIECE):
+                    data += piece
+                    if max(size, len(data)) > SMALL:
+                        raise Corrupt(f"{self.address}/{key} is too big for what it is.", reason=Reason.OBJECT_CORRUPT)
+                if len(data) != size:
+                    raise ConnectionError(f"the answer ended at byte {len(data)} of {size}")
+                if (told := stored_crc(answer)) is not None and told != Crc.of(bytes(data)):
+                    raise ConnectionError("what arrived was altered on its way")
+                return bytes(data)
+
+        return self._unless_missing(key, once)
+
+    @contextmanager
+    def read(self, key: str) -> Iterator[Iterator[bytes]]:
+        """Goes on where a broken connection ended, by range, and only on the very same object (its generation)."""
+        yield self._pieces(key)
+
+    def _pieces(self, key: str) -> Iterator[bytes]:
+        done, total, generation = 0, -1, ""
+        crc, told = Crc(), None
+        failing_since = 0.0
+        while total < 0 or done < total:
+            try:
+                more = {"generation": generation, "start": str(done)} if total >= 0 else {}
+                with self._opened(key, more) as answer:
+                    found = header(answer, "x-goog-generation")
+                    if generation not in ("", found):
+                        raise self._replaced(key)
+                    generation, total = found, done + length(answer)
+                    told = told or stored_crc(answer)
+                    for piece in answer.iter_content(_PIECE):
+                        done += len(piece)
+                        crc.update(piece)
+                        failing_since = 0.0
+                        yield piece
+                if done < total:
+                    raise ConnectionError(f"the answer ended at byte {done} of {total}")
+            except MatriarchError:
+                raise
+            except Exception as error:
+                if self._is_gone(error, key):
+                    raise Corrupt(f"The object {self.address}/{key} is gone.", reason=Reason.OBJECT_MISSING) from None
+                if is_taken(error):
+                    raise self._replaced(key) from None
+                explained = explain(error, self.address)
+                if not isinstance(explained, Unavailable):
+                    raise explained from error
+                failing_since = failing_since or time.monotonic()
+                if time.monotonic() - failing_since > self._outage:
+                    raise explained from error
+                self._stop.sleep(1.0)
+        if told is not None and told != crc.value():
+            raise unavailable(self.address, f"{key} was altered on its way")
+
+    def _replaced(self, key: str) -> Corrupt:
+        return Corrupt(f"The object {self.address}/{key} was replaced while it was read.", reason=Reason.OBJECT_CORRUPT)
+
+    @contextmanager
+    def _opened(self, key: str, more: dict[str, str]) -> Iterator[Any]:
+        """The answer that holds an object from byte `start` on; `generation`: of no other one."""
+        headers = {"Accept-Encoding": "identity"}
+        params = {"alt": "media"}
+        if more:
+            headers["Range"] = f"bytes={more['start']}-"
+            params["ifGenerationMatch"] = more["generation"]
+        with self.session.get(
+            self._object(key), params=params, headers=headers, timeout=self.timeout, stream=True
+        ) as answer:
+            raise_unless(answer, *((206,) if more.get("start", "0") != "0" else (200, 206)))
+            yield answer
+
+    def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
+        lost = False  # an earlier try may have worked, so what is there may be our own
+
+        def once() -> None:
+            nonlocal lost
+            try:
+                self.blob(key).upload_from_string(
+                    data,
+                    content_type=BINARY,
+                    if_generation_match=0 if if_absent else None,
+                    checksum="crc32c",
+                    timeout=self.timeout,
+                    retry=None,
+                )
+            except Exception as error:
+                # A server that refuses early may hang up before we read why: looking tells.
+                no_answer = status_of(error) is None
+                lost = lost or may_have_worked(error)  # before the look, which may fail too
+                taken = if_absent and (is_taken(error) or (no_answer and self.size(key) is not None))
+                if not taken:
+                    raise
+                if not (lost and self.get(key) == data):
+                    raise ObjectExists(key) from None
+
+        self.call(once)
+
+    def upload(self, key: str, *, estimate: int, part: int | None = None) -> ResumableUpload:
+        """`estimate` does not matter: an object may have any number of parts."""
+        return ResumableUpload(self, key, part)
+
+    def size(self, key: str) -> int | None:
+        found = self.described(key)
+        return None if found is None else int(found["size"])
+
+    def described(self, key: str) -> dict[str, Any] | None:
+        """Size and metadata of an object, None when it is not there."""
+
+        def once() -> dict[str, Any]:
+            found, _ = self._described(self._object(key), fields="kind,size,metadata")
+            if "size" not in found:
+                raise ConnectionError("the answer has no size")
+            return found
+
+        return self._unless_missing(key, once)
+
+    def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
+        below = f"{self._prefix}{folder}/" if folder else self._prefix
+
+        first = {"startOffset": self._prefix + after} if after else {}  # and that key itself
+        more: dict[str, str] = {}
+        while True:
+            page, _ = self.call(
+                lambda more=more: self._described(  # type: ignore[misc]  # a bound default
+                    self._objects,
+                    prefix=below,
+                    maxResults=str(_PAGE),
+                    fields="kind,items(name,size,timeCreated),nextPageToken",
+                    **first,
+                    **more,
+                )
+            )
+            for e in page.get("items", ()):
+                # Written then: an object's content never changes, only another generation takes its place.
+                written = datetime.fromisoformat(e["timeCreated"])
+                if (key := e["name"].removeprefix(self._prefix)) != after and not key.endswith("/"):  # a folder's mark
+                    yield Entry(key, int(e["size"]), written)
+            if not page.get("nextPageToken"):
+                return
+            more = {"pageToken": page["nextPageToken"]}
+
+    def delete(self, key: str) -> None:
+        self._unless_missing(key, lambda: self.blob(key).delete(timeout=self.timeout, retry=None))
+
+    def unfinished(self) -> Iterator[UnfinishedUpload]:
+        """None: an upload that is not finished can't be listed, shows nothing, costs nothing and ends in a week."""
+        yield from ()
+
+    def discard(self, upload: UnfinishedUpload) -> None:
+        """There is none that could be named."""
+
+    @property
+    def _outage(self) -> float:
+        return OUTAGE if self._patience is None else self._patience
+
+    def _unless_missing(self, key: str, once: Callable[[], T]) -> T | None:
+        def quiet() -> T | None:
+            try:
+                return once()
+            except Exception as error:
+                if self._is_gone(error, key):
+                    return None
+                if is_missing(error):
+                    raise ConnectionError(f"{key} was not found, and is in the list") from error
+                raise
+
+        return self.call(quiet)
+
+    def _is_gone(self, error: BaseException, key: str) -> bool:
+        """Not by a 404 alone, which what stands before the store may answer as well: whoever takes that for a loss
+        deletes what is left."""
+        if not is_missing(error):
+            return False
+        wanted = self._prefix + key
+        page, _ = self.call(
+            lambda: self._described(self._objects, prefix=wanted, maxResults="1", fields="kind,items(name)")
+        )
+        return all(found["name"] != wanted for found in page.get("items", ()))
+
+    def call(self, once: Callable[[], T], *, outage: float | None = None) -> T:
+        """Again and again while the store may come back; what is refused or settled at once."""
+        limit = self._outage if outage is None else outage
+        told = partial(explain, where=self.address)
+        return with_retries(
+            once, told, settled=(ObjectExists, Corrupt, UploadSessionExpired, Refused), limit=limit, stop=self._stop
+        )
+
+
+PART = 16 << 20  # bytes, a multiple of 256 KiB; two of them are held at once
+_MARK = "upload"  # of the metadata of an object that was sent in parts: whose it is
+
+
+class ResumableUpload:
+    """See store.Upload. A small object goes as one conditional request."""
+
+    def __init__(self, store: Gcs, key: str, part: int | None = None) -> None:
+        self._store, self._key = store, key
+        self._part = part or PART
+        self._buffer = bytearray()
+        self._session: str | None = None
+        self._sent = 0  # bytes that went into parts
+        self._taken = False  # known at the beginning already, and said at the end
+        self._crc = Crc()
+        self._token = secrets.token_hex(16)  # by which the object is known for this upload's
+        self._pool = ThreadPoolExecutor(max_workers=1, thread_name_prefix="upload")
+        self._flying: Future[None] | None = None
+
+    def write(self, data: bytes) -> None:
+        if self._taken:
+            return
+        self._buffer += data
+        while len(self._buffer) > self._part:  # the last part is never empty
+            part = bytes(memoryview(self._buffer)[: self._part])
+            del self._buffer[: self._part]
+            try:
+                if self._session is None:
+                    self._session = self._begin()
+                self._landed()
+            except ObjectExists:
+                self._session, self._taken = None, True
+                self._buffer.clear()
+                return
+            self._crc.update(part)
+            self._flying = self._pool.submit(self._transmit, self._session, self._sent, part)
+            self._sent += len(part)
+
+    def _begin(self) -> str:
+        """The address of a new session. A repeated request leaves one behind that nobody uses, and that is nothing."""
+
+        def once() -> str:
+            blob = self._store.blob(self._key)
+            blob.metadata = {_MARK: self._token}
+            try:
+                found = blob.create_resumable_upload_session(
+                    content_type=BINARY, checksum=None, if_generation_match=0, timeout=self._store.timeout, retry=None
+                )
+            except Exception as error:
+                if is_taken(error):
+                    raise ObjectExists(self._key) from None
+                raise
+            return str(found)
+
+        return self._store.call(once)
+
+    def _landed(self) -> None:
+        if self._flying is not None:
+            flying, self._flying = self._flying, None
+            flying.result()
+
+    def finish(self) -> None:
+        if self._taken:
+            self._pool.shutdown()
+            raise ObjectExists(self._key)
+        if self._session is None:
+            self._pool.shutdown()
+            self._store.put(self._key, bytes(self._buffer), if_absent=True)
+            return
+        last, self._buffer = bytes(self._buffer), bytearray()
+        self._crc.update(last)
+        try:
+            self._landed()
+            self._pool.shutdown()
+            self._transmit(self._session, self._sent, last, total=self._sent + len(last))
+        except ObjectExists:
+            self._session = None  # it ended with that
+            raise
+        self._session = None  # nothing is left to abort
+
+    def _transmit(self, session: str, start: int, part: bytes, *, total: int | None = None) -> None:
+        """Until the store has all of it. `total`: this part is the last one, and the object is to appear."""
+        at, unsure, lost = start, False, False
+        end = start + len(part)
+
+        def once() -> None:
+            nonlocal at, unsure, lost
+            while True:
+                asked, unsure = unsure, True
+                try:
+                    body = b"" if asked else part[at - start :]
+                    done, at = self._send(session, None if asked else at, body, total)
+                except (ObjectExists, UploadSessionExpired):
+                    raise
+                except Exception as error:
+                    # The session is gone, or the name is taken: after a lost answer by this very upload, perhaps.
+                    ended = is_missing(error) or is_taken(error)
+                    if ended and lost and total is not None and self._is_there():
+                        return
+                    if is_taken(error):
+                        raise ObjectExists(self._key) from None
+                    if ended and not asked:  # what stands before the store may say so too: ask for the upload itself
+                        raise ConnectionError("the store did not find the upload") from error
+                    if ended:
+                        raise UploadSessionExpired("the store does not know the upload any more") from error
+                    lost = lost or may_have_worked(error)
+                    raise
+                unsure = False
+                if done or (total is None and at == end):
+                    return
+                if at < start:  # a 308 that lost its headers looks so too
+                    unsure = True
+                    raise ConnectionError(f"the store has {at} bytes of {start} that it had acknowledged")
+                if at > end:
+                    raise UploadSessionExpired(f"the store has {at} bytes of an upload of {end}")
+
+        try:
+            self._store.call(once)
+        except UploadSessionExpired as error:
+            raise unavailable(self._store.address, f"the upload of {self._key} can't go on: {error}") from error
+
+    def _send(self, session: str, at: int | None, body: bytes, total: int | None) -> tuple[bool, int]:
+        """One request; whether the object is complete with it, and how much the store has. `at` None: only ask."""
+        headers = {"Content-Type": BINARY}
+        if at is None:
+            headers["Content-Range"] = "bytes */*"
+        elif not body:  # it has all of it, and does not know that this is all
+            headers["Content-Range"] = f"bytes */{total}"
+        else:
+            headers["Content-Range"] = f"bytes {at}-{at + len(body) - 1}/{'*' if total is None else total}"
+        if total is not None and at is not None:
+            headers["X-Goog-Hash"] = f"crc32c={self._crc.value()}"
+        answer = self._store.session.put(
+            session, data=body, headers=headers, timeout=self._store.timeout, allow_redirects=False
+        )
+        if answer.status_code == 308:
+            known = str(answer.headers.get("Range") or "")  # none: it has nothing
+            stands = int(known.rpartition("-")[2]) + 1 if known else 0
+            if at is not None and stands <= at:
+                raise ConnectionError(f"the store took nothing of what came after byte {at}")
+            return False, stands
+        raise_unless(answer, 200, 201)
+        self._compare(answer.json(), total)
+        return True, total or 0
+
+    def _compare(self, made: Any, total: int | None) -> None:
+        """What the store says that it has, with what was sent."""
+        if "size" not in made or "crc32c" not in made:
+            raise ConnectionError("the answer ended before size and checksum")
+        if total is None:
+            raise UploadSessionExpired("the store takes a part for all of it")
+        if int(made["size"]) != total or made["crc32c"] != self._crc.value():
+            generation = int(made.get("generation") or 0)
+            with suppress(Exception):  # no manifest names it: the sweeper takes what stays
+                self._store.blob(self._key).delete(
+                    if_generation_match=generation, timeout=self._store.timeout, retry=None
+                )
+            raise UploadSessionExpired("what arrived was altered on its way")
+
+    def _is_there(self) -> bool:
+        """Not only one of this size: it may be another writer's."""
+        found = self._store.described(self._key)
+        return found is not None and (found.get("metadata") or {}).get(_MARK) == self._token
+
+    def abort(self) -> None:
+        self._pool.shutdown(wait=False, cancel_futures=True)
+        if self._flying is not None:
+            with suppress(Exception):
+                self._flying.result(timeout=30)
+        if self._session is not None:
+            session, self._session = self._session, None
+            with suppress(Exception):  # the store may be what failed, and forgets the upload in a week by itself
+                self._store.session.delete(session, timeout=self._store.timeout, allow_redirects=False)

@@ -1,0 +1,198 @@
+"""What is asked for, and the resource that asks the operator for it.
+
+A body is a flat object. The form of its fields is checked here; those of a resource are handed on as they are, and the
+API server says what is wrong with them.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+import secrets
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any
+
+from matriarch.common.errors import Refused
+from matriarch.kube.client import Object
+from matriarch.resources import names
+
+API = "matriarch.dev/v1alpha1"
+REQUEST = "matriarch.dev/request"
+"""Annotation: digest of the request that made the resource, where it had an Idempotency-Key."""
+_KEY = re.compile(r"[!-~]{1,255}")
+
+
+@dataclass(frozen=True, slots=True)
+class Field:
+    """One field of a body. `form` is the type of its JSON value, `words` are the ones that it may have."""
+
+    about: str
+    form: type = str
+    words: tuple[str, ...] = ()
+    needed: bool = False
+
+
+WHERE: Mapping[str, Field] = {
+    "cluster": Field("The DatabaseCluster; not needed where the namespace has only one."),
+    "namespace": Field("Its namespace; if absent that of the caller's ServiceAccount, else that of this API."),
+}
+CREATE: Mapping[str, Field] = {
+    **WHERE,
+    "method": Field("`logical` (SQL; if absent) or `physical` (files).", words=("logical", "physical")),
+    "store": Field("One of the cluster's stores; the first if absent."),
+    "format": Field(
+        "Of a logical one: `plain` (if absent), or `directory`: by several sessions.", words=("plain", "directory")
+    ),
+    "jobs": Field("How many sessions that are.", int),
+    "incremental": Field("Of a physical one only what changed; `{}` for the defaults.", dict),
+    "maxRate": Field("Bytes a second that are read at most, such as `20Mi`."),
+}
+RESTORE: Mapping[str, Field] = {
+    **WHERE,
+    "backupId": Field(
+        "The backup: its file's name with or without endings, its id, the Backup's name, `latest`, or a day with the"
+        " start of the id or of the time, such as `backup-2024-01-15-123456`, if that names exactly one.",
+        needed=True,
+    ),
+    "target": Field("Name of a new cluster. If absent, the data of `cluster` is replaced."),
+    "application": Field(
+        'In place: labels of the workloads that are stopped meanwhile, such as `{"app": "shop"}`.', dict
+    ),
+    "skipSafetyBackup": Field("In place, of a physical one: replace also what cannot be backed up any more.", bool),
+    "overrides": Field(
+        "With `target`: where the new cluster differs, as in a Restore's `spec.target.overrides`.", dict
+    ),
+    "recoveryTarget": Field(
+        "Of a physical one: how far WAL is replayed, as in a Restore's `spec.recoveryTarget`.", dict
+    ),
+    "maxRate": Field("Bytes a second that are fetched at most, such as `50Mi`."),
+}
+ACTIONS: Mapping[str, Mapping[str, Field]] = {"create": CREATE, "restore": RESTORE}
+_KINDS = {"create": "Backup", "restore": "Restore"}
+_JSON = {str: "a string", int: "a whole number", bool: "true or false", dict: "an object"}
+
+
+@dataclass(frozen=True, slots=True)
+class ResourceRequest:
+    """A request that makes a resource. `given` are its fields without the action."""
+
+    action: str
+    given: Mapping[str, Any]
+    key: str | None = None
+    digest: str = field(default="", repr=False)
+
+    @property
+    def kind(self) -> str:
+        return _KINDS[self.action]
+
+    @property
+    def kept_name(self) -> str | None:
+        """Of the resource, with an Idempotency-Key: the same each time, whatever the namespace has by then."""
+        return f"request-{hashlib.sha256(self.key.encode()).hexdigest()[:20]}" if self.key is not None else None
+
+    def new_name(self, cluster: str, now: datetime) -> str:
+        """Of the resource, without one."""
+        return f"{self.given.get('target') or cluster}-{now:%Y%m%d-%H%M%S}-{secrets.token_hex(2)}"
+
+
+def read_order(body: bytes, query: Mapping[str, str], key: str | None) -> ResourceRequest:
+    """Raises Refused with the first thing that is wrong."""
+    try:
+        found = json.loads(body)
+    except (ValueError, RecursionError):
+        raise Refused("The body is no JSON.", reason="BadRequest") from None
+    if not isinstance(found, dict):
+        raise Refused('The body is no JSON object such as {"action": "create"}.', reason="BadRequest")
+    if key is not None and not _KEY.fullmatch(key):
+        raise Refused("Idempotency-Key has 1 to 255 visible ASCII characters.", reason="BadRequest")
+    action = found.pop("action", None)
+    if not isinstance(action, str) or action not in ACTIONS:
+        raise Refused('"action" is "create" or "restore".', reason="BadRequest")
+    for name, value in place_in(query, tuple(WHERE)).items():
+        if found.setdefault(name, value) != value:
+            raise Refused(f"{name} is {value} in the URL and another one in the body.", reason="BadRequest")
+    _check(found, ACTIONS[action], action)
+    digest = hashlib.sha256(json.dumps([action, found], sort_keys=True).encode()).hexdigest()
+    return ResourceRequest(action, found, key, digest)
+
+
+def place_in(query: Mapping[str, str], known: tuple[str, ...]) -> dict[str, str]:
+    """A URL's parameters. Raises Refused for one that is not known."""
+    if unknown := sorted(set(query) - set(known)):
+        raise Refused(f"There is no parameter {unknown[0]}: {_listed(known)} can be given.", reason="BadRequest")
+    given = dict(query)
+    _check({name: value for name, value in given.items() if name in WHERE}, WHERE, "a URL")
+    return given
+
+
+def _check(given: Mapping[str, Any], known: Mapping[str, Field], of: str) -> None:
+    if unknown := sorted(set(given) - set(known)):
+        raise Refused(f"{of} has no field {unknown[0]}: {_listed(known)} can be given.", reason="BadRequest")
+    for name, one in known.items():
+        if name not in given:
+            if one.needed:
+                raise Refused(f"{of} needs {name}.", reason="BadRequest")
+            continue
+        value = given[name]
+        if type(value) is not one.form:
+            raise Refused(f"{name} is {_JSON[one.form]}.", reason="BadRequest")
+        if one.words and value not in one.words:
+            raise Refused(f"{name} is {' or '.join(one.words)}.", reason="BadRequest")
+        if name in ("cluster", "namespace", "target") and not names.NAME.fullmatch(str(value)):
+            raise Refused(f"{name} is no name that Kubernetes knows: a-z, 0-9 and - make one.", reason="BadRequest")
+
+
+def _listed(words: Mapping[str, Any] | tuple[str, ...]) -> str:
+    return ", ".join(words)
+
+
+def backup_for(order: ResourceRequest, cluster: str) -> Object:
+    """The spec of a Backup."""
+    return {"cluster": cluster, **{k: v for k, v in order.given.items() if k not in WHERE}}
+
+
+def restore_for(order: ResourceRequest, cluster: str, backup: str) -> Object:
+    """The spec of a Restore of the Backup of this name. Without a target it is the whole recovery procedure: the
+    application is stopped, the present data backed up, the backup restored and compared, and all is opened again.
+
+    Raises Refused for what goes with the other way.
+    """
+    given = order.given
+    new = given.get("target")
+    wrong = ("application", "skipSafetyBackup") if new is not None else ("overrides",)
+    if misplaced := [name for name in wrong if name in given]:
+        why = "a new cluster replaces nothing" if new is not None else "an existing cluster is changed by its own spec"
+        raise Refused(f"{misplaced[0]} can't be given here: {why}.", reason="BadRequest")
+    target: Object = {"cluster": new or cluster}
+    spec: Object = {"source": {"backup": {"name": backup}}, "target": target}
+    if "overrides" in given:
+        target["overrides"] = given["overrides"]
+    if new is None:
+        spec["inPlace"] = {"confirm": cluster}
+        if "application" in given:
+            spec["inPlace"]["applicationSelector"] = {"matchLabels": given["application"]}
+        if "skipSafetyBackup" in given:
+            spec["inPlace"]["skipSafetyBackup"] = given["skipSafetyBackup"]
+    return spec | {name: given[name] for name in ("recoveryTarget", "maxRate") if name in given}
+
+
+def resource(order: ResourceRequest, namespace: str, name: str, spec: Object) -> Object:
+    """The manifest."""
+    metadata: Object = {"name": name, "namespace": namespace}
+    if order.key is not None:
+        metadata["annotations"] = {REQUEST: order.digest}
+    return {"apiVersion": API, "kind": order.kind, "metadata": metadata, "spec": spec}
+
+
+def same(found: Object, order: ResourceRequest) -> Object:
+    """What an earlier request of this Idempotency-Key made. Raises Refused (KeyReused) where that asked for another
+    thing."""
+    if (found["metadata"].get("annotations") or {}).get(REQUEST) != order.digest:
+        name = found["metadata"]["name"]
+        raise Refused(
+            f"This Idempotency-Key made {order.kind} {name} by another request: take a new key.", reason="KeyReused"
+        )
+    return found

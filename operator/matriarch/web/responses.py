@@ -1,0 +1,162 @@
+"""What is answered of the resources: plain words for programs that know nothing of Kubernetes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from datetime import datetime, timedelta
+from typing import Any
+from urllib.parse import quote
+
+from matriarch.kube.client import Object
+from matriarch.repository import records
+
+BACKUPS = "/api/database/backup"
+RESTORES = "/api/database/restore"
+CONDITIONS = (
+    "BackupHealthy",
+    "ArchivingWal",
+    "StoreIntact",
+    "WalContinuous",
+    "BackupKeysPresent",
+    "BackupsEncrypted",
+    "BackupKeySaved",
+    "WalExpiry",
+    "ObjectivesMet",
+)
+"""Those of a cluster that speak of its backups."""
+NEEDED = ("BackupHealthy", "ArchivingWal", "StoreIntact", "WalContinuous", "BackupKeysPresent")
+"""When one of these is False, a backup or a part of one is missing, or will be."""
+LATE = timedelta(minutes=15)
+"""The operator writes a schedule's next run when it starts one: if that lies behind us, the operator does not work."""
+
+
+def address(obj: Object) -> str:
+    """Where a Backup or a Restore can be watched."""
+    metadata = obj["metadata"]
+    path = BACKUPS if obj["kind"] == "Backup" else RESTORES
+    return f"{path}/{quote(metadata['name'], safe='')}?namespace={quote(metadata['namespace'], safe='')}"
+
+
+def backup(
+    obj: Object, *, proven: frozenset[str] = frozenset(), expiring: Mapping[str, str] | None = None
+) -> dict[str, Any]:
+    """`expiring`: file's name → when retention deletes it."""
+    status, metadata = records.status(obj), obj["metadata"]
+    file = status.get("backupName")
+    return {
+        "backupId": file,
+        "id": status.get("id"),
+        "name": metadata["name"],
+        "namespace": metadata["namespace"],
+        "cluster": obj["spec"]["cluster"],
+        "method": obj["spec"].get("method") or "logical",
+        "state": status.get("phase") or "Pending",
+        "message": _message(obj),
+        "created": metadata["creationTimestamp"],
+        "started": status.get("startedAt"),
+        "completed": status.get("finishedAt"),
+        "sizeBytes": status.get("sizeBytes"),
+        "storedBytes": status.get("storedBytes"),
+        "encrypted": status.get("encrypted"),
+        "verified": status.get("id") in proven,
+        "suspect": _condition(obj, "Suspect").get("status") == "True",
+        "store": (status.get("store") or {}).get("name") or obj["spec"].get("store"),
+        "expires": (expiring or {}).get(file or ""),
+        "progress": _progress(status),
+        "watch": address(obj),
+    }
+
+
+def restore(obj: Object) -> dict[str, Any]:
+    status, metadata, spec = records.status(obj), obj["metadata"], obj["spec"]
+    steps = [{key: step.get(key) for key in ("name", "state", "message")} for step in status.get("steps") or ()]
+    return {
+        "backupId": status.get("backupName"),
+        "backup": (spec["source"].get("backup") or {}).get("name"),
+        "name": metadata["name"],
+        "namespace": metadata["namespace"],
+        "cluster": spec["target"]["cluster"],
+        "inPlace": "inPlace" in spec,
+        "state": status.get("phase") or "Pending",
+        "message": _message(obj),
+        "created": metadata["creationTimestamp"],
+        "started": status.get("startedAt"),
+        "completed": status.get("finishedAt"),
+        "safetyBackup": status.get("safetyBackup"),
+        "steps": steps,
+        "progress": _progress(status),
+        "watch": address(obj),
+    }
+
+
+def backups(
+    found: Iterable[Object], restores: Iterable[Object], schedules: Iterable[Object], most: int
+) -> dict[str, Any]:
+    """Newest first, and no more than `most`; `total` is how many there are."""
+    ordered = sorted(found, key=lambda b: (b["metadata"]["creationTimestamp"], b["metadata"]["name"]), reverse=True)
+    schedules = tuple(schedules)
+    proven = records.proven(ordered, restores, schedules)
+    going = {
+        one["backup"]: one["after"]
+        for schedule in schedules
+        for one in (records.status(schedule).get("retention") or {}).get("expiring") or ()
+    }
+    return {
+        "total": len(ordered),
+        "backups": [backup(b, proven=proven, expiring=going) for b in ordered[:most]],
+    }
+
+
+def health(cluster: Object, schedules: Iterable[Object], now: datetime) -> dict[str, Any]:
+    """`healthy` only when something says so: a cluster of which nothing is known yet is not."""
+    status = records.status(cluster)
+    last, archive = status.get("backup") or {}, status.get("walArchive")
+    runs = [
+        (records.status(s)["nextRun"], s["metadata"]["name"])
+        for s in schedules
+        if records.status(s).get("nextRun") and not s["spec"].get("suspend")
+    ]
+    upcoming = min(runs, default=None)
+    conditions = [c for kind in CONDITIONS if (c := _condition(cluster, kind))]
+    wrong = [c.get("message") or c["type"] for c in conditions if c["type"] in NEEDED and c["status"] == "False"]
+    backups = _condition(cluster, "BackupHealthy")
+    if backups.get("status") not in ("True", "False"):
+        wrong.append("Nothing is known of its backups yet.")
+    if upcoming is not None and datetime.fromisoformat(upcoming[0]) + LATE < now:
+        wrong.append(f"The run of {upcoming[1]} at {upcoming[0]} has not begun: the operator does not work.")
+    return {
+        "healthy": not wrong,
+        "message": " ".join(wrong) or backups.get("message") or "",
+        "cluster": cluster["metadata"]["name"],
+        "namespace": cluster["metadata"]["namespace"],
+        "lastSuccess": _moment(last.get("lastSuccessAt"), now, backupId=last.get("lastBackupName")),
+        "lastFailure": _moment(last.get("lastFailureAt"), now),
+        "nextRun": {"at": upcoming[0], "schedule": upcoming[1]} if upcoming is not None else None,
+        "walArchive": {key: archive.get(key) for key in ("lastStoredAt", "lastSegment", "pending", "message")}
+        if archive is not None
+        else None,
+        "conditions": [{key: c.get(key) for key in ("type", "status", "reason", "message")} for c in conditions],
+    }
+
+
+def _moment(at: str | None, now: datetime, **more: Any) -> dict[str, Any] | None:
+    if at is None:
+        return None
+    return {"at": at, "ageSeconds": max(0, int((now - datetime.fromisoformat(at)).total_seconds())), **more}
+
+
+def _condition(obj: Object, kind: str) -> Mapping[str, Any]:
+    return next((c for c in records.status(obj).get("conditions") or () if c["type"] == kind), {})
+
+
+def _message(obj: Object) -> str:
+    error = records.status(obj).get("error") or {}
+    return str(error.get("message") or _condition(obj, "Ready").get("message") or "")
+
+
+def _progress(status: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Of the Job at work."""
+    found = status.get("progress") or {}
+    if not found or status.get("finishedAt"):
+        return None
+    return {key: found.get(key) for key in ("step", "percent", "estimatedCompletion")}

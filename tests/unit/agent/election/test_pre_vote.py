@@ -1,0 +1,131 @@
+"""An election's first questions: to the voters while the Lease is read, if the holder said that it is fenced."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from matriarch.agent.clock import SECOND
+from matriarch.agent.election import candidate
+from matriarch.agent.election.candidate import ElectionDeferred, run_election
+from matriarch.agent.heartbeat.messages import PeerView
+from matriarch.decide.ha.election import ASYNC_LEASE
+from matriarch.decide.ha.lease import CleanStop, LeaseState
+from tests.unit.support.herd import ASYNC, QUORUM, WAL, A, B, C, Herd
+
+
+def reads(herd: Herd, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """What is asked of the API server from here on, reads alone."""
+    asked: list[str] = []
+    real = herd.api.get
+
+    async def get(*args: object, **options: object) -> dict[str, Any]:
+        asked.append("get")
+        return await real(*args, **options)
+
+    monkeypatch.setattr(herd.api, "get", get)
+    return asked
+
+
+def posts(herd: Herd, monkeypatch: pytest.MonkeyPatch, order: list[str]) -> None:
+    """What is asked of peers from here on."""
+    post = herd.post
+
+    async def noted(to: str, path: str, body: Mapping[str, Any], *, timeout: float = 1.0) -> dict[str, Any]:
+        order.append(path)
+        return await post(to, path, body, timeout=timeout)
+
+    monkeypatch.setattr(herd, "post", noted)
+
+
+async def test_after_a_holder_that_said_it_is_fenced_the_voters_are_asked_while_the_lease_is_read(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    herd = Herd(monkeypatch, QUORUM)
+    for member in herd.members.values():
+        member.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
+    order = reads(herd, monkeypatch)
+    posts(herd, monkeypatch, order)
+    real = herd.api.get
+
+    async def slow(*args: object, **options: object) -> dict[str, Any]:
+        await asyncio.sleep(0.05)
+        return await real(*args, **options)
+
+    monkeypatch.setattr(herd.api, "get", slow)
+    assert await run_election(herd.b) is not None
+    assert (herd.api.state.holder, order) == (B, ["/v1/prevote", "get", "/v1/promise"])
+
+
+async def test_an_heir_that_no_watch_told_of_yet_is_left_to_take_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    """In a switchover "fenced" may be heard before the Lease that names the heir."""
+    herd = Herd(monkeypatch, QUORUM)
+    for member in herd.members.values():
+        member.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
+    named = replace(QUORUM, heir=C, clean_stop=CleanStop(1, WAL - 100))
+    herd.api.write(named, "t1")
+    with pytest.raises(ElectionDeferred, match="another by now"):
+        await run_election(herd.b)
+    assert (herd.b.promised, herd.c.promised, herd.api.state) == (
+        0,
+        0,
+        replace(named, revision=herd.api.state.revision),
+    )
+
+
+async def test_a_lease_that_is_another_by_then_is_not_swapped(monkeypatch: pytest.MonkeyPatch) -> None:
+    herd = Herd(monkeypatch, QUORUM)
+    for member in herd.members.values():
+        member.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
+    herd.api.write(replace(QUORUM, leaving=("orders-3",)), "t1")  # and no watch told of it yet
+    with pytest.raises(ElectionDeferred, match="another by now"):
+        await run_election(herd.b)
+    assert (herd.api.state.holder, herd.b.promised, herd.c.promised) == (A, 0, 0)
+    assert await run_election(herd.b) is not None
+
+
+async def test_who_hears_of_the_fence_a_little_later_is_asked_again_when_the_lease_was_read(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    herd = Herd(monkeypatch, replace(QUORUM, voters=(B, C), k=1))
+    fenced = PeerView("orders-1", heard=herd.now, fenced=5)
+    herd.b.heartbeat.hear(a=fenced)  # type: ignore[attr-defined]
+    herd.c.heartbeat.view = replace(  # type: ignore[misc]
+        herd.c.heartbeat.view, granted_until=herd.now + SECOND, granted_epoch=5
+    )
+    real = herd.api.get
+
+    async def slow(*args: object, **options: object) -> dict[str, Any]:
+        await asyncio.sleep(0.02)
+        herd.c.heartbeat.hear(a=fenced)  # type: ignore[attr-defined]
+        return await real(*args, **options)
+
+    monkeypatch.setattr(herd.api, "get", slow)
+    assert await run_election(herd.b) is not None
+
+
+async def test_who_still_hears_a_holder_that_is_final_is_asked_again_soon(monkeypatch: pytest.MonkeyPatch) -> None:
+    herd = Herd(monkeypatch, QUORUM)
+    herd.b.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
+    herd.c.heartbeat.view = replace(  # type: ignore[misc]
+        herd.c.heartbeat.view, granted_until=herd.now + SECOND, granted_epoch=5
+    )
+    with pytest.raises(ElectionDeferred, match="orders-3: the holder was heard a moment ago") as why:
+        await run_election(herd.b)
+    assert why.value.wait <= candidate.SOON
+
+
+@pytest.mark.parametrize("state", [QUORUM, ASYNC])
+async def test_after_a_holder_that_is_only_silent_it_is_read(
+    monkeypatch: pytest.MonkeyPatch, state: LeaseState
+) -> None:
+    herd = Herd(monkeypatch, state)
+    herd.now += 10 * SECOND + ASYNC_LEASE
+    order = reads(herd, monkeypatch)
+    posts(herd, monkeypatch, order)
+    assert await run_election(herd.b) is not None
+    assert order[:2] == ["get", "/v1/prevote"]

@@ -1,0 +1,26 @@
+"""What an agent says when the Lease is another than it knew."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from matriarch.agent.election.transitions import note_lease
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.lease_changes import initial
+
+
+def said(caplog: pytest.LogCaptureFixture, known: LeaseState, now: LeaseState) -> list[str]:
+    caplog.clear()
+    instance = SimpleNamespace(lease=None, me=None, noted="none", server_role="standby")
+    note_lease(cast(Any, instance), known, cast(Any, SimpleNamespace(state=now)))
+    return caplog.messages
+
+
+def test_only_a_single_change_can_be_one_that_no_rule_allows(caplog: pytest.LogCaptureFixture) -> None:
+    known = replace(initial("a"), epoch=3, revision=7)
+    assert said(caplog, known, replace(known, epoch=5, mode="quorum", revision=8)) != []
+    assert said(caplog, known, replace(known, epoch=5, mode="quorum", revision=9)) == [], "it missed one"

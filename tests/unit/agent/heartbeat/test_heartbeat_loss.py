@@ -1,0 +1,50 @@
+"""Where a firewall lets TCP through and not UDP, each primary would be taken for lost one second after its election."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from matriarch.agent.heartbeat import heartbeat_loss
+from matriarch.agent.instance import Instance
+from tests.unit.support.herd import ASYNC, QUORUM, Herd
+
+
+@pytest.mark.parametrize(
+    ("received", "lost"),
+    [
+        pytest.param((100, 200), True, id="its WAL arrives"),
+        pytest.param((100, 100), False, id="nothing arrives"),
+        pytest.param((0, 0), False, id="no stream since the start"),
+        pytest.param((100, None), False, id="PostgreSQL does not answer"),
+    ],
+)
+async def test_only_the_beats_are_lost(
+    monkeypatch: pytest.MonkeyPatch, received: tuple[int, int | None], *, lost: bool
+) -> None:
+    herd, answers = Herd(monkeypatch, QUORUM), iter(received)
+
+    async def look(_: Instance) -> object:
+        lsn = next(answers)
+        return SimpleNamespace(received_lsn=lsn) if lsn is not None else None
+
+    async def sleep(_: float) -> None: ...
+
+    monkeypatch.setattr(Instance, "look", look)
+    monkeypatch.setattr(asyncio, "sleep", sleep)
+    assert await heartbeat_loss.only_beats_are_lost(herd.b) is lost
+    assert "UDP port 7431" in heartbeat_loss.message(herd.b)
+
+
+async def test_a_holder_that_was_heard_or_whose_lease_counts_is_not_looked_at(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def look(_: Instance) -> object:
+        raise AssertionError("a failover waits for nothing")
+
+    heard = Herd(monkeypatch, QUORUM)
+    beats = heard.b.heartbeat
+    beats.view = type(beats.view)(1, started=1, granted_until=heard.now - 1, granted_epoch=QUORUM.epoch)
+    monkeypatch.setattr(Instance, "look", look)
+    for instance in (heard.b, Herd(monkeypatch, ASYNC).b):
+        assert not await heartbeat_loss.only_beats_are_lost(instance)

@@ -1,0 +1,50 @@
+"""Settings of the stream on a disk that hangs: a write that was given up lands later, and is not the last word."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from matriarch.agent.postgres import base, files
+from matriarch.agent.postgres.base import ServerBase
+from matriarch.agent.postgres.facts import Identity, Paths
+from matriarch.common.errors import Unavailable
+from matriarch.postgres.config.settings import STREAM_FILE, StreamSettings, parse_stream
+
+OLD, NEW = StreamSettings(standby_names="ANY 1 (a)"), StreamSettings(standby_names="ANY 1 (b)")
+
+
+async def test_what_is_given_back_after_a_write_that_hung_is_what_the_file_says(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    paths = Paths(volume=tmp_path, run=tmp_path / "run")
+    paths.pgdata.mkdir()
+    supervisor: Any = None
+    server = ServerBase(paths, Identity("orders", "prod", "orders-1", "aa", ""), supervisor)
+    assert await server._change_stream(lambda _: OLD)
+    assert not await server._change_stream(lambda _: OLD)
+
+    goes_on, landed, write = threading.Event(), threading.Event(), files.write_durably
+
+    def hangs(*args: Any, **options: Any) -> bool:
+        goes_on.wait(10)
+        try:
+            return write(*args, **options)
+        finally:
+            landed.set()
+
+    monkeypatch.setattr(base, "DISK", 0.2)
+    monkeypatch.setattr(files, "write_durably", hangs)
+    with pytest.raises(Unavailable):
+        await server._change_stream(lambda _: NEW)
+    monkeypatch.setattr(base, "DISK", 5.0)
+    back = asyncio.create_task(server._change_stream(lambda _: OLD))
+    await asyncio.sleep(0.1)
+    goes_on.set()
+    await back
+    assert await asyncio.to_thread(landed.wait, 10)
+    assert parse_stream((paths.pgdata / STREAM_FILE).read_text()) == OLD

@@ -1,0 +1,159 @@
+"""A new primary whose only voter does not come: with `durability: preferred` it goes on alone in time."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from matriarch.agent.clock import MILLISECOND, boottime
+from matriarch.agent.election.candidate import ElectionResult
+from matriarch.agent.instance import Instance
+from matriarch.agent.primary import demotion, promotion
+from matriarch.agent.primary.leadership import Leadership
+from matriarch.agent.primary.promotion import Holder
+from matriarch.decide.ha import voters
+from matriarch.decide.ha.lease import CleanStop, Promotion
+from matriarch.decide.ha.lease_changes import heir_named
+from matriarch.decide.ha.member import Member
+from matriarch.postgres.timeline import WalPosition
+from tests.unit.agent.primary.test_mode_change import NAMES, QUORUM, A, B, C, Stage
+from tests.unit.agent.primary.test_stuck_primary import TWO, Cluster
+from tests.unit.support.herd import Postgres
+
+WAIT = 300 * MILLISECOND
+
+
+async def nobody(*_: object, **__: object) -> list[str]:
+    return []
+
+
+async def stage(monkeypatch: pytest.MonkeyPatch, **config: Any) -> Stage:
+    """Two instances; orders-1 has just been promoted, and orders-2 is its only voter."""
+    monkeypatch.setattr(voters, "DEGRADE_AFTER", WAIT)
+    monkeypatch.setattr("matriarch.agent.election.voters.DEGRADE_AFTER", WAIT, raising=False)
+    made = Stage(replace(QUORUM, voters=(B,)), asynchronous=False, instances=2)
+    assert made.instance.config is not None
+    made.instance.config = replace(made.instance.config, **config)
+    made.postgres.flushed_by = nobody  # type: ignore[attr-defined]
+    await made.begin()
+    return made
+
+
+async def mode_after(
+    made: Stage, leadership: Leadership, ended: Member | None = None, seconds: float = 2 * WAIT / 1e9
+) -> str:
+    """What the Lease says after the hurry and one round."""
+    leadership.voters.consumers = None
+    await leadership.hurry(ended=ended, seconds=seconds)
+    await leadership.voters.keep([])
+    return made.api.state.mode
+
+
+async def test_it_goes_on_alone_as_soon_as_its_patience_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+    made, begun = await stage(monkeypatch, required=False), boottime()
+    assert await mode_after(made, Leadership(made.instance, 1), seconds=60) == "alone"
+    assert WAIT <= boottime() - begun < 100 * WAIT
+
+
+async def test_it_waits_for_no_predecessor_whose_pod_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+    made = await stage(monkeypatch, required=False)
+    for module in ("agent.election", "decide.ha"):  # longer than the hurry lasts
+        monkeypatch.setattr(f"matriarch.{module}.voters.DEGRADE_AFTER", 100 * WAIT)
+    assert await mode_after(made, Leadership(made.instance, 1), B) == "alone"
+
+
+async def test_it_goes_on_with_the_replica_that_is_there(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Both of the others were asked to have each commit; B's Pod ends."""
+    made = await stage(monkeypatch, required=False, number=2, instances=NAMES)
+    await made.instance.leases.change(lambda s: replace(s, voters=(B, C), k=2))
+    leadership = Leadership(made.instance, 1)
+    leadership.voters.consumers = None
+    await leadership.hurry(ended=B, seconds=2 * WAIT / 1e9)
+    await leadership.voters.keep([])
+    assert made.api.state.k == 2, "C may come yet"
+    await leadership.voters.keep([s for s in made.senders() if s.application_name == str(C)])
+    assert (made.api.state.mode, made.api.state.voters, made.api.state.k) == ("quorum", (B, C), 1)
+    assert made.postgres.names[-1] == f'ANY 1 ("{C}")'
+
+
+async def test_with_durability_required_it_waits_for_that_one_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    made = await stage(monkeypatch, required=True)
+    assert await mode_after(made, Leadership(made.instance, 1), B) == "quorum"
+
+
+@pytest.mark.parametrize(("told", "ended"), [(5, A), (4, None), (0, None)])
+async def test_the_heir_knows_it_of_the_epoch_that_it_inherits(
+    monkeypatch: pytest.MonkeyPatch, told: int, ended: Member | None
+) -> None:
+    """What was said before a reclaim does not count: that Pod is another by now."""
+    lease = heir_named(replace(TWO, promoting=None), B, CleanStop(1, 100))
+    cluster = Cluster(monkeypatch, lease, "stopped")
+    heir = cluster.members["2"]
+    heir.holder_ends = told
+
+    async def done(*_: object, **__: object) -> Any:
+        return True
+
+    monkeypatch.setattr(demotion, "inherit_ready", done)
+    monkeypatch.setattr(promotion, "keep_promise", done)
+    monkeypatch.setattr(Instance, "position", lambda _: position())
+    heir.server = SimpleNamespace(cut_stream=done)  # type: ignore[assignment]
+    holder = Holder(heir)
+    await holder.inherit()
+    assert heir.is_holder
+    assert holder.won is not None
+    assert holder.won.ended == ended
+
+
+async def position() -> WalPosition:
+    return WalPosition(1, 101)
+
+
+@pytest.mark.parametrize(
+    "config",
+    [
+        pytest.param({"required": True}, id="required: commits wait"),
+        pytest.param({"required": False, "instances": ("orders-1", "orders-3")}, id="one that leaves is given longer"),
+    ],
+)
+async def test_else_it_waits(monkeypatch: pytest.MonkeyPatch, config: dict[str, Any]) -> None:
+    made = await stage(monkeypatch, **config)
+    assert await mode_after(made, Leadership(made.instance, 1)) == "quorum"
+
+
+@pytest.mark.parametrize(("lsn", "leads"), [(100, False), (101, True)])
+async def test_an_heir_leads_only_with_the_last_record(monkeypatch: pytest.MonkeyPatch, lsn: int, leads: bool) -> None:
+    """Its stream may have broken during the stop; what only the others confirmed would be lost."""
+    lease = heir_named(replace(TWO, promoting=None), B, CleanStop(1, 100))
+    heir = Cluster(monkeypatch, lease, "stopped").members["2"]
+    heir.server = Postgres(lsn)  # type: ignore[assignment]
+
+    async def done(*_: object) -> None: ...
+
+    monkeypatch.setattr(promotion, "keep_promise", done)
+    await Holder(heir).inherit()
+    assert heir.is_holder is leads
+
+
+async def test_a_winner_hands_its_door_the_fork_and_its_predecessors_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    a: Any = Cluster(monkeypatch, replace(QUORUM, promoting=Promotion(2, 1, 100)), "standby").a
+    begun: list[Any] = []
+
+    async def done(*_: object, **__: object) -> Any:
+        return SimpleNamespace(timeline=2, switch_lsn=100)
+
+    def leadership(*given: object) -> Any:
+        begun.append(given)
+        return SimpleNamespace(hurry=done)
+
+    calls = ("promote", "set_standby_names", "ensure_slots", "end_client_sessions", "write_record", "summarizer_failed")
+    a.server, a.routing = SimpleNamespace(**dict.fromkeys(calls, done)), SimpleNamespace(lead_here=done)
+    monkeypatch.setattr(promotion, "apply_config", done)
+    monkeypatch.setattr(promotion, "Leadership", leadership)
+    holder = Holder(a)
+    holder.won = ElectionResult(5, 77)
+    await holder.promote()
+    assert begun[0][2:4] == (77, 100)

@@ -1,0 +1,285 @@
+"""A replica cluster whose source is a WAL archive: what its Pods get, what they are told, and what is refused."""
+
+from __future__ import annotations
+
+import json
+import time
+from contextlib import nullcontext
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock
+
+import pytest
+
+from matriarch.agent.clock import boottime
+from matriarch.agent.config import ArchiveSettings, ClusterConfig, Environment
+from matriarch.agent.postgres.facts import CloneProgress, ServerStatus
+from matriarch.agent.replica_cluster.source_archive import SourceArchive
+from matriarch.agent.replica_cluster.source_follower import GONE_AFTER, SourceFollower
+from matriarch.api.cluster.defaults import fill
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.common.errors import Unavailable
+from matriarch.controller.cluster.facts import agent
+from matriarch.controller.cluster.spec import against_source, wish_of
+from matriarch.decide.cluster.facts import Site
+from matriarch.decide.cluster.plan import decide
+from matriarch.decide.ha.member import Member
+from matriarch.decide.replica_cluster import promotion, source
+from matriarch.decide.replica_cluster import status as replica_cluster_status
+from matriarch.decide.replica_cluster.promotion import PromotionRequest
+from matriarch.decide.verdict import Readiness
+from matriarch.engines.postgresql.wal_archive.report import FollowerReport
+from matriarch.postgres.config.settings import StreamSettings, parse_stream, render_stream
+from matriarch.postgres.source_conninfo import receiver_conninfo
+from matriarch.postgres.timeline import Switch, WalPosition
+from matriarch.resources.blueprint import Blueprint
+from matriarch.resources.config import KEY, config
+from matriarch.resources.pod import pod, pod_hash
+from tests.api_manifests import REPLICA, S3, SOURCE_ARCHIVE, manifest
+from tests.unit.decide.replica_cluster.test_rules import FOLLOWS, HERE
+from tests.unit.decide.replica_cluster.test_status import NOW, facts
+
+ENVIRONMENT = Environment("dr", "n", "dr-1", "10.0.0.1", "pod", "node", "claim")
+ALONE = {"enabled": True, "source": {"archive": SOURCE_ARCHIVE}}
+BOTH = {"enabled": True, "source": {**REPLICA["source"], "archive": SOURCE_ARCHIVE}}
+
+
+def blueprint(name: str = "dr", namespace: str = "away", **change: Any) -> Blueprint:
+    made = manifest("DatabaseCluster", change, name=name)
+    made["metadata"] |= {"namespace": namespace, "uid": "u", "generation": 1}
+    read = DatabaseCluster.model_validate(made)
+    return Blueprint(read, fill(name, read.spec), "image")
+
+
+def told(b: Blueprint) -> ClusterConfig:
+    return ClusterConfig.parse(json.loads(config(b, "dr-1")["data"][KEY]))
+
+
+def volumes(b: Blueprint) -> dict[str, Any]:
+    spec = pod(b, "dr-1", "uid")["spec"]
+    mounted = {m["name"] for m in spec["containers"][0]["volumeMounts"]}
+    found = {v["name"]: v for v in spec["volumes"]}
+    assert set(found) <= mounted
+    return found
+
+
+def test_an_archive_alone() -> None:
+    b = blueprint(replica=ALONE)
+    replica = told(b).replica
+    assert replica is not None
+    assert replica.archive == ArchiveSettings(
+        bucket="backups", prefix="prod/orders-7412345678901234567", region="us-east-1", endpoint=None, path_style=None,
+        keys=("backup-key",), max_rate=None,
+    )  # fmt: skip
+    assert replica.host == ""
+    assert receiver_conninfo(replica.upstream(ENVIRONMENT)) == "", "there is no server to stream from"
+    found = volumes(b)
+    assert "source" not in found
+    assert found["source-store"]["projected"]["sources"][0]["secret"]["name"] == "s3"
+    assert found["source-key"]["projected"]["sources"][0]["secret"]["name"] == "orders-backup-key"
+    assert wish_of(b).source == "the archive prod/orders-7412345678901234567"
+
+
+def test_both() -> None:
+    b = blueprint(replica=BOTH)
+    replica = told(b).replica
+    assert replica is not None
+    assert "orders-rw.prod.svc" in receiver_conninfo(replica.upstream(ENVIRONMENT))
+    assert {"source", "source-store", "source-key"} <= set(volumes(b))
+    assert wish_of(b).source == "orders-rw.prod.svc"
+
+
+def test_a_host_alone_is_as_it_was() -> None:
+    found = volumes(blueprint(replica=REPLICA))
+    assert "source" in found
+    assert not {"source-store", "source-key"} & set(found)
+    assert '"archive"' not in config(blueprint(replica=REPLICA), "dr-1")["data"][KEY]
+
+
+def test_a_promotion_replaces_no_pod() -> None:
+    after = {**ALONE, "enabled": False, "promotion": "forced"}
+    assert pod_hash(blueprint(replica=ALONE), "dr-1") == pod_hash(blueprint(replica=after), "dr-1")
+
+
+@pytest.mark.parametrize(
+    ("name", "namespace", "store", "refused"),
+    [
+        ("orders", "prod", {"s3": S3}, True),
+        ("orders", "prod", {"s3": {**S3, "prefix": "dr"}}, False),
+        ("orders", "prod", {"s3": {**S3, "endpoint": "https://other.example"}}, False),
+        ("orders", "away", {"s3": S3}, False),
+        ("dr", "prod", {"s3": S3}, False),
+    ],
+)
+def test_it_never_writes_where_its_source_does(name: str, namespace: str, store: Any, *, refused: bool) -> None:
+    """A copy has its source's system identifier, which is a part of the folder's name."""
+    b = blueprint(name, namespace, replica=ALONE, backup={"stores": [{"name": "main", **store}]})
+    assert [s.partition(":")[0] for s in against_source(b)] == ["spec.backup.stores"] * refused
+
+
+def test_what_a_standby_is_started_with() -> None:
+    plain = StreamSettings("", "host=a", "s")
+    assert "restore_command" not in render_stream(plain)
+    archive = replace(plain, restore_command="fetch '%f' %p || exit 1")
+    text = render_stream(archive)
+    assert "restore_command = 'fetch ''%f'' %p || exit 1'\n" in text
+    assert "wal_retrieve_retry_interval = '5s'\n" in text
+    assert parse_stream(text) == archive
+    assert parse_stream(render_stream(plain)) == plain
+
+
+@pytest.mark.parametrize("place", ["dr-1", "dr-2"])
+def test_a_copy_is_given_up_once_another_instance_has_the_place(place: str) -> None:
+    """It can be copied from there, with the WAL that it would need."""
+    lease = replace(FOLLOWS, holder=Member(place, "new"))
+    instance: Any = SimpleNamespace(env=ENVIRONMENT, lease=lease, reason="")
+    follower = SourceFollower(instance)
+    with nullcontext() if place == "dr-1" else pytest.raises(Unavailable, match="dr-2 is the designated primary by"):
+        follower._progress_in_place(CloneProgress("copy", 1 << 20, 4 << 20))
+    assert instance.reason == ("copy: 1 MiB, 25 %" if place == "dr-1" else "")
+
+
+AT = datetime(2026, 3, 1, 14, 5, 59, tzinfo=UTC)
+
+
+def test_it_says_how_far_it_is_and_why_no_stream_comes() -> None:
+    replays = Site(replays=True, last_commit=AT)
+    assert decide(facts(site=replays), NOW).verdict.standing == Readiness.READY
+    (_, said) = replica_cluster_status.conditions(facts(site=replays))
+    assert (said.type, said.status, said.reason) == ("FollowsSource", "True", "ReplayingArchive")
+    assert said.message == "dr-1 replays the WAL archive of the source, up to a transaction of 2026-03-01 14:05 UTC."
+    later = replace(replays, last_commit=AT + timedelta(milliseconds=500), problem="orders-rw does not answer")
+    (_, said) = replica_cluster_status.conditions(facts(site=later))
+    assert said.message.endswith("14:05 UTC, because no stream comes: orders-rw does not answer.")
+    gap = Site(problem="the archive lacks 000000010000000000000005")
+    (_, said) = replica_cluster_status.conditions(facts(site=gap))
+    assert (said.status, said.message) == ("False", "the archive lacks 000000010000000000000005.")
+
+
+def test_what_an_agent_says_of_it() -> None:
+    site = agent({"site": {"replays": True, "last_commit": AT.isoformat()}}).site
+    assert site == Site(replays=True, last_commit=AT)
+    assert agent({"site": {"streaming": True, "last_commit": ""}}).site == Site(streaming=True)
+
+
+def test_by_force_it_is_promoted_with_all_that_the_archive_has() -> None:
+    f = promotion.PromotionFacts(
+        FOLLOWS, PromotionRequest(enabled=False, forced=True), HERE, 620, rest="the rest comes first"
+    )
+    found = promotion.verdict(f)
+    assert (found.kind, found.why) == ("wait", f"the rest comes first; this cluster is at {HERE}")
+    assert promotion.verdict(replace(f, rest="")).kind == "promote"
+
+
+def server(position: WalPosition) -> ServerStatus:
+    """A standby without a stream."""
+    return ServerStatus(
+        in_recovery=True, timeline=position.timeline, flushed_lsn=0, received_lsn=position.lsn,
+        replayed_lsn=position.lsn, lag_seconds=None, system_identifier="7", version="17", started=AT,
+    )  # fmt: skip
+
+
+def reader(report: FollowerReport) -> SourceArchive:
+    """Whose reader says this, 30 s after a forced promotion was asked for."""
+    instance: Any = SimpleNamespace(config=told(blueprint(replica=BOTH)), lease=FOLLOWS, system_identifier="7")
+    archive = SourceArchive(instance)
+    archive._told, archive._told_at = report, time.monotonic()
+    archive._asked = archive._told_at - 30
+    return archive
+
+
+@pytest.mark.parametrize(
+    ("report", "waits_for"),
+    [
+        pytest.param(FollowerReport(timeline=2, line=((2, 1, 100),)), "is replayed first", id="it gives"),
+        pytest.param(FollowerReport(timeline=2, line=((2, 1, 100),), ended=5.0), "", id="at its end"),
+        pytest.param(FollowerReport(timeline=1, looked=5.0), "", id="older than what is here"),
+        pytest.param(FollowerReport(timeline=1, looked=40.0), "is replayed first", id="older when it was last read"),
+        pytest.param(
+            FollowerReport(timeline=3, line=((2, 1, 100), (3, 2, 600)), ended=5.0),
+            "copied anew",
+            id="left before the end",
+        ),
+        pytest.param(
+            FollowerReport(failing=1e6, error="The key is wrong.", refused=True),
+            "The key is wrong. Correct",
+            id="refused",
+        ),
+    ],
+)
+def test_what_a_forced_promotion_waits_for(report: FollowerReport, waits_for: str) -> None:
+    said = reader(report).unfinished(server(HERE), wanted=True)
+    assert waits_for in said
+    assert bool(said) is bool(waits_for)
+
+
+async def test_the_time_of_a_copy_is_no_outage_of_the_archive() -> None:
+    archive = reader(FollowerReport(timeline=2))
+    archive._asked -= 3600
+    fill = AsyncMock(side_effect=Unavailable("the store does not answer"))
+    archive._instance.server = SimpleNamespace(fill=fill)  # type: ignore[assignment]  # all it needs
+    with pytest.raises(Unavailable):
+        await archive.copy("7", lambda _: None)
+    assert archive.unfinished(server(HERE), wanted=True), "the reader has yet to begin"
+
+
+@pytest.mark.parametrize("forced", [False, True])
+async def test_a_copy_that_the_source_left_is_made_anew_where_no_host_will_come(
+    monkeypatch: pytest.MonkeyPatch, *, forced: bool
+) -> None:
+    wish = {"enabled": False, "promotion": "forced"} if forced else {}
+    follower, clone = follows(monkeypatch, replica={**BOTH, **wish})
+    follower._says, follower._by_archive = source.SourceStatus("7", 3, (Switch(2, 1, 100), Switch(3, 2, 600))), True
+    await follower._decide(FOLLOWS)
+    assert clone.await_count == forced
+    assert ("it is taken back when orders-rw.prod.svc answers" in follower._error) is not forced
+
+
+async def test_a_key_is_asked_for_before_a_new_copy(monkeypatch: pytest.MonkeyPatch) -> None:
+    follower, _ = follows(monkeypatch, replica=BOTH)
+    follower._instance.following = follower.key
+    follower._says, follower._streamed = source.SourceStatus("7", 2, (Switch(2, 1, 100),)), boottime() - 2 * GONE_AFTER
+    follower.archive._told, follower.archive._told_at = FollowerReport(error="The key is wrong."), time.monotonic()
+    await follower._decide(FOLLOWS)
+    assert follower._error == "The key is wrong."
+    follower.archive._told = FollowerReport()
+    await follower._decide(FOLLOWS)
+    assert "answers and sends no WAL" in follower._error
+
+
+def follows(monkeypatch: pytest.MonkeyPatch, **change: Any) -> tuple[SourceFollower, AsyncMock]:
+    """A designated primary at HERE, and what copies it."""
+    instance: Any = SimpleNamespace(
+        config=told(blueprint(**change)), lease=FOLLOWS, system_identifier="7", position=AsyncMock(return_value=HERE),
+        not_by_a_copy=lambda _: "", following=None,
+    )  # fmt: skip
+    follower, clone = SourceFollower(instance), AsyncMock()
+    monkeypatch.setattr(follower, "clone", clone)
+    return follower, clone
+
+
+async def test_what_was_read_ahead_is_removed_after_a_promotion(tmp_path: Path) -> None:
+    spool = tmp_path / "source-spool"
+    spool.mkdir()
+    (spool / "000000010000000000000005").touch()
+    server = SimpleNamespace(paths=SimpleNamespace(volume=tmp_path))
+    instance: Any = SimpleNamespace(
+        config=None, lease=replace(FOLLOWS, mode="follow"), system_identifier="", busy="", server=server
+    )
+    archive = SourceArchive(instance)
+    await archive._look()
+    assert spool.exists()
+    instance.lease = replace(FOLLOWS, mode="alone")
+    await archive._look()
+    assert not spool.exists()
+
+
+def test_an_archive_of_another_database_is_told_by_its_folder() -> None:
+    assert source.other_system("a/prod/orders-7412345678901234567", "7412345678901234567") == ""
+    assert source.other_system("a/by-hand", "7412345678901234567") == ""
+    assert "is of database system 7412345678901234568" in source.other_system(
+        "prod/orders-7412345678901234568", "7412345678901234567"
+    )

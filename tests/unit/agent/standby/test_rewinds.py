@@ -1,0 +1,173 @@
+"""A primary that is full of clients after a failover turns no rewind into a full copy."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import nullcontext
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock
+
+import pytest
+
+from matriarch.agent.clock import SECOND
+from matriarch.agent.postgres.facts import RewindResult
+from matriarch.agent.replica_cluster.source_follower import SourceFollower
+from matriarch.agent.standby import follow, rewinds
+from matriarch.agent.standby.follow import Follower
+from matriarch.agent.standby.rewinds import PAUSE, REFUSALS, SOON, Rewinds
+from matriarch.common.errors import Unavailable
+from matriarch.decide.ha.member import Member
+from matriarch.decide.instance.disk_space import Space
+
+HOLDER = Member("orders-1", "a")
+REFUSED = RewindResult(done=False, refused=True, reason="too many clients already")
+
+
+@pytest.fixture
+def follower(monkeypatch: pytest.MonkeyPatch) -> Follower:
+    now = 1000 * SECOND
+    for module in (follow, rewinds):
+        monkeypatch.setattr(module, "boottime", lambda: now)
+    server = SimpleNamespace(
+        stop=AsyncMock(return_value=True),
+        rewind=AsyncMock(return_value=REFUSED),
+        awaits_checkpoint=AsyncMock(return_value=""),
+    )
+    instance: Any = SimpleNamespace(
+        server=server, control=asyncio.Lock(), wanted_stop=nullcontext, lease=None, me=Member("orders-2", "b"),
+        kube=None, copies_slots=True, env=SimpleNamespace(instance="orders-2", node="n", hostname=str),
+    )  # fmt: skip
+    return Follower(instance)
+
+
+async def test_a_source_that_takes_no_connection_fails_no_rewind(follower: Follower) -> None:
+    rewinds = follower.doctor.rewinds
+    for _ in range(REFUSALS):
+        assert await follower._rewind(HOLDER, "10.0.0.1"), "the standby starts again at once, and can vote"
+        assert not rewinds.failed
+        assert rewinds.pause(1000 * SECOND) == PAUSE / SECOND
+    assert rewinds.pause(1000 * SECOND + PAUSE) == 0
+    for _ in range(2):  # it never will
+        assert not rewinds.failed
+        await follower._rewind(HOLDER, "10.0.0.1")
+    assert rewinds.failed
+
+
+async def test_the_next_waits_with_the_server_up(follower: Follower, monkeypatch: pytest.MonkeyPatch) -> None:
+    instance: Any = follower._instance
+    instance.epoch_heard = instance.promised = 0
+    instance.position, instance.not_by_a_copy = AsyncMock(), lambda _: ""
+    lease: Any = SimpleNamespace(epoch=5)
+    monkeypatch.setattr(follow.attach, "verdict", lambda _: SimpleNamespace(kind="rewind", why="past the fork"))
+    assert await follower._decide(lease, instance.me, HOLDER, "10.0.0.1") == 0
+    assert await follower._decide(lease, instance.me, HOLDER, "10.0.0.1") == 1
+    assert instance.server.rewind.await_count == instance.server.stop.await_count == 1
+    assert instance.reason == "past the fork; too many clients already"
+
+
+async def test_a_delayed_replica_that_somebody_paused_is_not_rewound(
+    follower: Follower, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After a failover: what it is kept for would be gone."""
+    instance: Any = follower._instance
+    instance.__dict__.update(
+        delay=3600, space=Space(), following=None, addresses={"orders-1": "10.0.0.1"}, config=None,
+        lease=SimpleNamespace(holder=HOLDER, mode="quorum", promoting=None),
+        look=AsyncMock(return_value=SimpleNamespace(receiver=None)),
+    )  # fmt: skip
+    monkeypatch.setattr(follow, "apply_config", AsyncMock())
+    monkeypatch.setattr(follow, "door_of_standby", lambda _: "open")
+    decide = AsyncMock(return_value=0.0)
+    relay = SimpleNamespace(look=lambda *_, **__: None, source=lambda *to: to)
+    follower.__dict__.update(_decide=decide, _relay=relay)
+    monkeypatch.setattr(follower.doctor, "examine", AsyncMock(return_value=None))
+    follower.doctor._signs = replace(follower.doctor._signs, held=True)
+    await follower.step()
+    assert not decide.await_count
+    assert instance.reason == "somebody paused its replay, so it stays as it is"
+
+
+@pytest.mark.parametrize(("unusable", "tries"), [(False, 2), (True, 1)])
+async def test_what_fails_here_does(follower: Follower, unusable: bool, tries: int) -> None:
+    follower._instance.server.rewind = AsyncMock(  # type: ignore[method-assign]
+        return_value=RewindResult(done=False, unusable=unusable)
+    )
+    for _ in range(tries):
+        assert not follower.doctor.rewinds.failed
+        await follower._rewind(HOLDER, "10.0.0.1")
+    assert follower.doctor.rewinds.failed
+
+
+@pytest.mark.parametrize(("promised", "attached"), [(5, 1), (6, 0)])
+async def test_a_promise_made_meanwhile_keeps_it_from_the_old_holder(
+    follower: Follower, monkeypatch: pytest.MonkeyPatch, promised: int, attached: int
+) -> None:
+    instance: Any = follower._instance
+    lease: Any = SimpleNamespace(epoch=5, holder=HOLDER, mode="quorum", promoting=None, lineage=())
+    instance.__dict__.update(lease=lease, promised=5, following=None, addresses={"orders-1": "10.0.0.1"})
+    instance.server.attach = AsyncMock()
+    monkeypatch.setattr(follow, "note", lambda *_: None)
+    async with instance.control:  # as an election has it
+        attaching = asyncio.create_task(follower._attach(lease, HOLDER, "10.0.0.1", ready=True))
+        await asyncio.sleep(0)
+        instance.promised = promised
+    await attaching
+    assert instance.server.attach.await_count == attached
+    follower._made_from = HOLDER
+    assert (follower.first_upstream(lease) is not None) == bool(attached)
+
+
+async def test_the_server_runs_until_its_source_has_made_its_first_checkpoint(follower: Follower) -> None:
+    server: Any = follower._instance.server
+    server.awaits_checkpoint.return_value = "too early"
+    for _ in range(2 * REFUSALS):
+        assert await follower._rewind(HOLDER, "10.0.0.1")
+    assert not follower.doctor.rewinds.failed
+    assert server.stop.await_count == server.rewind.await_count == 0
+    assert follower.doctor.rewinds.pause(1000 * SECOND) == SOON / SECOND
+
+
+async def test_nor_does_it_stop_for_a_source_that_is_gone(follower: Follower) -> None:
+    server: Any = follower._instance.server
+    server.awaits_checkpoint.side_effect = Unavailable("orders-1 takes no connection")
+    for _ in range(REFUSALS):
+        assert await follower._rewind(HOLDER, "10.0.0.1")
+    assert server.stop.await_count == server.rewind.await_count == 0
+    assert not follower.doctor.rewinds.failed
+    for _ in range(2):  # it never will
+        await follower._rewind(HOLDER, "10.0.0.1")
+    assert follower.doctor.rewinds.failed
+
+
+@pytest.mark.parametrize(("holder", "promised"), [("orders-1", 6), ("orders-3", 5)])
+async def test_an_election_meanwhile_ends_it(follower: Follower, holder: str, promised: int) -> None:
+    instance: Any = follower._instance
+    instance.lease, instance.promised = SimpleNamespace(holder=Member(holder, "a"), epoch=5, mode="quorum"), promised
+    assert await follower._rewind(HOLDER, "10.0.0.1")
+    assert instance.server.stop.await_count == instance.server.rewind.await_count == 0
+    assert instance.busy == ""
+
+
+async def test_a_promise_from_before_it_followed_another_cluster_holds_up_nothing(follower: Follower) -> None:
+    instance: Any = follower._instance
+    instance.lease, instance.promised = SimpleNamespace(holder=HOLDER, epoch=5, mode="follow"), 6
+    await follower._rewind(HOLDER, "10.0.0.1")
+    assert instance.server.rewind.await_count == 1
+
+
+async def test_a_designated_primary_copies_a_source_that_never_lets_it_rewind() -> None:
+    """The source is of somebody else's site, and sends WAL all the same."""
+    server = SimpleNamespace(awaits_checkpoint=AsyncMock(side_effect=Unavailable("no connection")), rewind=AsyncMock())
+    follower = SourceFollower.__new__(SourceFollower)
+    parts: Any = {
+        "_instance": SimpleNamespace(server=server), "_rewinds": Rewinds(refusals=REFUSALS),
+        "upstream": lambda: None, "clone": AsyncMock(),
+    }  # fmt: skip
+    follower.__dict__.update(parts)
+    await follower._rewind()
+    assert parts["clone"].await_count == 0
+    await follower._rewind()
+    assert parts["clone"].await_count == 1
+    assert server.rewind.await_count == 0

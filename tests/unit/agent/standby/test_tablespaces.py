@@ -1,0 +1,55 @@
+"""With a tablespace no replica is copied again, and that is said before its vote or its data goes."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock
+
+import pytest
+
+from matriarch.agent.primary import upstream
+from matriarch.agent.standby import follow
+from matriarch.agent.standby.follow import Follower
+from matriarch.common.errors import Unavailable
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.member import Member
+from matriarch.decide.instance.disk_space import Space
+
+A, B = Member("orders-1", "a"), Member("orders-2", "b")
+LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(), k=1, opened=True)
+
+
+def _instance(member: Member, **server: Any) -> Any:
+    return SimpleNamespace(
+        me=member, lease=LEASE, feeds=True, status=None, space=Space(), kube=None, server=SimpleNamespace(**server),
+        env=SimpleNamespace(pod_ip="10.0.0.9", instance=member.instance, node="n"), addresses={A.instance: "10.0.0.1"},
+        system_identifier="7", frozen={}, frozen_since=0,
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize("has", [False, True])
+async def test_the_primary_is_asked_first(monkeypatch: pytest.MonkeyPatch, has: bool) -> None:
+    nothing = AsyncMock(return_value=[])
+    holder = _instance(
+        A, slots=nothing, replication=nothing, oldest_wal=AsyncMock(return_value=0),
+        has_tablespaces=AsyncMock(return_value=has),
+    )  # fmt: skip
+    here = _instance(B, kind=AsyncMock(return_value="standby"), assert_no_tablespaces=AsyncMock())
+    here.peers = SimpleNamespace(post=AsyncMock(return_value=await upstream.tell(holder, B.instance)))
+    follower = Follower(here)
+    follower.doctor._source = await upstream.ask(here, A)
+    monkeypatch.setattr(follow, "_reachable", AsyncMock(side_effect=Unavailable("so far")))
+    with pytest.raises(Unavailable, match="orders-1 has a tablespace" if has else "so far"):
+        await follower.clone(LEASE, A)
+    here.server.kind.return_value = "none"  # a new volume
+    with pytest.raises(Unavailable, match="so far"):
+        await follower.clone(LEASE, A)
+
+
+async def test_and_what_is_here() -> None:
+    here = _instance(
+        B, kind=AsyncMock(return_value="standby"), assert_no_tablespaces=AsyncMock(side_effect=Unavailable("has one"))
+    )
+    with pytest.raises(Unavailable, match="has one"):
+        await Follower(here).clone(LEASE, A)

@@ -1,0 +1,64 @@
+"""Whoever is elected goes by the configuration of now, not by what a dead watch told last."""
+
+from __future__ import annotations
+
+import json
+from types import SimpleNamespace
+from typing import Any
+
+from matriarch.agent import config_reader
+from matriarch.agent.config import CONFIG_KEY
+from matriarch.common.errors import Unavailable
+from tests.unit.agent.test_client_access import DOCUMENT
+
+
+def manifest(version: int, **more: Any) -> dict[str, Any]:
+    return {
+        "metadata": {"name": "c", "resourceVersion": str(version)},
+        "data": {CONFIG_KEY: json.dumps(DOCUMENT | more)},
+    }
+
+
+class World:
+    """`during` is told by the watch while the API server answers with `answer`; the first `fails` calls get none."""
+
+    def __init__(self, answer: dict[str, Any], during: dict[str, Any] | None = None, fails: int = 0) -> None:
+        self.answer, self.during, self.fails = answer, during, fails
+        self.instance: Any = SimpleNamespace(
+            config=None,
+            config_fresh=False,
+            config_version="",
+            env=SimpleNamespace(namespace="prod", cluster="orders"),
+            files=SimpleNamespace(keep_config=lambda _: None),
+            is_holder=True,
+            kube=self,
+            nudge=lambda: None,
+        )
+        config_reader.take(self.instance, manifest(1))
+
+    async def get(self, *_: object, **__: object) -> dict[str, Any]:
+        if self.fails:
+            self.fails -= 1
+            raise Unavailable("no answer")
+        if self.during is not None:
+            config_reader.take(self.instance, self.during)
+        return self.answer
+
+
+async def test_what_the_watch_did_not_tell_is_asked_for() -> None:
+    world = World(manifest(2, closed_by="r1"), fails=1)
+    assert world.instance.config.closed_by == ""
+    await config_reader.ask(world.instance)
+    assert world.instance.config.closed_by == "r1"
+
+
+async def test_an_answer_that_was_overtaken_by_the_watch_is_old() -> None:
+    world = World(manifest(2), during=manifest(3, closed_by="r1"))
+    await config_reader.ask(world.instance)
+    assert world.instance.config.closed_by == "r1"
+
+
+async def test_who_does_not_lead_any_more_stops_asking() -> None:
+    world = World(manifest(2, closed_by="r1"), fails=10**9)
+    world.instance.is_holder = False
+    await config_reader.ask(world.instance)

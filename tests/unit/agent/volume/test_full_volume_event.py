@@ -1,0 +1,40 @@
+"""Writes never stop for want of room without an Event that says so."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock
+
+import pytest
+
+from matriarch.agent.volume.disk_space import DiskSpaceMonitor
+from matriarch.decide.instance.disk_space import Space
+
+MB = 1 << 20
+
+
+@pytest.mark.parametrize("left", [20, 11], ids=["by and by", "so fast that the ballast goes at the same look"])
+async def test_it_is_told_once(left: int) -> None:
+    disk = SimpleNamespace(free=150, ballast=32)
+
+    def release() -> None:
+        disk.free, disk.ballast = disk.free + disk.ballast, 0
+
+    reserve: Any = SimpleNamespace(
+        look=lambda: (236 * MB, disk.free * MB, disk.ballast * MB), release=release, keep_crumb=lambda: None
+    )
+    instance: Any = SimpleNamespace(
+        space=Space(), is_holder=True, server_role="primary", lease=None, ends=[], warnings={}, nudge=lambda: None,
+        env=SimpleNamespace(instance="orders-1"), server=SimpleNamespace(postmaster=lambda: 1),
+    )  # fmt: skip
+    notices = AsyncMock()
+    volume = DiskSpaceMonitor(instance, reserve, notices)
+    await volume.look()
+    disk.free = left
+    await volume.look()
+    await volume.look()
+    assert instance.space.writes_stopped
+    ((reason, message),) = (call.args for call in notices.warn.await_args_list)
+    assert reason == "VolumeFull"
+    assert "writes are stopped" in message

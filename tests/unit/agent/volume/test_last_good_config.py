@@ -1,0 +1,110 @@
+"""Settings with which PostgreSQL does not start: no data goes for them, and a correction counts at once."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock
+
+import pytest
+
+from matriarch.agent.clock import SECOND
+from matriarch.agent.member_files import MemberFiles
+from matriarch.agent.standby import replica_repair as module
+from matriarch.agent.standby.replica_repair import ReplicaRepair
+from matriarch.agent.volume import last_good_config
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.member import Member
+from matriarch.decide.instance.disk_space import Space
+from matriarch.decide.instance.replica_repair import PrimaryReport
+from matriarch.postgres.config.settings import ServerSettings, render_main
+
+A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
+LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1, opened=True)
+
+
+def main(**parameters: str) -> str:
+    return render_main(ServerSettings(parameters), instance="orders-2", socket_dir="/run", tls_folder="/tls")
+
+
+@pytest.mark.parametrize(
+    ("before", "now", "names"),
+    [
+        pytest.param({}, {"huge_pages": "on"}, ("huge_pages",), id="one that PostgreSQL may not start with"),
+        pytest.param({"shared_buffers": "9GB"}, {}, ("shared_buffers",), id="or may not do without"),
+        pytest.param({"work_mem": "1MB"}, {"work_mem": "2MB"}, (), id="in force since it was reloaded"),
+        pytest.param({"huge_pages": "on"}, {"huge_pages": "on"}, (), id="the same: it is something else"),
+        pytest.param(None, {"huge_pages": "on"}, (), id="it never ran here, as far as anybody knows"),
+    ],
+)
+async def test_what_a_failed_start_is_put_down_to(
+    tmp_path: Path, before: dict[str, str] | None, now: dict[str, str], names: tuple[str, ...]
+) -> None:
+    files = MemberFiles(tmp_path / "member")
+    if before is not None:
+        files.write_settings({"started_with": main(**before)})
+    instance: Any = SimpleNamespace(server=SimpleNamespace(started_with=main(**now)), files=files, ran_with=None)
+    assert await last_good_config.changed(instance) == names
+    last_good_config.note(instance)  # it took connections after all
+    assert await last_good_config.changed(instance) == ()
+
+
+class Standby:
+    """orders-2, whose PostgreSQL ends at each start, and once ran with the settings `before`."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, folder: Path, before: str) -> None:
+        self.now, self.clone = 1000 * SECOND, AsyncMock()
+        monkeypatch.setattr(module, "boottime", lambda: self.now)
+        source = PrimaryReport("there", oldest_lsn=0, flushed_lsn=0, others=1)
+        monkeypatch.setattr(module.upstream, "ask", AsyncMock(return_value=source))
+        self.instance: Any = SimpleNamespace(
+            lease=LEASE, me=B, server_role="stopped", is_holder=False, terminating=False, stopping=0, busy="", ends=[],
+            config=object(), ran_with=before, illness=None, reason="", starved_since=None, frozen_since=0, delay=0,
+            leases=SimpleNamespace(renewal_seen=0), routing=SimpleNamespace(leads_to=lambda *_: True), space=Space(),
+            server=SimpleNamespace(started_with=main(huge_pages="on"), startup=lambda: ("", 0.0)),
+            files=MemberFiles(folder / "member"), env=SimpleNamespace(instance="orders-2", node="n"), kube=None,
+            peers=SimpleNamespace(post=AsyncMock()),
+        )  # fmt: skip
+        self.doctor = ReplicaRepair(self.instance, again=AsyncMock(), stop=AsyncMock(), clone=self.clone)
+        monkeypatch.setattr(self.doctor._notices, "warn", AsyncMock())
+
+    async def starts(self, seconds: int) -> int:
+        """How often it is started within that time, unless it is copied."""
+        tried, until = 0, self.now + seconds * SECOND
+        while self.now < until and not self.clone.called:
+            pause = await self.doctor.examine(None)
+            self.now += int((pause or 0.1) * SECOND)
+            if pause is None:
+                tried += 1
+                self.instance.ends = [*self.instance.ends[-9:], (self.now, False)]
+        return tried
+
+
+async def test_a_replica_that_new_settings_keep_down_keeps_its_data(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    standby = Standby(monkeypatch, tmp_path, main())
+    assert 100 < await standby.starts(600) < 200, "about every five seconds"
+    assert not standby.clone.called
+    assert standby.instance.illness["ailment"] == "SettingsFail"
+    assert standby.instance.illness["why"] == "PostgreSQL does not start since huge_pages changed"
+    standby.instance.ends.append((standby.now, False))
+    assert await standby.doctor.examine(None) == 5
+    standby.instance.config = object()
+    assert await standby.doctor.examine(None) is None, "they were corrected: it starts at once"
+
+
+async def test_one_that_ran_with_them_has_another_reason(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    standby = Standby(monkeypatch, tmp_path, main(huge_pages="on"))
+    await standby.starts(600)
+    assert standby.clone.called
+
+
+async def test_its_data_stays_however_long_nobody_corrects_them(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """Damaged WAL would end each start as well, and then a person asks for the copy: a whole replica lost is worse."""
+    standby = Standby(monkeypatch, tmp_path, main())
+    await standby.starts(12 * 3600)
+    assert not standby.clone.called

@@ -1,0 +1,59 @@
+"""How much memory the Job of a backup may use: what its size needs, or what the cluster's spec asks for."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.controller.backup.context import BackupContext
+from matriarch.controller.backup.job import backup_job
+from matriarch.controller.backup.store import StoreLocation
+
+BACKUP: dict[str, Any] = {
+    "apiVersion": "matriarch.dev/v1alpha1",
+    "kind": "Backup",
+    "metadata": {"name": "b", "namespace": "prod", "uid": "u"},
+    "spec": {"cluster": "orders"},
+    "status": {"backupName": "b.sql.gz.enc"},
+}
+
+
+def around(size: str, memory: str | None) -> BackupContext:
+    backup = {"stores": [{"name": "main", "local": {"size": "1Gi"}}]} | ({"jobMemory": memory} if memory else {})
+    spec = {"version": "17", "instances": 1, "image": "i", "storage": {"size": size}, "backup": backup}
+    cluster = DatabaseCluster.model_validate(
+        {
+            "apiVersion": "matriarch.dev/v1alpha1",
+            "kind": "DatabaseCluster",
+            "metadata": {"name": "orders", "namespace": "prod", "uid": "c"},
+            "spec": spec,
+        }
+    )
+    return BackupContext(
+        namespace="prod", name="orders", now=datetime(2026, 3, 1, tzinfo=UTC), cluster_object=None, cluster=cluster,
+        defaults=None, backups=(), restores=(), schedules=(), proven=(),
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("size", "memory", "member", "limit"),
+    [
+        ("10Gi", None, None, "256Mi"),
+        ("10Gi", "2Gi", None, "2Gi"),
+        ("8Ti", "2Gi", None, "2510Mi"),  # its parts need more
+        ("8Ti", "4G", None, "4G"),
+        ("8Ti", None, "orders-1", "256Mi"),
+        ("8Ti", "1Gi", "orders-1", "1Gi"),
+    ],
+)
+def test_the_larger_one_counts(size: str, memory: str | None, member: str | None, limit: str) -> None:
+    there = around(size, memory)
+    assert there.cluster is not None
+    assert there.cluster.spec.backup is not None
+    place = StoreLocation(store=there.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")
+    env: Any = None  # the image is the cluster's own
+    spec = BACKUP["spec"] | {"method": "logical" if member is None else "physical"}
+    assert backup_job(env, BACKUP | {"spec": spec}, there, place, "job", member).memory == limit

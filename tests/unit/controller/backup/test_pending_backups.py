@@ -1,0 +1,83 @@
+"""A Backup that has begun and gets no further holds up others for a bounded time; a Restore goes before them."""
+
+from __future__ import annotations
+
+import base64
+from typing import Any
+
+import pytest
+
+from matriarch.controller.backup.reconcile import reconcile_cluster_backups
+from matriarch.controller.queue import Key
+from matriarch.kube.client import Object
+from matriarch.resources.job import CONTAINER
+from tests.unit.support.backups_namespace import SYSTEM, Namespace, backup, cluster, make, store
+
+PLAIN = {"disabled": "i-accept-plaintext-backups"}
+KEY = Key("ClusterBackups", "prod", "orders")
+
+
+def secret(name: str, **data: bytes) -> Object:
+    return {**make("Secret", name, {}), "data": {k: base64.b64encode(v).decode() for k, v in data.items()}}
+
+
+CREDENTIALS = secret("s3", ACCESS_KEY_ID=b"a", SECRET_ACCESS_KEY=b"b")
+
+
+def begun(**status: Any) -> Object:
+    """Its pod has waited since a quarter of an hour ago."""
+    name = f"backup-2026-03-10T01:50:00.000Z-{'a' * 10}.sql.gz"
+    said = {
+        "phase": "Running",
+        "backupName": name,
+        "startedAt": "2026-03-10T01:50:00Z",
+        "attempt": 1,
+        "store": store("near"),
+    }
+    said |= {"folder": f"prod/orders-{SYSTEM}", **status}
+    return make("Backup", "first", {"cluster": "orders"}, said, creationTimestamp="2026-03-10T01:50:00Z")
+
+
+def queued() -> Object:
+    return make("Backup", "second", {"cluster": "orders"}, creationTimestamp="2026-03-10T01:55:00Z")
+
+
+def ready(found: Object) -> Object:
+    return next(c for c in found["status"]["conditions"] if c["type"] == "Ready")
+
+
+@pytest.mark.parametrize(
+    ("there", "reason", "says"),
+    [((CREDENTIALS,), "ImagePullBackOff", "ImagePullBackOff"), ((), "ContainerCreating", "Secret s3 does not exist")],
+)
+async def test_a_pod_that_never_starts_ends_the_backup_and_others_go_on(
+    there: tuple[Object, ...], reason: str, says: str
+) -> None:
+    waits = {"name": CONTAINER, "state": {"waiting": {"reason": reason}}}
+    pod = make(
+        "Pod", "pod", {}, {"phase": "Pending", "containerStatuses": [waits]}, creationTimestamp="2026-03-10T01:50:00Z"
+    )
+    keyless = cluster(encryption=PLAIN)
+    namespace = Namespace(keyless, begun(), queued(), pod, *there)
+    jobs = set[str]()
+    for _ in range(12):
+        await reconcile_cluster_backups(KEY, namespace.env())
+        jobs |= {name for kind, name in namespace.found if kind == "Job" and "-backup-" in name}
+        if namespace.found["Backup", "first"]["status"]["phase"] == "Failed":
+            break
+    first = namespace.found["Backup", "first"]["status"]
+    assert (first["phase"], first.get("error", {}).get("reason")) == ("Failed", "NeverStarted")
+    assert says in first["error"]["message"]
+    assert len([name for name in jobs if "uidfirst" in name]) == 3
+    await reconcile_cluster_backups(KEY, namespace.env())
+    assert ready(namespace.found["Backup", "second"])["reason"] != "Queued"
+
+
+@pytest.mark.parametrize(("phase", "reason"), [("Pending", "RestoreInProgress"), ("Failed", "Starting")])
+async def test_backups_that_follow_each_other_do_not_hold_up_a_restore_for_ever(phase: str, reason: str) -> None:
+    waits = {"type": "Ready", "status": "False", "reason": "BackupInProgress", "message": "Waits for Backup first."}
+    spec = {"source": {"backup": {"name": "b1"}}, "target": {"cluster": "orders"}, "inPlace": {"confirm": "orders"}}
+    restore = make("Restore", "back", spec, {"phase": phase, "conditions": [waits]})
+    namespace = Namespace(cluster(encryption=PLAIN), backup(1), queued(), restore, CREDENTIALS)
+    await reconcile_cluster_backups(KEY, namespace.env())
+    assert ready(namespace.found["Backup", "second"])["reason"] == reason

@@ -1,0 +1,100 @@
+"""A new image is tried by one cluster before the others."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+from typing import Any
+
+from matriarch.controller.cluster import actions
+from matriarch.controller.cluster.upgrades import LONGEST, ImageCanary
+from matriarch.controller.queue import Key
+from matriarch.controller.settings import Settings
+from matriarch.kube.client import Object
+
+NOW = datetime(2026, 3, 1, tzinfo=UTC)
+ONE, TWO = Key("DatabaseCluster", "prod", "orders"), Key("DatabaseCluster", "test", "orders")
+
+
+def pod(image: str, *, ready: bool) -> Object:
+    conditions = [{"type": "Ready", "status": "True" if ready else "False"}]
+    metadata = {"name": f"{image}-1", "annotations": {"matriarch.dev/image": image} if image != "old" else {}}
+    known = image if image == "old" else f"mirror/{image}"
+    spec = {"containers": [{"name": "a-sidecar", "image": "x"}, {"name": "postgres", "image": known}]}
+    return {"metadata": metadata, "spec": spec, "status": {"conditions": conditions}}
+
+
+def test_the_others_wait_until_a_pod_is_ready_with_it() -> None:
+    trials = ImageCanary()
+    assert trials.tried_by(TWO, "new", NOW) == ""
+    assert trials.begin(ONE, "new", NOW)
+    assert trials.begin(ONE, "new", NOW), "it goes on"
+    assert trials.tried_by(TWO, "new", NOW) == "prod/orders"
+    assert not trials.begin(TWO, "new", NOW)
+    assert trials.begin(TWO, "another", NOW)
+    trials.seen([pod("new", ready=False), pod("old", ready=True)])
+    assert not trials.begin(TWO, "new", NOW)
+    assert trials.begin(TWO, "old", NOW)
+    trials.seen([pod("new", ready=True)])
+    assert trials.tried_by(TWO, "new", NOW) == ""
+    assert trials.begin(TWO, "new", NOW)
+
+
+def test_a_replica_that_serves_while_it_catches_up_proves_its_image() -> None:
+    trials = ImageCanary()
+    assert trials.begin(ONE, "new", NOW)
+    trials.seen([pod("new", ready=False)], {"old-1"})
+    assert not trials.begin(TWO, "new", NOW)
+    trials.seen([pod("new", ready=False)], {"new-1"})
+    assert trials.begin(TWO, "new", NOW)
+
+
+def test_one_that_comes_to_no_end_does_not_hold_them_up_for_ever() -> None:
+    trials = ImageCanary()
+    assert trials.begin(ONE, "new", NOW)
+    assert not trials.begin(TWO, "new", NOW + LONGEST - timedelta(seconds=1))
+    assert trials.begin(TWO, "new", NOW + LONGEST)
+    assert trials.tried_by(ONE, "new", NOW + LONGEST) == "test/orders", "again one alone"
+
+
+class Kube:
+    def __init__(self, *clusters: Object) -> None:
+        self.clusters = clusters
+
+    async def list(self, *_: object, keep: Callable[[Object], Object | None]) -> list[Object]:
+        return [kept for cluster in self.clusters if (kept := keep(cluster)) is not None]
+
+
+def cluster(name: str, phase: str = "Ready", **spec: object) -> Object:
+    metadata = {"name": name, "namespace": "prod"}
+    return {"metadata": metadata, "spec": {"version": 17, "instances": 3, **spec}, "status": {"phase": phase}}
+
+
+async def begins(
+    trials: ImageCanary, key: Key, instances: int, now: datetime, *others: Object, serving: bool = True
+) -> bool:
+    """Whether it may replace a Pod by one of the operator's new image."""
+    names = tuple(f"{key.name}-{i}" for i in range(instances))
+    blueprint = SimpleNamespace(name=key.name, namespace=key.namespace, image="new", instances=names)
+    env: Any = SimpleNamespace(trials=trials, kube=Kube(*others), settings=Settings(postgres_images={"17": "new"}))
+    view: Any = SimpleNamespace(blueprint=blueprint, now=now, facts=SimpleNamespace(serving=serving))
+    return await actions._begins(view, env, upgrade=False)
+
+
+async def test_a_single_instance_lets_a_cluster_with_a_replica_begin() -> None:
+    unfit = (
+        cluster("alone", instances=1),
+        cluster("older", version=16),
+        cluster("own", image="x"),
+        cluster("ill", "QuorumLost"),
+    )
+    others = (*unfit, cluster("shop"))
+    trials = ImageCanary()
+    assert not await begins(trials, TWO, 1, NOW, *others)
+    assert trials.tried_by(TWO, "new", NOW) == "prod/shop"
+    assert await begins(trials, Key("DatabaseCluster", "prod", "shop"), 3, NOW, *others)
+    assert not await begins(trials, TWO, 1, NOW, *others)
+    assert await begins(trials, TWO, 1, NOW + LONGEST, *others)
+    assert await begins(ImageCanary(), TWO, 1, NOW, *unfit), "there is none that could"
+    assert await begins(ImageCanary(), TWO, 1, NOW, *others, serving=False), "one that is down has nothing to lose"

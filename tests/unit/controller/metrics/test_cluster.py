@@ -1,0 +1,139 @@
+"""What /metrics says of each DatabaseCluster, and that it ends with the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from matriarch.controller.env import Env
+from matriarch.controller.event_handlers import EventHandlers
+from matriarch.controller.metrics.cluster import figures
+from matriarch.controller.metrics.registry import METRICS, Metrics
+from matriarch.controller.queue import Key, WorkQueue
+from matriarch.controller.reconcile import RECONCILERS, resync
+from tests.metric_samples import samples
+
+ORDERS = ("prod", "orders")
+
+
+def cluster(
+    available: tuple[str, str] = ("True", "PrimaryServes"), *, epoch: int | None = 4, system: str = "7"
+) -> dict[str, Any]:
+    return {
+        "kind": "DatabaseCluster",
+        "metadata": {"namespace": ORDERS[0], "name": ORDERS[1]},
+        "spec": {"instances": 3},
+        "status": {
+            "conditions": [{"type": "Available", "status": available[0], "reason": available[1]}],
+            "readyInstances": 2,
+            "systemIdentifier": system,
+            "leadership": {"epoch": epoch} if epoch is not None else None,
+        },
+    }
+
+
+@pytest.fixture
+def seen(monkeypatch: pytest.MonkeyPatch) -> dict[tuple[str, str], Any]:
+    monkeypatch.setattr(METRICS, "seen", {})
+    return METRICS.seen
+
+
+async def show(body: dict[str, Any], kind: str = "MODIFIED") -> None:
+    await EventHandlers(lambda key, seconds: None, ["DatabaseCluster"], ("", ""))._resource({"type": kind}, body)
+
+
+def test_conditions_and_figures_of_a_cluster() -> None:
+    text = Metrics(seen={ORDERS: figures(cluster())}).text({}, {})
+    orders = {"namespace": "prod", "cluster": "orders"}
+    serves = samples(text, **orders, type="Available", status="True", reason="PrimaryServes")
+    assert serves == {"matriarch_cluster_condition": 1}
+    assert samples(text, **orders) == {
+        "matriarch_cluster_epoch": 4,
+        "matriarch_cluster_instances_ready": 2,
+        "matriarch_cluster_instances_wanted": 3,
+        "matriarch_cluster_new": 0,
+    }
+
+
+def test_counters_keep_their_names_and_have_no_created_series() -> None:
+    metrics = Metrics()
+    metrics.events["Pod"] += 3
+    metrics.reconciles["Backup", "ok"] += 2
+    text = metrics.text({"matriarch_controller_active": 1}, {})
+    assert samples(text, kind="Pod") == {"matriarch_controller_events_total": 3}
+    assert samples(text, kind="Backup", result="ok") == {"matriarch_controller_reconciles_total": 2}
+    assert samples(text) == {"matriarch_controller_active": 1}
+    assert "# TYPE matriarch_controller_events_total counter" in text.splitlines()
+    assert "# TYPE matriarch_controller_active gauge" in text.splitlines()
+
+
+@pytest.mark.parametrize(
+    ("resource", "new"),
+    [
+        ({"spec": {"instances": 1}}, True),
+        (cluster(("False", "ObjectRefused"), epoch=0, system=""), True),
+        (cluster(("False", "Creating"), epoch=1), True),
+        (cluster(("False", "FailingOver"), epoch=1), False),
+        (cluster(("False", "Creating"), epoch=5), False),
+        (cluster(("False", "LeaseLost"), epoch=None), False),
+    ],
+    ids=["not seen yet", "refused", "no replica yet", "lost", "promoted or restored", "without a Lease"],
+)
+def test_a_cluster_is_new_until_it_lets_clients_in(resource: dict[str, Any], *, new: bool) -> None:
+    assert figures(resource).gauges["matriarch_cluster_new"] == new
+
+
+def test_the_lag_is_that_of_the_worst_replica_but_those_that_are_late_on_purpose() -> None:
+    resource = cluster()
+    name = "matriarch_cluster_replica_lag_seconds"
+    assert name not in figures(resource).gauges
+    resource["spec"]["replication"] = {"delayed": [{"instance": "orders-4", "delaySeconds": 3600}]}
+    resource["status"]["instanceStatuses"] = [
+        {"name": "orders-1", "lagSeconds": 0},
+        {"name": "orders-2", "lagSeconds": 900},
+        {"name": "orders-3"},
+        {"name": "orders-4", "lagSeconds": 3600},
+    ]
+    assert figures(resource).gauges[name] == 900
+
+
+async def test_the_watch_alone_brings_and_ends_figures(seen: dict[tuple[str, str], Any]) -> None:
+    await show(cluster())
+    assert seen == {ORDERS: figures(cluster())}
+    await show(cluster(("False", "FailingOver")))
+    assert seen == {ORDERS: figures(cluster(("False", "FailingOver")))}
+    await show(cluster(), "DELETED")
+    assert not seen
+    await show(cluster())
+    deleted = cluster()
+    deleted["metadata"]["deletionTimestamp"] = "2026-11-25T00:00:00Z"
+    await show(deleted)
+    assert not seen
+
+
+async def test_a_deletion_that_the_watch_missed_is_made_up_for(
+    seen: dict[tuple[str, str], Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """And a cluster that came while the list was on its way stays."""
+    monkeypatch.setitem(RECONCILERS, "DatabaseCluster", cast(Any, None))
+    seen |= {ORDERS: figures(cluster()), ("prod", "again"): figures(cluster())}
+
+    async def nothing(kind: str, *_: object, **__: object) -> list[object]:
+        if kind == "DatabaseCluster":
+            seen["prod", "again"], seen["prod", "new"] = figures(cluster()), figures(cluster())
+        return []
+
+    settings = SimpleNamespace(watch_namespace="", resync=60.0)
+    env = SimpleNamespace(kube=SimpleNamespace(list=nothing), settings=settings, queue=WorkQueue())
+    task = asyncio.create_task(resync(cast(Env, env)))
+    await asyncio.sleep(0.05)
+    task.cancel()
+    assert set(seen) == {("prod", "again"), ("prod", "new")}
+
+
+def test_no_name_can_end_a_line_of_the_figures() -> None:
+    text = Metrics().text({}, {Key("Restore", "prod", 'x"\n\\'): 1})
+    assert samples(text, kind="Restore", namespace="prod", name='x"\n\\') == {"matriarch_reconcile_failing_seconds": 1}

@@ -1,0 +1,238 @@
+"""What a Restore's source is: how much room it needs, and where it lies when that was not said."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from matriarch.api.backup.spec import Backup
+from matriarch.api.restore import Restore
+from matriarch.cli.standalone.context import cluster_store, parse_store
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.controller.backup.job import SCHEDULE_LABEL
+from matriarch.controller.restore.source import RestoreSourceState, expiring, source_of
+from matriarch.controller.restore.status import restore_status
+from matriarch.controller.schedule.drill_job import _DRILL as DEFAULTS
+from matriarch.controller.schedule.drill_job import PHYSICAL_ROOM, WAL, _volume
+from matriarch.decide.restore.facts import Mode, Step
+from matriarch.decide.restore.plan import plan_restore
+from matriarch.jobs.result import Result
+from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import JobSpec, VerifyTask
+from matriarch.repository import ownership
+from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
+from matriarch.repository.stores.local import LocalDirectory
+from tests.unit.support.restore_world import NOW, facts
+from tests.unit.support.stored_backups import SYSTEM, add
+
+GIB = 1 << 30
+
+
+def backup(physical: dict[str, Any]) -> dict[str, Any]:
+    store = {"name": "a", "s3": {"bucket": "backups", "credentials": {"secretName": "s3"}}}
+    status = {"phase": "Complete", "backupName": "b", "store": store, "sizeBytes": 2 * GIB, "physical": physical}
+    return {"metadata": {"name": "b"}, "spec": {"cluster": "orders", "method": "physical"}, "status": status}
+
+
+@pytest.mark.parametrize(
+    ("physical", "size"),
+    [({"type": "incremental", "parent": "p", "wholeBytes": 300 * GIB}, 300 * GIB), ({"pages": "passed"}, 2 * GIB)],
+)
+async def test_an_incremental_backup_needs_room_for_what_it_inherits(physical: dict[str, Any], size: int) -> None:
+    found = backup(physical)
+
+    async def get(kind: str, *_: str) -> dict[str, Any] | None:
+        return found if kind == "Backup" else None
+
+    spec = {"source": {"backup": {"name": "b"}}, "target": {"cluster": "again"}}
+    restore = Restore.model_validate({"metadata": {"name": "r", "namespace": "prod", "uid": "u"}, "spec": spec})
+    env: Any = SimpleNamespace(kube=SimpleNamespace(get=get))
+    assert (await source_of(restore, env)).size == size
+    drilled = _volume(DEFAULTS, Backup.model_validate(found))
+    assert (drilled.needed, int(drilled.size)) == (size, size * PHYSICAL_ROOM + WAL)
+
+
+@pytest.mark.parametrize(
+    ("schedule", "chosen", "taken"),
+    [("prod", None, "old"), ("staging", None, "new"), ("prod", "new", "new"), (None, None, None), ("shop", None, None)],
+)
+async def test_a_schedule_is_that_of_the_cluster_it_names_now(
+    schedule: str | None, chosen: str | None, taken: str | None
+) -> None:
+    """It was another one's, and the Backups of that time keep its label. What a check has chosen stays."""
+    backups = {}
+    for day, (name, cluster) in enumerate((("old", "prod"), ("new", "staging")), 1):
+        backups[name] = backup({"pages": "passed"}) | {"metadata": {"name": name}}
+        backups[name]["spec"]["cluster"] = cluster
+        backups[name]["status"] |= {"backupName": name, "finishedAt": f"2026-03-0{day}T02:00:00Z"}
+
+    async def get(kind: str, _: str, name: str) -> dict[str, Any] | None:
+        if kind == "BackupSchedule" and schedule is not None:
+            return {"spec": {"cluster": schedule}}
+        return backups.get(name) if kind == "Backup" else None
+
+    async def listed(*_: Any) -> list[dict[str, Any]]:
+        return list(backups.values())
+
+    spec = {"source": {"schedule": {"name": "nightly"}}, "target": {"cluster": "again"}}
+    given = {"metadata": {"name": "r", "namespace": "prod"}, "spec": spec, "status": {"backupName": chosen}}
+    env: Any = SimpleNamespace(kube=SimpleNamespace(get=get, list=listed))
+    source = await source_of(Restore.model_validate(given), env)
+    assert (source.backup if source.place is not None else None) == taken
+    if taken is None:
+        assert source.verdict is not None
+        assert source.verdict.reason == "MissingBackup"
+
+
+async def test_a_schedule_that_is_not_there_is_told_so() -> None:
+    async def get(*_: str) -> None:
+        return None
+
+    async def listed(*_: Any) -> list[dict[str, Any]]:
+        return []
+
+    spec = {"source": {"schedule": {"name": "nihgtly"}}, "target": {"cluster": "again"}}
+    restore = Restore.model_validate({"metadata": {"name": "r", "namespace": "prod"}, "spec": spec})
+    env: Any = SimpleNamespace(kube=SimpleNamespace(get=get, list=listed))
+    verdict = (await source_of(restore, env)).verdict
+    assert verdict is not None
+    assert verdict.message.startswith("There is no BackupSchedule nihgtly")
+
+
+@pytest.mark.parametrize(
+    ("system", "target", "reason"),
+    [
+        pytest.param("7", {"to": "latest"}, None, id="its own"),
+        pytest.param("8", {"to": "latest"}, "DataReplaced", id="replaced since, and not backed up yet"),
+        pytest.param("9", {"to": "latest"}, None, id="lost, and made again since"),
+        pytest.param("8", {"time": "2026-03-02T02:00:00Z"}, None, id="a moment is asked for"),
+        pytest.param("8", {"lsn": "0/9000000"}, "DataReplaced", id="an LSN that both have"),
+        pytest.param("8", {"xid": "900"}, "DataReplaced", id="a transaction number that both have"),
+        pytest.param("8", None, None, id="the backup itself"),
+        pytest.param(None, {"to": "latest"}, None, id="the cluster is gone"),
+    ],
+)
+async def test_what_a_restore_in_place_replaced_is_not_the_newest(
+    system: str | None, target: dict[str, str] | None, reason: str | None
+) -> None:
+    made = backup({"pages": "passed"})
+    made["status"] |= {"finishedAt": "2026-03-01T02:00:00Z", "systemIdentifier": "7"}
+    spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}}
+    metadata = {"name": "orders", "namespace": "prod", "uid": "u"}
+    metadata["creationTimestamp"] = f"2026-03-{'02' if system == '9' else '01'}T00:00:00Z"
+    cluster = {"metadata": metadata, "spec": spec, "status": {"systemIdentifier": system}}
+
+    async def get(kind: str, *_: str) -> dict[str, Any] | None:
+        found = {"Backup": made, "BackupSchedule": {"spec": {"cluster": "orders"}}, "DatabaseCluster": cluster}
+        return found[kind] if kind != "DatabaseCluster" or system is not None else None
+
+    async def listed(*_: Any) -> list[dict[str, Any]]:
+        return [made]
+
+    wanted = {"source": {"schedule": {"name": "nightly"}}, "target": {"cluster": "again"}, "recoveryTarget": target}
+    restore = Restore.model_validate({"metadata": {"name": "r", "namespace": "prod"}, "spec": wanted})
+    env: Any = SimpleNamespace(kube=SimpleNamespace(get=get, list=listed))
+    verdict = (await source_of(restore, env)).verdict
+    assert (verdict.reason if verdict is not None else None) == reason
+
+
+@pytest.mark.parametrize(
+    ("wanted", "retention", "waits"),
+    [
+        pytest.param("old", {"after": "new"}, True, id="it may be deleted now"),
+        pytest.param("old", {"after": "new", "finishedAt": "2026-03-02T03:00:00Z"}, False, id="it stayed"),
+        pytest.param("new", {"after": "new"}, False, id="the newest never goes"),
+        pytest.param("old", None, False, id="nothing was ever deleted"),
+    ],
+)
+async def test_a_backup_that_retention_may_be_deleting_is_not_counted_on(
+    wanted: str, retention: dict[str, str] | None, *, waits: bool
+) -> None:
+    backups = []
+    for day, name in enumerate(("old", "new"), 1):
+        made = backup({"pages": "passed"}) | {"metadata": {"name": name, "labels": {SCHEDULE_LABEL: "nightly"}}}
+        made["status"] = {**made["status"], "backupName": name, "finishedAt": f"2026-03-0{day}T02:00:00Z"}
+        backups.append(made)
+
+    async def get(kind: str, *_: str) -> dict[str, Any]:
+        if kind == "Job":
+            return {"status": {"ready": 1}}
+        return {"spec": {"cluster": "orders"}, "status": {"retention": retention} if retention else {}}
+
+    async def listed(*_: Any) -> list[dict[str, Any]]:
+        return backups
+
+    env: Any = SimpleNamespace(kube=SimpleNamespace(get=get, list=listed))
+    verdict = await expiring(RestoreSourceState(backup=wanted), "prod", env)
+    assert (verdict is not None and verdict.reason == "RetentionInProgress") == waits
+
+
+async def check(store: Path) -> Result:
+    """The Job that looks at the newest backup, told of nothing but the store."""
+    cluster = ClusterIdentity(namespace="prod", name="again", uid="")
+    told = StoreSpec(local=LocalStore(path=str(store)))
+    return await Job(JobSpec(task="verify", cluster=cluster, store=told, verify=VerifyTask())).run()
+
+
+def cluster_in(store: Path, folder: str) -> LocalDirectory:
+    made = LocalDirectory(LocalStore(path=str(store), prefix=folder))
+    ownership.claim(made, None, SYSTEM, "now")
+    add(made, 1, key=None)
+    return made
+
+
+async def test_the_one_cluster_of_a_store_is_found_and_stays_the_one(tmp_path: Path) -> None:
+    folder = f"prod/orders-{SYSTEM}"
+    cluster_in(tmp_path, folder)
+    found = await check(tmp_path)
+    assert found.ok, found.message
+    assert found.backup is not None
+    assert found.backup.folder == folder
+    store = {"local": {"claimName": "disk"}}
+    metadata = {"name": "r", "namespace": "prod", "uid": "u", "creationTimestamp": "2026-03-01T02:00:00Z"}
+    restore = {"metadata": metadata, "spec": {"source": {"store": store}, "target": {"cluster": "again"}}}
+    env: Any = SimpleNamespace()
+    before = await source_of(Restore.model_validate(restore), env)
+    assert before.place is not None
+    assert before.place.folder == ""
+    plan = plan_restore(facts(step=Step.VERIFY))
+    status = restore_status(restore, plan, Mode.NEW, now=NOW, job=None, safety=None, report=found)
+    after = await source_of(Restore.model_validate({**restore, "status": status}), env)
+    assert after.place is not None
+    assert after.place.folder == folder
+    assert after.identity is not None
+    assert (after.identity.name, after.identity.system_identifier) == ("orders", SYSTEM)
+
+
+async def test_a_store_of_several_clusters_or_none_is_refused_by_what_it_holds(tmp_path: Path) -> None:
+    found = await check(tmp_path)
+    assert (found.reason, found.message) == (Reason.BACKUP_NOT_FOUND, f"{tmp_path} holds no backup of any cluster.")
+    for folder in ("prod/orders-1", "prod/shop-2"):
+        cluster_in(tmp_path, folder)
+    found = await check(tmp_path)
+    assert found.reason == Reason.BACKUP_NOT_FOUND
+    assert "(prod/orders-1, prod/shop-2): source.store.cluster has to lead" in found.message
+
+
+def test_a_command_finds_the_only_cluster_of_a_bucket_and_names_several(tmp_path: Path) -> None:
+    """Who lost everything knows the bucket, and is not told that it is empty."""
+    cluster_in(tmp_path, "prod/orders-1")
+    assert cluster_store(str(tmp_path), None) == parse_store(str(tmp_path), None).below("prod/orders-1")
+    assert cluster_store(f"{tmp_path}/prod/orders-1", None) == parse_store(f"{tmp_path}/prod/orders-1", None)
+    cluster_in(tmp_path, "prod/shop-2")
+    with pytest.raises(Refused, match=r"prod/orders-1, prod/shop-2\): add the one that is meant to the address"):
+        cluster_store(str(tmp_path), None)
+
+
+async def test_a_store_that_is_a_cluster_s_own_folder(tmp_path: Path) -> None:
+    cluster_in(tmp_path, "")
+    for _ in range(2):
+        found = await check(tmp_path)
+        assert found.ok, found.message
+        assert found.backup is not None
+        assert found.backup.folder is None
+        (tmp_path / ownership.OWNER).unlink(missing_ok=True)  # it lost its mark

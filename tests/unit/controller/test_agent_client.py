@@ -1,0 +1,25 @@
+"""What the controller takes from an agent: the Pod that answers is its namespace's, and may say anything."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from matriarch.controller.agent_client import _MOST, _read
+
+
+def answer(*pieces: bytes) -> Any:
+    async def content() -> AsyncIterator[bytes]:
+        for piece in pieces:
+            yield piece
+
+    return SimpleNamespace(content=SimpleNamespace(iter_any=content))
+
+
+async def test_an_answer_that_does_not_end_is_broken_off() -> None:
+    assert await _read(answer(b"{", b"}")) == b"{}"
+    with pytest.raises(ValueError, match="longer than"):
+        await _read(answer(*(b"x" * _MOST for _ in range(3))))

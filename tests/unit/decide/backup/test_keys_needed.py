@@ -1,0 +1,68 @@
+"""A Secret that live backups need does not go in silence."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from matriarch.controller.backup.encryption_key import needs
+from matriarch.controller.metrics.backup import figures
+from matriarch.decide.backup.encryption import KeyDependency, keys_open, keys_present
+
+names = st.sampled_from(["a", "b", "c"])
+
+
+@given(st.lists(st.builds(KeyDependency, names, names)), st.frozensets(names))
+def test_it_speaks_exactly_when_one_is_missing(needed: list[KeyDependency], present: frozenset[str]) -> None:
+    found = keys_present(needed, present)
+    missing = {n.secret for n in needed} - present
+    assert (found is not None) == bool(missing)
+    if found is not None:
+        assert (found.type, found.status, found.reason) == ("BackupKeysPresent", "False", "KeyGone")
+        assert all(f"Secret {name}," in found.message for name in missing)
+
+
+def test_the_message_is_bounded() -> None:
+    found = keys_present([KeyDependency(f"nightly-{i}", "orders-backup-key") for i in range(400)], frozenset())
+    assert found is not None
+    assert "and 397 more" in found.message
+    assert len(found.message) < 400
+
+
+@pytest.mark.parametrize(
+    ("needed", "present", "said"),
+    [
+        ({}, {"a"}, None),
+        ({"a": 3}, {"a"}, None),  # another Secret has it
+        ({"a": 3, "b": 1}, {"b"}, "3 with key a"),
+        ({"b": 1, "a": 3}, set(), "3 with key a, 1 with key b"),
+    ],
+)
+def test_a_key_that_was_replaced_is_missed(needed: dict[str, int], present: set[str], said: str | None) -> None:
+    found = keys_open(needed, present)
+    assert (found is None) == (said is None)
+    if found is not None and said is not None:
+        assert (found.type, found.status, found.reason) == ("BackupKeysPresent", "False", "KeyReplaced")
+        assert f"{said}." in found.message
+
+
+@pytest.mark.parametrize(
+    ("status", "needed"),
+    [
+        ({"phase": "Complete", "keySecret": {"name": "k"}}, [KeyDependency("b", "k")]),
+        ({"phase": "Complete"}, []),  # in the clear
+        ({"phase": "Failed", "keySecret": {"name": "k"}}, []),
+        ({"phase": "Running", "keySecret": {"name": "k"}}, []),
+        ({}, []),
+    ],
+)
+def test_which_backups_need_a_key(status: dict[str, object], needed: list[KeyDependency]) -> None:
+    assert needs([{"metadata": {"name": "b"}, "status": status}]) == needed
+    assert needs([{"metadata": {"name": "b"}}]) == []
+
+
+def test_the_figure_behind_the_alert() -> None:
+    assert figures({}, {}, [], key_gone=True)["matriarch_backup_key_gone"] == 1
+    assert figures({}, {}, [], key_gone=False)["matriarch_backup_key_gone"] == 0
+    assert "matriarch_backup_key_gone" not in figures({}, {}, [])

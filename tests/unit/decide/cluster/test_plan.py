@@ -1,0 +1,345 @@
+"""What a cluster needs next: creation, loss, restored data, another primary, deletion's traces."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+
+from matriarch.decide.cluster.actions import (
+    Announce,
+    BeginSwitchover,
+    CreateClaim,
+    CreateLease,
+    CreatePod,
+    DeleteClaim,
+    DeletePod,
+    FinishErasure,
+    ForgetErasure,
+    GrowClaim,
+    MakePassword,
+    Resume,
+)
+from matriarch.decide.cluster.facts import Claim, SavedState, Switchover
+from matriarch.decide.cluster.plan import decide
+from matriarch.decide.ha.lease_changes import filled, resumed, suspended
+from matriarch.decide.verdict import Readiness
+from tests.unit.support.cluster_world import SIZE, START, names, ready, world
+
+
+def test_everything_is_made_in_one_round_and_the_lease_before_any_volume() -> None:
+    w = world(3)
+    actions = list(decide(w.facts(), START).actions)
+    assert actions[0] == CreateLease("orders-1")
+    assert actions[1:4] == [CreateClaim(n) for n in names(3)]
+    assert actions[4:] == [CreatePod(n) for n in names(3)]
+
+
+@pytest.mark.parametrize(("kept", "reason"), [((), "PasswordMade"), (("orders-app",), "PasswordRestored")])
+def test_clients_are_told_of_a_new_password_alone(kept: tuple[str, ...], reason: str) -> None:
+    facts = replace(ready().facts(), passwords=("orders-app",), kept_passwords=kept)
+    (made,) = decide(facts, START).actions
+    assert isinstance(made, MakePassword)
+    assert made.told is not None
+    assert (made.secret, made.told.reason, made.told.warning) == ("orders-app", reason, not kept)
+
+
+def test_while_a_restore_brings_the_data_there_is_a_volume_and_no_instance() -> None:
+    w = world(3, restore="r1", restore_name="back")
+    plan = w.reconcile()
+    assert [a for a in plan.actions if isinstance(a, CreateLease | CreateClaim | CreatePod)] == [
+        CreateLease("orders-1", restore="r1"),
+        CreateClaim("orders-1"),
+    ]
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "Restoring")
+    assert w.reconcile().actions == ()
+    gone = decide(replace(w.facts(), restore_problem="Restore back, which was to bring the data, failed."), START)
+    assert (gone.verdict.standing, gone.verdict.reason, gone.actions) == (Readiness.STALLED, "RestoreFailed", ())
+    w.wish = replace(w.wish, restore="", restore_name="")  # the annotation counts for the Lease's making only
+    assert w.reconcile().actions == ()
+    assert w.lease is not None
+    w.lease = filled(w.lease, "r1")
+    assert [a for a in w.reconcile().actions if isinstance(a, CreatePod)] == [CreatePod(n) for n in names(3)]
+
+
+def test_a_restore_in_place_ends_the_primary_first_and_starts_nobody() -> None:
+    w = ready(3)
+    assert w.lease is not None
+    before = w.lease
+    w.lease = suspended(w.lease, "r1")
+    w.wish = replace(w.wish, instances=names(4), storage=2 * SIZE)
+    plan = w.reconcile()
+    assert [a.instance for a in plan.actions if isinstance(a, DeletePod)] == ["orders-1"]
+    assert {type(a) for a in plan.actions} == {DeletePod}, "nothing else is begun"
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "Restoring")
+    w.tick()
+    assert {a.instance for a in w.reconcile().actions if isinstance(a, DeletePod)} == {"orders-2", "orders-3"}
+    w.tick()
+    assert not w.pods
+    assert w.reconcile().actions == ()
+    given_up = decide(replace(w.facts(), restore_problem="Restore back is over (Failed)."), START)
+    assert [a for a in given_up.actions if not isinstance(a, Announce)] == [Resume("r1")]
+    assert "data that it had" in given_up.verdict.message
+    w.lease = resumed(w.lease, "r1")
+    assert w.settle().verdict.standing is Readiness.READY
+    assert w.lease is not None
+    assert (w.lease.epoch, w.lease.system_identifier) == (before.epoch, before.system_identifier)
+
+
+@pytest.mark.parametrize("stop", range(6))
+def test_what_a_restore_in_place_brought_takes_the_place_of_everybody_s(stop: int) -> None:
+    w = ready(3)
+    assert w.lease is not None
+    w.lease = suspended(w.lease, "r1")
+    for _ in range(4):
+        w.reconcile(stop)
+        w.tick()
+    while w.pods:
+        w.reconcile()
+        w.tick()
+    w.lease = filled(w.lease, "r1")
+    assert {type(a) for a in decide(w.facts(), w.now).actions} == {CreatePod}
+    w.reconcile(stop)
+    assert w.settle().verdict.standing is Readiness.READY
+    assert w.lease is not None
+    assert w.lease.replaced == ("sysid",)
+    assert len(w.lease.voters) == 2
+    assert not any(isinstance(a, DeleteClaim) for a in w.log)
+
+
+def test_restored_data_that_is_lost_before_anybody_ran_on_it_is_said_and_no_empty_volume_made() -> None:
+    w = ready(3)
+    assert w.lease is not None
+    w.lease = filled(suspended(w.lease, "r1"), "r1")
+    w.pods.clear()
+    kept = w.claims.pop("orders-1")
+    plan = decide(w.facts(), w.now)
+    assert not any(isinstance(a, CreateClaim | CreatePod) for a in plan.actions)
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "RestoredDataMissing")
+    w.claims["orders-1"] = kept
+    plan = decide(w.facts(), w.now)
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "StartingRestored")
+    assert "elect" not in plan.verdict.message
+
+
+def test_a_hold_is_taken_back_and_pods_end_also_under_a_spec_that_is_refused() -> None:
+    w = ready(3)
+    assert w.lease is not None
+    w.lease = suspended(w.lease, "r1")
+    refused = replace(w.facts(), refusals=("spec.version: unknown",))
+    assert [type(a) for a in decide(refused, START).actions] == [DeletePod]
+    over = replace(refused, restore_problem="Restore back is over (Failed).")
+    assert Resume("r1") in decide(over, START).actions
+
+
+def test_a_delayed_replica_neither_initialises_nor_stays_primary() -> None:
+    w = world(3, nonvoting=("orders-1",))
+    assert CreateLease("orders-2") in decide(w.facts(), START).actions
+    w = ready(3)
+    assert w.holder == "orders-1"
+    w.wish = replace(w.wish, nonvoting=("orders-1",))
+    assert any(isinstance(a, BeginSwitchover) for a in decide(w.facts(), START).actions)
+
+
+def test_the_wanted_primary_is_the_one_that_initialises() -> None:
+    w = world(3, primary="orders-3")
+    assert CreateLease("orders-3") in decide(w.facts(), START).actions
+    w.settle()
+    assert w.holder == "orders-3"
+    assert not any(isinstance(a, BeginSwitchover) for a in w.log)
+
+
+def test_a_settled_cluster_needs_nothing() -> None:
+    w = ready(3)
+    plan = w.reconcile()
+    assert plan.actions == ()
+    assert plan.requeue == w.wish.health_interval
+
+
+def test_an_invalid_spec_changes_nothing() -> None:
+    facts = replace(ready(3).facts(), refusals=("spec.version: unknown",))
+    plan = decide(facts, START)
+    assert plan.actions == ()
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "InvalidSpec")
+    assert "spec.version: unknown" in plan.verdict.message
+
+
+def test_a_cluster_is_kept_by_the_last_spec_that_was_taken() -> None:
+    w = ready(3)
+    rejected = replace(w.facts(), rejected=("spec.parameters: work_men is not known",))
+    plan = decide(rejected, START)
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "InvalidSpec")
+    assert "work_men" in plan.verdict.message
+    lost = replace(
+        rejected, instances=tuple(replace(i, pod=None) if i.name == "orders-3" else i for i in rejected.instances)
+    )
+    assert CreatePod("orders-3") in decide(lost, START).actions
+    gone = decide(replace(rejected, lease=None), START)
+    assert gone.verdict.reason == "LeaseLost", "what is more urgent is said first"
+    assert "work_men" in gone.verdict.message
+
+
+@pytest.mark.parametrize("trace", ["claim", "status"])
+def test_nothing_is_initialised_while_anything_shows_that_data_existed(trace: str) -> None:
+    w = world(3)
+    if trace == "claim":
+        w.claims["orders-2"] = Claim("u", SIZE)
+    else:
+        w.memory = SavedState(system_identifier="7711")
+    plan = decide(w.facts(), START)
+    assert plan.actions == ((CreatePod("orders-2"),) if trace == "claim" else ()), "its copy of the Lease may be there"
+    assert plan.verdict.reason == "LeaseLost"
+    later = decide(replace(w.facts(), memory=replace(w.memory, not_ready_since=START)), START + timedelta(minutes=2))
+    assert (later.verdict.standing, later.verdict.reason) == (Readiness.STALLED, "LeaseLost")
+
+
+def test_a_lease_that_cannot_be_read_stops_everything() -> None:
+    w = ready(3)
+    w.copies.clear()
+    plan = decide(replace(w.facts(), lease=None, lease_problem="no annotation"), START)
+    assert (plan.actions, plan.verdict.reason) == ((), "LeaseUnreadable")
+
+
+def test_a_lease_whose_members_lost_all_volumes_stops_everything() -> None:
+    w = ready(3)
+    w.pods.clear()
+    w.claims.clear()
+    plan = decide(w.facts(), w.now)
+    assert (plan.actions, plan.verdict.reason) == ((), "DataMissing")
+
+
+def test_one_lost_volume_is_made_anew() -> None:
+    w = ready(3)
+    del w.pods["orders-3"], w.claims["orders-3"], w.members["orders-3"]
+    actions = decide(w.facts(), w.now).actions
+    assert CreateClaim("orders-3") in actions
+    assert CreatePod("orders-3") in actions
+    assert w.settle().verdict.standing is Readiness.READY
+
+
+def test_a_volume_is_as_large_as_those_that_somebody_enlarged() -> None:
+    """The copy has to fit, and the spec may not say yet how large they are."""
+    w = ready(3)
+    w.claims = {n: replace(c, requested=2 * SIZE) for n, c in w.claims.items()}
+    del w.pods["orders-3"], w.claims["orders-3"], w.members["orders-3"]
+    assert CreateClaim("orders-3", 2 * SIZE) in decide(w.facts(), w.now).actions
+    w.claims = {n: replace(c, requested=SIZE // 2) for n, c in w.claims.items()}
+    assert CreateClaim("orders-3") in decide(w.facts(), w.now).actions
+
+
+def test_no_pod_on_a_volume_that_somebody_deletes() -> None:
+    w = ready(3)
+    w.claims["orders-3"] = replace(w.claims["orders-3"], terminating=True)
+    del w.pods["orders-3"]
+    assert not any(isinstance(a, CreatePod | CreateClaim) for a in decide(w.facts(), w.now).actions)
+
+
+def test_a_finished_pod_is_replaced() -> None:
+    w = ready(3)
+    w.pods["orders-2"] = replace(w.pods["orders-2"], finished=True, ready=False, running=False)
+    uid = w.pods["orders-2"].uid
+    assert any(isinstance(a, DeletePod) and a.uid == uid for a in decide(w.facts(), w.now).actions)
+    assert w.settle().verdict.standing is Readiness.READY
+
+
+def test_volumes_grow() -> None:
+    w = ready(3)
+    w.wish = replace(w.wish, storage=2 * SIZE)
+    assert [a for a in decide(w.facts(), w.now).actions if isinstance(a, GrowClaim)] == [GrowClaim(n) for n in names(3)]
+
+
+class TestErasure:
+    """A deletion with its data had begun when the resource came back."""
+
+    def test_volumes_that_are_still_there_are_adopted(self) -> None:
+        plan = decide(replace(ready(3).facts(), erasing=True), START)
+        assert plan.actions == (ForgetErasure(),)
+
+    def test_volumes_that_go_are_waited_for(self) -> None:
+        w = ready(3)
+        w.claims = {n: replace(c, terminating=True) for n, c in w.claims.items()}
+        assert decide(replace(w.facts(), erasing=True), START).actions == ()
+
+    def test_then_the_lease_goes_and_a_new_cluster_begins(self) -> None:
+        w = ready(3)
+        w.pods, w.claims = {}, {}
+        plan = decide(replace(w.facts(), erasing=True), START)
+        assert plan.actions == (FinishErasure(),)
+        assert plan.memory.system_identifier == ""
+
+
+def test_a_failover_is_told_once() -> None:
+    w = ready(3)
+    del w.pods["orders-1"]
+    w.tick()
+    told = []
+    for _ in range(10):
+        told += [a for a in w.reconcile().actions if isinstance(a, Announce)]
+        w.tick()
+    assert [a.reason for a in told] == ["FailedOver"]
+    assert w.memory.failed_over is not None
+
+
+def test_a_wish_for_a_primary_that_failed_over_does_not_flap() -> None:
+    w = ready(3, primary="orders-1")
+    del w.pods["orders-1"]
+    w.tick()
+    w.settle()
+    assert w.holder != "orders-1"
+    w.log.clear()
+    for _ in range(200):
+        w.reconcile()
+        w.tick()
+    assert not any(isinstance(a, BeginSwitchover) for a in w.log)
+
+
+@pytest.mark.parametrize(("says", "lasts"), [(("orders-2", "running", ""), 300), (None, 60)])
+def test_a_switchover_runs_for_as_long_as_the_primary_is_at_it(says: tuple[str, str, str] | None, lasts: int) -> None:
+    """A checkpoint, late replay and poolers may take minutes; meanwhile nobody replaces the heir's Pod."""
+    w = world(3)
+    w.settle()
+    w.image = "v2"
+    begun = Switchover("orders-2", "running", w.now, "annotation")
+    facts = replace(w.facts(), memory=replace(w.memory, switchover=begun))
+    one, *rest = facts.instances
+    assert one.agent is not None
+    facts = replace(facts, instances=(replace(one, agent=replace(one.agent, switchover=says)), *rest))
+    for seconds, state in ((lasts - 1, "running"), (lasts, "aborted")):
+        plan = decide(facts, w.now + timedelta(seconds=seconds))
+        assert plan.memory.switchover is not None
+        assert plan.memory.switchover.state == state
+        assert state != "running" or not [a for a in plan.actions if isinstance(a, DeletePod)]
+
+
+def test_what_lasts_is_looked_at_less_often() -> None:
+    w = world(3)
+    w.settle()
+    w.unready.add("orders-3")
+    for since, again in ((10, 1.0), (300, 5.0), (86400, w.wish.health_interval)):
+        facts = replace(w.facts(), memory=replace(w.memory, not_ready_since=w.now - timedelta(seconds=since)))
+        plan = decide(facts, w.now)
+        assert plan.actions == ()
+        assert plan.requeue == again
+
+
+def test_a_failed_switchover_pauses() -> None:
+    w = ready(3)
+    w.wish = replace(w.wish, primary="orders-2")
+    plan = decide(w.facts(), w.now)
+    assert BeginSwitchover("orders-1", "orders-2", "spec.primary") in plan.actions
+    aborted = replace(plan.memory.switchover, state="aborted", finished=w.now) if plan.memory.switchover else None
+    w.memory = replace(plan.memory, switchover=aborted)
+    assert decide(w.facts(), w.now + timedelta(seconds=29)).actions == ()
+    later = decide(w.facts(), w.now + timedelta(seconds=31)).actions
+    assert BeginSwitchover("orders-1", "orders-2", "spec.primary") in later
+
+
+def test_a_primary_that_is_wanted_back_while_another_takes_over_gets_the_lead_back() -> None:
+    w = ready(3)
+    for wanted in ("orders-2", "orders-1"):  # the second while the Lease still names it
+        w.wish = replace(w.wish, primary=wanted)
+        w.memory = decide(w.facts(), w.now).memory
+    w.hand_over("orders-2")
+    w.settle()
+    assert w.holder == "orders-1"

@@ -1,0 +1,114 @@
+"""Whatever happens to a cluster, and wherever the controller dies meanwhile, it ends as it was wished."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from matriarch.decide.cluster.actions import BeginSwitchover, DeletePod, RestartPostgres
+from matriarch.decide.cluster.plan import decide
+from matriarch.decide.verdict import Readiness
+from tests.unit.support.cluster_world import World, names, world
+
+_STEPS = st.lists(
+    st.one_of(
+        st.tuples(st.just("reconcile"), st.integers(0, 12)),
+        st.tuples(st.just("tick"), st.integers(1, 4)),
+        st.tuples(st.just("scale"), st.integers(1, 5)),
+        st.tuples(st.just("image"), st.sampled_from(["v1", "v2", "v3"])),
+        st.tuples(st.just("restart"), st.sampled_from(["a", "b"])),
+        st.tuples(st.just("lose-pod"), st.integers(1, 5)),
+        st.tuples(st.just("lose-volume"), st.integers(1, 5)),
+        st.tuples(st.just("primary"), st.integers(1, 5)),
+        st.tuples(st.just("annotate"), st.integers(1, 5)),
+        st.tuples(st.just("parameter"), st.sampled_from(["raise", "lower"])),
+    ),
+    max_size=25,
+)
+
+
+def _happen(w: World, what: str, value: object) -> None:
+    match what, value:
+        case "reconcile", int(n):
+            _checked(w, n)
+        case "tick", int(n):
+            for _ in range(n):
+                w.tick()
+        case "scale", int(n):
+            w.wish = replace(w.wish, instances=names(n), number=max(1, n // 2) if n > 1 else 0)
+        case "image", str(image):
+            w.image = image
+        case "restart", str(text):
+            w.wish = replace(w.wish, restart=text)
+        case "lose-pod", int(n):
+            w.pods.pop(f"orders-{n}", None)
+        case "lose-volume", int(n):
+            name = f"orders-{n}"
+            others = [v for v in w.streaming() if v.instance != name]
+            if name != w.holder and w.lease is not None and w.lease.opened and len(others) >= max(1, w.lease.k):
+                for kept in (w.pods, w.claims, w.members):
+                    kept.pop(name, None)
+        case "primary", int(n):
+            w.wish = replace(w.wish, primary=f"orders-{n}")
+        case "annotate", int(n):
+            w.wish = replace(w.wish, request=f"orders-{n}@{w.serial}")
+        case "parameter", str(direction):
+            new = "200" if direction == "raise" else "50"
+            w.pending = {n: {"max_connections": ("100", new)} for n in w.pods if w.up(n)}
+
+
+def _checked(w: World, stop_after: int | None) -> None:
+    """A round that may be cut short; no plan may take away more than one working instance."""
+    before = w.facts()
+    serving, streaming = before.serving, before.streaming_voters
+    plan = decide(before, w.now)
+    taken = []
+    for a in plan.actions:
+        deletes = isinstance(a, DeletePod) and a.instance in w.wish.instances and w.pods[a.instance].ready
+        if deletes or isinstance(a, BeginSwitchover | RestartPostgres):
+            taken.append(a)
+    assert len(taken) <= 1, taken
+    for a in taken:
+        if isinstance(a, DeletePod | RestartPostgres) and len(w.wish.instances) > 2 and serving:
+            instance = a.instance
+            assert before.lease is not None
+            if instance != before.holder:
+                assert len(streaming - {instance}) >= before.lease.k, f"{a} leaves fewer than k"
+            else:
+                assert isinstance(a, RestartPostgres), f"{a} deletes the primary of several"
+    w.reconcile(stop_after)
+
+
+@settings(max_examples=300, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@given(st.integers(1, 5), _STEPS)
+def test_whatever_is_interrupted_it_ends_as_wished(count: int, steps: list[tuple[str, object]]) -> None:
+    w = world(count)
+    for what, value in steps:
+        _happen(w, what, value)
+    if w.wish.primary is not None and w.wish.primary not in w.wish.instances:
+        w.wish = replace(w.wish, primary=None)  # the schema refuses it
+    for _ in range(500):
+        _checked(w, None)
+        w.tick()
+        plan = decide(w.facts(), w.now)
+        if plan.verdict.standing is Readiness.READY and not plan.actions:
+            break
+    assert plan.verdict.standing is Readiness.READY, (plan, w.lease)
+    assert sorted(w.pods) == list(w.wish.instances)
+    assert sorted(w.claims) == list(w.wish.instances)
+    assert {p.hash for p in w.pods.values()} == {w.image}
+    assert w.wish.restart is None or {p.restart for p in w.pods.values()} == {w.wish.restart}
+    assert not w.pending
+    assert w.lease is not None
+    assert w.lease.leaving == ()
+
+
+@settings(max_examples=60, deadline=None)
+@given(st.integers(0, 15))
+def test_creation_may_stop_after_any_step(stop: int) -> None:
+    w = world(3)
+    w.reconcile(stop)
+    assert w.settle().verdict.standing is Readiness.READY
+    assert w.holder == "orders-1"

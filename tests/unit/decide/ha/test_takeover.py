@@ -1,0 +1,285 @@
+"""A takeover that somebody forces: when it may be, what it writes, and who is asked."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+from types import SimpleNamespace
+
+import pytest
+
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.controller.agent_client import AgentTimeout
+from matriarch.controller.cluster.execute import execute
+from matriarch.decide.cluster.actions import Announce, CreateClaim, CreatePod, TakeOver
+from matriarch.decide.cluster.plan import decide
+from matriarch.decide.conditions import of_cluster
+from matriarch.decide.ha import attach, lease_changes, lease_codec, takeover
+from matriarch.decide.ha.lease import UNKNOWN, LeaseState, Loss, Promotion
+from matriarch.decide.ha.member import Member
+from matriarch.decide.ha.takeover import SECOND, SILENCE, OtherInstance, TakeoverFacts
+from matriarch.decide.ha.transitions import IllegalTransition, LeaseSnapshot, lease_event
+from matriarch.decide.ha.voters import DesiredQuorum, standby_names
+from matriarch.decide.verdict import Readiness
+from matriarch.postgres.standby_names import NOBODY
+from matriarch.postgres.timeline import Switch, WalPosition
+from tests.unit.support.cluster_world import World, world
+
+A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
+BACK = replace(A, incarnation="b" * 12)  # A's volume under a new claim
+ALONE = LeaseState(
+    epoch=7, holder=A, bootstrap="orders-1", system_identifier="7", opened=True, lineage=(Switch(3, 1, 100),),
+    claimed=4, wal=WalPosition(3, 900),
+)  # fmt: skip
+QUORUM = replace(ALONE, mode="quorum", voters=(B, C), k=1, wal=None)
+AT = WalPosition(3, 500)
+MAY = TakeoverFacts(7, B, ALONE, AT, SILENCE)
+
+
+@pytest.mark.parametrize(
+    ("facts", "why"),
+    [
+        (MAY, ""),
+        (replace(MAY, lease=QUORUM), ""),
+        (replace(MAY, epoch=6), "for epoch 6, and the cluster is at 7"),
+        (replace(MAY, epoch=8), "for epoch 8, and the cluster is at 7"),
+        (replace(MAY, lease=replace(ALONE, mode="follow")), "promote it by spec.replica"),
+        (replace(MAY, me=A), "orders-1 is the primary already"),
+        (replace(MAY, me=A, outdated=True, silent=0), ""),
+        (
+            replace(MAY, me=A, outdated=True, others=[OtherInstance(C, WalPosition(3, 501), True)]),
+            "name orders-3 instead",
+        ),
+        (replace(MAY, others=[OtherInstance(A, WalPosition(3, 400), True, outdated=True)]), ""),
+        (replace(MAY, unable="orders-2 is cloning"), "orders-2 is cloning: wait"),
+        (replace(MAY, silent=SILENCE - 1), "ask again in 1 s"),
+        (replace(MAY, silent=4 * SECOND), "ask again in 11 s"),
+        (replace(MAY, others=[OtherInstance(A, holds_data=True)]), "orders-1 answers, with its data"),
+        (replace(MAY, others=[OtherInstance(replace(A, incarnation="new"))]), ""),
+        (replace(MAY, others=[OtherInstance(C, AT, True, streaming=True)]), "orders-3 streams from orders-1"),
+        (replace(MAY, others=[OtherInstance(C, AT, True)]), ""),
+        (replace(MAY, me=BACK, others=[OtherInstance(C, AT, True, streaming=True)]), ""),
+        (
+            replace(MAY, me=BACK, others=[OtherInstance(C, WalPosition(3, 501), True, streaming=True)]),
+            "name orders-3 instead",
+        ),
+        (replace(MAY, others=[OtherInstance(C, AT, True, streaming=True), OtherInstance(BACK, AT, True)]), ""),
+        (replace(MAY, others=[OtherInstance(C, WalPosition(3, 501), True)]), "name orders-3 instead"),
+        (replace(MAY, others=[OtherInstance(C, WalPosition(4, 10), True)]), "name orders-3 instead"),
+        (replace(MAY, others=[OtherInstance(C, WalPosition(2, 900), True)]), ""),
+        (replace(MAY, others=[OtherInstance(C, None, True)]), "orders-3 answers and may hold more"),
+    ],
+)
+def test_when_it_may_be(facts: TakeoverFacts, why: str) -> None:
+    said = takeover.refusal(facts)
+    assert (why in said) if why else not said
+
+
+@pytest.mark.parametrize(("state", "wal"), [(ALONE, WalPosition(3, 900)), (QUORUM, UNKNOWN)])
+def test_what_it_writes(state: LeaseState, wal: WalPosition) -> None:
+    forced = lease_changes.forced_over(state, B, 9, AT, "n")
+    assert (forced.epoch, forced.holder, forced.mode, forced.voters, forced.k) == (9, B, "alone", (), 0)
+    assert forced.claimed == 5, "above every claim, real or not (I6)"
+    assert forced.loss == Loss(9, A, wal, AT, forced=True)
+    assert lease_codec.decode(lease_codec.encode(forced)) == forced
+    assert lease_event(LeaseSnapshot.of(state), LeaseSnapshot.of(forced)) == "force"
+    with pytest.raises(IllegalTransition):
+        lease_event(
+            LeaseSnapshot.of(state), LeaseSnapshot.of(replace(forced, loss=None, mode="quorum", voters=(C,), k=1))
+        )
+    for wrong in (7, 6):
+        with pytest.raises(ValueError, match="not above"):
+            lease_changes.forced_over(state, B, wrong, AT, "n")
+    again = lease_changes.forced_over(state, A, 9, AT, "n")  # its volume was put back
+    assert (again.holder, again.voters, again.promoting) == (A, (), Promotion(5, 3, 500))
+    assert lease_event(LeaseSnapshot.of(state), LeaseSnapshot.of(again)) == "force"
+
+
+def test_clients_wait_where_replicas_are_required_and_not_where_they_are_preferred() -> None:
+    forced = lease_changes.forced_over(QUORUM, B, 9, AT, "n")
+    wish = DesiredQuorum(("orders-1", "orders-2"), 1, required=True)
+    assert standby_names(forced, wish) == NOBODY
+    assert standby_names(forced, replace(wish, required=False)) == ""
+
+
+@pytest.mark.parametrize("state", [ALONE, QUORUM])
+def test_the_lost_primary_comes_back_as_a_replica_that_is_rewound(state: LeaseState) -> None:
+    forced = lease_changes.history_recorded(
+        lease_changes.forced_over(state, B, 9, AT, "n"), (Switch(3, 1, 100), Switch(5, 3, 500))
+    )
+    with pytest.raises(ValueError, match="nobody is elected in mode alone"):
+        lease_changes.taken_over(forced, A, 10, WalPosition(3, 900), "n")
+    back = attach.AttachFacts(A, WalPosition(3, 900), forced, promised=0, confirmed=())
+    assert attach.verdict(back).kind == "rewind"
+    assert attach.verdict(replace(back, position=WalPosition(3, 400))).kind == "attach"
+
+
+@pytest.mark.parametrize("state", [ALONE, QUORUM])
+def test_a_primary_tells_how_far_it_is(state: LeaseState) -> None:
+    at = WalPosition(3, 950)
+    told = lease_changes.renewed_with(state, no_voters=False, wal=at)
+    assert told.wal == at
+    assert lease_changes.renewed_with(told, no_voters=False).wal == at
+    assert lease_changes.renewed_with(replace(told, mode="follow"), no_voters=False, wal=at).wal is None
+
+
+# --- the controller ---------------------------------------------------------------------------------------------------
+
+
+def dead_end() -> World:
+    """Two instances: the primary went on alone, and is lost with its volume."""
+    w = world(2, number=1, required=False)
+    assert w.settle().verdict.standing is Readiness.READY
+    assert w.lease is not None
+    w.lease = lease_changes.voters_set(w.lease, "alone", (), 0)
+    del w.pods["orders-1"], w.claims["orders-1"], w.members["orders-1"]
+    w.log.clear()
+    return w
+
+
+def ask(w: World, request: str | None) -> None:
+    w.wish = replace(w.wish, takeover=request)
+
+
+def test_the_way_out_is_said_and_the_volume_s_place_is_kept() -> None:
+    w = dead_end()
+    del w.pods["orders-2"]
+    plan = w.reconcile()
+    assert CreatePod("orders-2") in plan.actions, "what is left must run to go on"
+    assert not any(isinstance(a, CreateClaim) for a in plan.actions)
+    w.tick()
+    w.tick()
+    verdict = w.reconcile().verdict
+    assert (verdict.standing, verdict.reason) == (Readiness.STALLED, "PrimaryMissing")
+    assert "`matriarch promote orders orders-2 --force`" in verdict.message
+
+
+def test_the_way_out_is_said_in_mode_async_once_nobody_took_over() -> None:
+    w = dead_end()
+    assert w.lease is not None
+    voter = Member("orders-2", w.members["orders-2"])
+    w.lease = lease_changes.voters_set(w.lease, "async", (voter,), 0)
+    w.memory = replace(w.memory, down_since=w.now)
+    assert "--force" not in decide(w.facts(), w.now).verdict.message
+    assert "--force" in decide(w.facts(), w.now + timedelta(minutes=2)).verdict.message
+
+
+def test_a_request_is_handed_on_once_and_the_cluster_heals() -> None:
+    w = dead_end()
+    assert w.lease is not None
+    epoch = w.lease.epoch
+    ask(w, f"orders-2@{epoch}")
+    assert w.reconcile().actions == (TakeOver("orders-2", epoch),)
+    assert not any(isinstance(a, TakeOver) for a in w.reconcile().actions)
+    w.lease = lease_changes.forced_over(w.lease, Member("orders-2", w.members["orders-2"]), epoch + 1, AT, "n")
+    plan = w.settle()
+    assert plan.verdict.standing is Readiness.READY, plan.verdict
+    assert CreateClaim("orders-1") in w.log
+    assert w.memory.switchover is not None
+    assert w.memory.switchover.state == "done"
+    assert w.memory.failed_over is None, "somebody asked for it"
+    lost = next(c for c in of_cluster(w.facts(), plan.verdict, w.now) if c.type == "PossibleLoss")
+    assert lost.reason == "ForcedTakeover"
+    assert "orders-1 was replaced by force" in lost.message
+
+
+@pytest.mark.parametrize(
+    ("request_", "why"),
+    [
+        ("orders-2", "INSTANCE@EPOCH"),
+        ("orders-2@x", "INSTANCE@EPOCH"),
+        ("orders-2@99", "for epoch 99"),
+        ("orders-3@{}", "orders-3 does not answer"),
+    ],
+)
+def test_what_is_plain_is_refused_at_once_and_never_later(request_: str, why: str) -> None:
+    w = dead_end()
+    assert w.lease is not None
+    ask(w, request_.format(w.lease.epoch))
+    (said,) = w.reconcile().actions
+    assert isinstance(said, Announce)
+    assert (said.reason, why in said.message) == ("TakeoverRefused", True)
+    assert w.reconcile().actions == ()
+
+
+def test_a_cluster_that_serves_refuses_it_and_does_not_remember_it_for_a_worse_day() -> None:
+    w = world(2, number=1, required=False)
+    w.settle()
+    assert w.lease is not None
+    ask(w, f"orders-2@{w.lease.epoch}")
+    (said,) = w.reconcile().actions
+    assert isinstance(said, Announce)
+    assert "takes writes" in said.message
+    w.lease = lease_changes.voters_set(w.lease, "alone", (), 0)
+    del w.pods["orders-1"], w.claims["orders-1"], w.members["orders-1"]
+    assert not any(isinstance(a, TakeOver) for _ in range(5) for a in w.reconcile().actions)
+    ask(w, f"orders-2@{w.lease.epoch}@again")
+    assert any(isinstance(a, TakeOver) for a in w.reconcile().actions)
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_the_volume_of_who_led_alone_under_a_new_claim_leads_again_when_somebody_says_so(count: int) -> None:
+    w = world(count, required=False)
+    assert w.settle().verdict.standing is Readiness.READY
+    assert w.lease is not None
+    w.lease = lease_changes.voters_set(w.lease, "alone", (), 0)
+    w.claims["orders-1"] = replace(w.claims["orders-1"], uid="new")
+    w.members["orders-1"] = BACK.incarnation
+    for _ in range(3):
+        plan = w.reconcile()
+        w.tick()
+    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "PrimaryMissing")
+    assert "claim orders-1, UID new" in plan.verdict.message
+    assert "`matriarch promote orders orders-1 --force`" in plan.verdict.message
+    epoch = w.lease.epoch
+    ask(w, f"orders-1@{epoch}")
+    assert TakeOver("orders-1", epoch) in w.reconcile().actions
+    w.reconcile()
+    assert w.memory.switchover is not None
+    assert w.memory.switchover.state == "running", "the Lease names the lost volume still"
+    w.lease = lease_changes.forced_over(w.lease, BACK, epoch + 1, AT, "n")
+    assert w.settle().verdict.standing is Readiness.READY
+    assert w.memory.switchover.state == "done"
+    ask(w, f"orders-1@{epoch + 1}")
+    assert not any(isinstance(a, TakeOver) for a in w.reconcile().actions)
+    assert w.memory.switchover.message == "orders-1 is primary already."
+
+
+def test_where_all_volumes_are_gone_nothing_is_made() -> None:
+    w = dead_end()
+    w.pods.clear()
+    w.claims.clear()
+    assert decide(w.facts(), w.now).verdict.reason == "DataMissing"
+
+
+@pytest.mark.parametrize(
+    ("answer", "state", "event"),
+    [
+        (None, "running", "TakenOver"),
+        (Refused("orders-3 holds more"), "aborted", "TakeoverRefused"),
+        (Unavailable("orders-2: /v1/takeover answered 503: no API server"), "aborted", "TakeoverRefused"),
+        (Unavailable("orders-2: /v1/takeover answered 503: the disk did not answer"), "aborted", "TakeoverRefused"),
+        (AgentTimeout("any wording"), "running", None),
+    ],
+)
+async def test_what_the_instance_answers_is_told(answer: Exception | None, state: str, event: str | None) -> None:
+    w = dead_end()
+    assert w.lease is not None
+    w.tick()
+    ask(w, f"orders-2@{w.lease.epoch}")
+    told: list[str] = []
+
+    async def take_over(*_: object) -> None:
+        if answer is not None:
+            raise answer
+
+    async def record(_: object, reason: str, *__: object, **___: object) -> None:
+        told.append(reason)
+
+    view = SimpleNamespace(
+        blueprint=SimpleNamespace(namespace="prod", name="orders"), facts=w.facts(), door=1, resource={}, now=w.now
+    )
+    env = SimpleNamespace(agents=SimpleNamespace(take_over=take_over), recorder=SimpleNamespace(record=record))
+    memory, _ = await execute(decide(w.facts(), w.now), view, env)  # type: ignore[arg-type]  # stand-ins
+    assert memory.switchover is not None
+    assert (memory.switchover.state, told) == (state, [event] if event else [])

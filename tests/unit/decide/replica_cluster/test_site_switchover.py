@@ -1,0 +1,329 @@
+"""Two sites that hand over to each other by tokens, broken off at every step in every order that can be drawn.
+
+Each site is a cluster of one instance, the hardest case: it may start from its own copy of the Lease. Agents act by
+the real decisions; what a swap came to may be unknown to its writer, land late, or never; processes die; the API server
+goes away. Never are there two primaries, never lacks a primary what was acknowledged, never is a token used twice.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.lease_changes import claimed_again, history_recorded, reclaimed
+from matriarch.decide.ha.member import Member
+from matriarch.decide.ha.role import RoleFacts, next_step
+from matriarch.decide.ha.transitions import LeaseSnapshot, lease_event
+from matriarch.decide.replica_cluster import following, promotion, source, token
+from matriarch.decide.replica_cluster.promotion import PromotionRequest
+from matriarch.postgres.timeline import Switch, WalPosition
+
+CHECKPOINT = "checkpoint"
+
+
+@dataclass
+class Site:
+    """`wal` is one text a record; the LSN is how many there are. `known` is the agent's Lease, `copy` the volume's."""
+
+    name: str
+    lease: LeaseState
+    wal: list[str]
+    line: tuple[Switch, ...] = ()
+    server: str = "stopped"
+    data: str = "primary"
+    wish: PromotionRequest = field(default_factory=lambda: PromotionRequest(enabled=False))
+    api: bool = True
+    known: LeaseState = None  # type: ignore[assignment]
+    copy: LeaseState = None  # type: ignore[assignment]
+    fresh: bool = True
+    authority: int = 0
+    fenced: int = 0
+    version: int = 1
+    work: Iterator[None] | None = None
+    late: list[tuple[int, LeaseState]] = field(default_factory=list)
+    promotions: list[str] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        self.known = self.copy = self.lease
+
+    @property
+    def timeline(self) -> int:
+        return self.line[-1].timeline if self.line else 1
+
+    @property
+    def position(self) -> WalPosition:
+        return WalPosition(self.timeline, len(self.wal))
+
+
+class World:
+    def __init__(self, seed: int) -> None:
+        self.random = random.Random(seed)
+        a = Member("a-1", "x")
+        self.a = Site(
+            "a", LeaseState(1, a, "a-1", mode="alone", system_identifier="7", opened=True), ["0"], authority=1
+        )
+        b = following.bootstrapped(following.initial("b-1"), Member("b-1", "y"), "7", (), "n")
+        self.b = Site("b", b, ["0"], data="standby", wish=PromotionRequest(enabled=True))
+        self.acknowledged: list[str] = ["0"]
+        self.serial = 0
+        self.given = [""]  # tokens, each to the other site and once
+
+    def other(self, site: Site) -> Site:
+        return self.b if site is self.a else self.a
+
+    # --- the API server -------------------------------------------------------------------------------------------
+
+    def read(self, site: Site) -> None:
+        """What a watch or a read brings, and the copy on the volume, which may be lost with the process before."""
+        if site.api:
+            site.known, site.fresh = site.lease, True
+            if self.random.random() < 0.8:
+                site.copy = site.lease
+
+    def swap(self, site: Site, base: int, wanted: LeaseState) -> bool:
+        """True when the writer knows that it landed."""
+        fate = self.random.random()
+        if not site.api or fate < 0.1:
+            return False
+        if fate < 0.25:
+            site.late.append((base, wanted))
+            return False
+        if not self.land(site, base, wanted) or fate < 0.45:
+            return False
+        if wanted.epoch > site.known.epoch:
+            site.authority = wanted.epoch
+        self.read(site)
+        return True
+
+    def land(self, site: Site, base: int, wanted: LeaseState) -> bool:
+        if base != site.version:
+            return False
+        event = lease_event(LeaseSnapshot.of(site.lease), LeaseSnapshot.of(wanted))
+        if event == "site-promote":
+            site.promotions.append(token.digest(site.wish.token))
+        site.lease, site.version = wanted, site.version + 1
+        return True
+
+    # --- an agent -------------------------------------------------------------------------------------------------
+
+    def step(self, site: Site) -> None:
+        if site.work is not None:
+            if next(site.work, "end") == "end":
+                site.work = None
+            return
+        self.read(site)
+        lease = site.known
+        facts = RoleFacts(
+            instance=f"{site.name}-1", me=lease.holder, data=site.data, server=site.server, lease=lease,  # type: ignore[arg-type]
+            lease_fresh=site.fresh, timeline=site.timeline, system_identifier="7", authority=site.authority,
+            fenced=site.fenced, single=True, now=1 << 60,
+        )  # fmt: skip
+        match next_step(facts).kind:
+            case "lead":
+                if lease.promoting is not None:
+                    self.swap(site, site.version, history_recorded(site.lease, site.line))
+                elif site.wish.enabled and site.fresh and site.api:
+                    site.work = self.demote(site)
+            case "reclaim" if site.api:
+                self.swap(site, site.version, reclaimed(site.lease, [], "n"))
+            case "start-primary":
+                site.server = "primary"
+            case "start-standby":
+                site.server, site.data = "standby", "standby"
+            case "promote" if lease.promoting is not None and lease.promoting.timeline <= site.timeline:
+                # Promoted before, and started as a standby since, by a copy of the Lease of before the promotion.
+                self.swap(site, site.version, claimed_again(site.lease, lease.holder, site.position))  # type: ignore[arg-type]
+            case "claim":
+                self.swap(site, site.version, claimed_again(site.lease, lease.holder, site.position))  # type: ignore[arg-type]
+            case "promote":
+                assert lease.promoting is not None
+                site.line = (*site.line, Switch(lease.promoting.timeline, site.timeline, len(site.wal)))
+                site.server, site.data = "primary", "primary"
+            case "depose":
+                site.server = "stopped"
+            case "follow-source":
+                self.follow(site)
+            case _:
+                pass
+
+    def demote(self, site: Site) -> Iterator[None]:
+        epoch = site.known.epoch
+        site.authority = 0
+        yield
+        if site.server != "primary":
+            return
+        if self.random.random() < 0.2:
+            site.server = "stopped"  # not clean: no checkpoint, no token
+            return
+        site.wal.append(CHECKPOINT)
+        site.server = "stopped"
+        yield
+        site.fenced = epoch
+        yield
+        base, state = site.version, site.lease
+        if not site.api or state.epoch != epoch:
+            return
+        self.serial += 1
+        heir = self.other(site).name
+        made = token.Token(
+            "7", site.timeline, len(site.wal) - 1, state.claimed, site.name, str(self.serial), heir, (heir,)
+        )
+        yield
+        self.swap(site, base, following.demoted(state, epoch + 1, made, "n"))
+
+    def follow(self, site: Site) -> None:
+        if site.fresh and self.verdict(site).kind == "promote":
+            site.work = self.promote(site)
+            return
+        upstream = self.other(site)
+        if upstream.server == "stopped":
+            return
+        says = source.SourceStatus("7", upstream.timeline, upstream.line)
+        found = source.verdict(site.position, site.known, says, "7")
+        assert found.kind != "rewind", "nobody wrote past a token"
+        if found.kind == "attach":
+            if len(site.wal) < len(upstream.wal):
+                site.wal.append(upstream.wal[len(site.wal)])
+            site.line = tuple(s for s in upstream.line if s.lsn < len(site.wal))
+            if site.api and site.known.lineage != site.line:
+                self.swap(site, site.version, following.line_followed(site.lease, site.line))
+
+    def verdict(self, site: Site) -> promotion.PromotionDecision:
+        return promotion.verdict(
+            promotion.PromotionFacts(site.known, site.wish, site.position, len(site.wal), authorities=(site.name,))
+        )
+
+    def promote(self, site: Site) -> Iterator[None]:
+        yield
+        base = site.version
+        self.read(site)
+        found = self.verdict(site)
+        if not site.api or found.kind != "promote":
+            return
+        wanted = following.promoted(site.lease, site.lease.epoch + 1, site.position, "n", found.token)
+        yield
+        self.swap(site, base, wanted)
+
+    # --- everything else ------------------------------------------------------------------------------------------
+
+    def write(self, site: Site) -> None:
+        if site.server == "primary":
+            self.serial += 1
+            site.wal.append(f"{site.name}{self.serial}")
+            self.acknowledged.append(site.wal[-1])
+
+    def crash(self, site: Site, *, server: bool) -> None:
+        site.work, site.authority, site.known, site.fresh = None, 0, site.copy, False
+        if server:
+            site.server = "stopped"
+
+    def person(self) -> None:
+        """Moves the role to the other site, by the book: demote one, and give its token to the other."""
+        for here, there in ((self.a, self.b), (self.b, self.a)):
+            settled = here.lease.mode == "alone" and here.lease.promoting is None and here.server == "primary"
+            if settled and there.lease.mode == "follow" and not here.wish.enabled and self.random.random() < 0.3:
+                here.wish = PromotionRequest(enabled=True)
+                there.wish = PromotionRequest(enabled=True)
+            site = here.lease.site
+            if (
+                here.lease.mode == "follow"
+                and here.wish.enabled
+                and site is not None
+                and site.demoted not in self.given
+            ):
+                self.given.append(site.demoted)
+                there.wish = PromotionRequest(enabled=False, token=site.demoted)
+
+    def check(self) -> None:
+        primaries = [s for s in (self.a, self.b) if s.server == "primary"]
+        assert len(primaries) <= 1, "two primaries"
+        for site in primaries:
+            assert set(self.acknowledged) <= set(site.wal), "an acknowledged write is missing"
+        used = [*self.a.promotions, *self.b.promotions]
+        assert len(used) == len(set(used)), "a token promoted twice"
+
+    def turn(self) -> None:
+        site = self.random.choice((self.a, self.b))
+        match self.random.randrange(14):
+            case 0:
+                self.crash(site, server=False)
+            case 1:
+                self.crash(site, server=True)
+            case 2:
+                site.api = not site.api
+            case 3 if site.late:
+                self.land(site, *site.late.pop(0))
+            case 4 | 5:
+                self.write(site)
+            case 6:
+                self.person()
+            case _:
+                self.step(site)
+        self.check()
+
+    def calm(self) -> None:
+        for site in (self.a, self.b):
+            site.api = True
+            for base, wanted in site.late:
+                self.land(site, base, wanted)
+            site.late.clear()
+        for _ in range(600):
+            self.step(self.random.choice((self.a, self.b)))
+            self.check()
+
+
+@settings(max_examples=300, deadline=None)
+@given(st.integers(0, 1 << 32))
+@example(27396587)
+@example(173615796)
+@example(3838072098)
+def test_the_role_moves_once_and_whole_whatever_breaks(seed: int) -> None:
+    world = World(seed)
+    for _ in range(250):
+        world.turn()
+    world.calm()
+    # What the person began is carried out: the one that may not write follows, the one with the token leads.
+    for site in (world.a, world.b):
+        if site.wish.enabled:
+            assert site.lease.mode == "follow"
+        elif site.lease.mode == "follow":
+            assert world.other(site).lease.mode != "follow" or not site.wish.token
+        else:
+            assert site.server == "primary"
+
+
+def test_roles_do_move_in_these_worlds() -> None:
+    """Or the test above would be blind."""
+    moved = 0
+    for seed in range(60):
+        world = World(seed)
+        for _ in range(250):
+            world.turn()
+        moved += len(world.a.promotions) + len(world.b.promotions)
+    assert moved > 20
+
+
+def test_a_fence_that_is_not_written_is_found() -> None:
+    """The same worlds, with a demotion that trusts the copy on the volume."""
+
+    class Mutant(World):
+        def demote(self, site: Site) -> Iterator[None]:
+            for _ in super().demote(site):
+                site.fenced = 0
+                yield
+
+    def goes_wrong(seed: int) -> bool:
+        world = Mutant(seed)
+        try:
+            for _ in range(400):
+                world.turn()
+        except AssertionError:
+            return True
+        return False
+
+    assert any(goes_wrong(seed) for seed in range(400))

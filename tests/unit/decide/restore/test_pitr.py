@@ -1,0 +1,323 @@
+"""The choice of a recovery's timeline, and which targets are refused before anything is changed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from matriarch.decide.restore.pitr import Archive, Kind, Route, Target, Written, expected_end, newest_before, route
+from matriarch.decide.restore.recovery_window import BaseBackup
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.postgres.lsn import SEGMENT_SIZE
+from matriarch.postgres.timeline import Switch
+
+NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
+SEG = SEGMENT_SIZE
+
+
+def at(minutes: float) -> datetime:
+    return NOON + timedelta(minutes=minutes)
+
+
+MADE = BaseBackup(id="b", timeline=1, stop=2 * SEG + 500, finished=NOON)
+# 1 → 4 (numbers 2 and 3 were claimed and never used) → 6, in the middle of segments
+LINE_4 = (Switch(4, 1, 4 * SEG + 10),)
+LINE_6 = (*LINE_4, Switch(6, 4, 6 * SEG + 10))
+
+
+def archive(*segments: tuple[int, Iterable[int]], histories: dict[int, tuple[Switch, ...]] | None = None) -> Archive:
+    """Segment n is stored n minutes after noon."""
+    return Archive(histories=histories or {}, segments={(t, n): at(n) for t, some in segments for n in some})
+
+
+ONE = archive((1, range(1, 5)))
+FAILED_OVER = archive((1, range(1, 4)), (4, (4, 5)), (6, (6, 7)), histories={4: LINE_4, 6: LINE_6})
+
+
+@pytest.mark.parametrize(
+    ("found", "made", "timeline", "end"),
+    [
+        pytest.param(archive(), MADE, 1, MADE.stop, id="nothing is archived yet"),
+        pytest.param(ONE, MADE, 1, 5 * SEG, id="one timeline"),
+        pytest.param(FAILED_OVER, MADE, 6, 8 * SEG, id="two failovers with a gap in their numbers"),
+        pytest.param(
+            archive((1, range(1, 9)), (4, (4, 5)), histories={4: LINE_4}), MADE, 4, 6 * SEG, id="a deposed one went on"
+        ),
+        pytest.param(
+            archive((1, range(1, 9)), histories={2: (Switch(2, 1, SEG + 5),)}),
+            MADE,
+            1,
+            9 * SEG,
+            id="a promotion before the backup's end that wrote nothing",
+        ),
+        pytest.param(
+            archive((1, range(1, 4)), (2, (1, 2)), (4, (4, 5)), histories={2: (Switch(2, 1, SEG + 5),), 4: LINE_4}),
+            MADE,
+            4,
+            6 * SEG,
+            id="a timeline that left before the backup's end and was given up itself",
+        ),
+        pytest.param(
+            FAILED_OVER,
+            BaseBackup(id="b", timeline=4, stop=5 * SEG, finished=at(5)),
+            6,
+            8 * SEG,
+            id="a later backup",
+        ),
+        pytest.param(
+            archive((1, range(1, 4)), histories={4: LINE_4}), MADE, 4, 4 * SEG, id="its WAL is not stored yet"
+        ),
+    ],
+)
+def test_the_newest_timeline_that_came_out_of_the_backup(
+    found: Archive, made: BaseBackup, timeline: int, end: int
+) -> None:
+    chosen = route(made, found, Target("latest"))
+    assert isinstance(chosen, Route), chosen
+    assert (chosen.timeline, chosen.end) == (timeline, end)
+
+
+HOLE = archive((1, (2, 3, 5)))
+# The older timeline's segment of the switch is there, which goes on past it, and the newer one's is not.
+FORK = archive((1, range(1, 9)), histories={4: LINE_4})
+LATER = archive((1, range(1, 5)), (4, (5,)), histories={4: LINE_4})
+BORDER = archive((1, range(1, 5)), histories={4: (Switch(4, 1, 4 * SEG),)})
+# There was a failover, and how it came about is gone; the deposed primary's own WAL goes on past it.
+NO_HISTORY = archive((1, range(1, 9)), (4, (4, 5)))
+# The newest timeline began before the backup's end; its first WAL was stored at minute 6, the backup's goes on.
+LEFT = archive((1, range(1, 9)), (2, (6, 7)), histories={2: (Switch(2, 1, 2 * SEG + 400),)})
+LEFT_TWICE = archive(
+    (1, range(1, 9)), (2, (6,)), (3, (7,)), histories={3: (Switch(2, 1, 2 * SEG + 400), Switch(3, 2, 7 * SEG))}
+)
+NO_SECOND_HISTORY = archive((1, range(1, 4)), (4, (4, 5, 6)), (6, (6, 7)), histories={4: LINE_4})
+
+
+@pytest.mark.parametrize(
+    ("found", "kind", "value", "reason", "says"),
+    [
+        (ONE, "time", at(3).isoformat(), None, ""),
+        (ONE, "time", NOON.isoformat(), None, ""),
+        (ONE, "time", "2026-03-01T13:02:00+01:00", None, ""),
+        (ONE, "time", at(-0.01).isoformat(), "TargetTooEarly", "12:00:00.000000Z to 2026-03-01T12:04:00.000000Z"),
+        (ONE, "time", at(4.01).isoformat(), "TargetTooLate", "12:00:00.000000Z to 2026-03-01T12:04:00.000000Z"),
+        (ONE, "lsn", "0/20001F4", None, ""),
+        (ONE, "lsn", "0/20001F3", "TargetTooEarly", "0/20001F4 to 0/5000000 on timeline 1"),
+        (ONE, "lsn", "0/5000000", None, ""),
+        (ONE, "lsn", "0/5000001", "TargetTooLate", "on timeline 1"),
+        (ONE, "xid", "1234", None, ""),
+        (ONE, "name", "before release", None, ""),
+        (ONE, "immediate", "", None, ""),
+        (HOLE, "latest", "", "WalMissing", "000000010000000000000004 is not in the archive"),
+        (HOLE, "time", at(3).isoformat(), None, ""),
+        (HOLE, "time", at(4).isoformat(), "TargetTooLate", "000000010000000000000004 is not in the archive"),
+        (FORK, "latest", "", "WalMissing", "000000040000000000000004 is not in the archive yet"),
+        (FORK, "xid", "1234", "WalMissing", "to 0/4000000 on timeline 4"),
+        (FORK, "name", "before release", "WalMissing", ""),
+        (FORK, "lsn", "0/4000000", None, ""),
+        (FORK, "lsn", "0/4000001", "TargetTooLate", "000000040000000000000004 is not in the archive yet"),
+        (FORK, "time", at(3).isoformat(), None, ""),
+        (LATER, "latest", "", "WalMissing", "000000040000000000000004 is not in the archive"),
+        (BORDER, "latest", "", "WalMissing", "000000040000000000000004 is not in the archive yet"),
+        (archive((1, (3, 4))), "latest", "", "WalMissing", "000000010000000000000002 is not in the archive"),
+        (NO_HISTORY, "latest", "", "WalMissing", "00000004.history is not in the archive"),
+        (NO_HISTORY, "xid", "1234", "WalMissing", "00000004.history is not in the archive"),
+        (NO_HISTORY, "name", "before release", "WalMissing", "00000004.history is not in the archive"),
+        (NO_HISTORY, "time", at(3).isoformat(), None, ""),
+        (NO_HISTORY, "time", at(4).isoformat(), "TargetTooLate", "00000004.history is not in the archive"),
+        (NO_HISTORY, "lsn", "0/4000000", None, ""),
+        (NO_HISTORY, "lsn", "0/4000001", "TargetTooLate", "00000004.history is not in the archive"),
+        (NO_HISTORY, "immediate", "", None, ""),
+        (NO_SECOND_HISTORY, "latest", "", "WalMissing", "00000006.history is not in the archive"),
+        (NO_SECOND_HISTORY, "lsn", "0/6000000", None, ""),
+        (LEFT, "latest", "", "TargetTooLate", "ended before 0/2000190 on timeline 1, or one of timeline 2 or later"),
+        (LEFT, "time", at(6).isoformat(), "TargetTooLate", "by an LSN, up to 0/9000000 on timeline 1"),
+        (LEFT, "time", at(-1).isoformat(), "TargetTooEarly", "take an earlier one"),
+        (LEFT, "time", at(5.9).isoformat(), None, ""),
+        (LEFT, "lsn", "0/8000000", None, ""),
+        (LEFT, "name", "before release", None, ""),
+        (LEFT, "immediate", "", None, ""),
+        (LEFT_TWICE, "latest", "", "TargetTooLate", "timeline 2 left timeline 1 at 0/2000190"),
+        (LEFT_TWICE, "time", at(6).isoformat(), "TargetTooLate", "timeline 2 left timeline 1"),
+        (archive((1, range(1, 9)), (4, (1,))), "latest", "", None, ""),  # it began before the backup's end
+    ],
+)
+def test_what_cannot_be_reached_is_refused_with_what_can(
+    found: Archive, kind: Kind, value: str, reason: str | None, says: str
+) -> None:
+    chosen = route(MADE, found, Target(kind, value))
+    assert (chosen.reason if isinstance(chosen, Verdict) else None) == reason
+    if isinstance(chosen, Verdict):
+        assert says in chosen.message
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "says"),
+    [
+        ("time", "2026-03-01T12:00:00", "has no zone"),
+        ("time", "yesterday", "is not a time"),
+        ("lsn", "12", "is not an LSN"),
+        ("xid", "-1", "is not the number"),
+        ("xid", str(1 << 64), "is not the number"),
+        ("name", "", "1 to 63 bytes"),
+        ("name", "ä" * 32, "1 to 63 bytes"),
+        ("latest", "x", "takes no value"),
+    ],
+)
+def test_a_target_is_understood_or_refused(kind: Kind, value: str, says: str) -> None:
+    with pytest.raises(ValueError, match=says):
+        Target(kind, value)
+
+
+@given(st.lists(st.integers(0, 3), min_size=1, max_size=6), st.data())
+def test_a_hole_is_never_passed(lengths: list[int], data: st.DataObject) -> None:
+    """A line of timelines, each of some segments; with one segment taken away the end is that segment."""
+    line: list[Switch] = []
+    segments: list[tuple[int, int]] = []
+    number = 2
+    for timeline, length in enumerate(lengths, start=1):
+        if timeline > 1:
+            line.append(Switch(timeline, timeline - 1, number * SEG + 600 + timeline))
+        segments += [(timeline, n) for n in range(number, number + length + 1)]
+        number += length
+    histories = {s.timeline: tuple(line[: i + 1]) for i, s in enumerate(line)}
+    whole = Archive(histories=histories, segments=dict.fromkeys(segments, at(1)))
+    chosen = route(MADE, whole, Target("latest"))
+    assert isinstance(chosen, Route)
+    assert (chosen.timeline, chosen.end) == (len(lengths), (number + 1) * SEG)
+    gone = data.draw(st.sampled_from(sorted({n for _, n in segments})))
+    less = Archive(histories=histories, segments={(t, n): at(1) for t, n in segments if n != gone})
+    lost = route(MADE, less, Target("latest"))
+    if isinstance(lost, Route):
+        assert not any(n > gone and t == len(lengths) for t, n in segments)
+        assert lost.end == max(MADE.stop, gone * SEG)
+    else:
+        assert lost.reason == "WalMissing"
+
+
+EARLY = BaseBackup(id="a", timeline=1, stop=SEG, finished=at(-60))
+LATER = BaseBackup(id="c", timeline=1, stop=8 * SEG, finished=at(60))
+
+
+@pytest.mark.parametrize(
+    ("target", "chosen"),
+    [
+        (Target("latest"), LATER),
+        (Target("immediate"), LATER),
+        (Target("xid", "800"), LATER),
+        (Target("time", at(60).isoformat()), LATER),
+        (Target("time", at(59).isoformat()), MADE),
+        (Target("time", at(-1).isoformat()), EARLY),
+        (Target("time", at(-61).isoformat()), None),
+        (Target("lsn", "0/8000000"), LATER),
+        (Target("lsn", "0/7FFFFFF"), MADE),
+        (Target("lsn", "0/1"), None),
+    ],
+)
+def test_the_newest_backup_that_ended_before_the_target(target: Target, chosen: BaseBackup | None) -> None:
+    assert newest_before([MADE, LATER, EARLY], target, ONE) == chosen
+    assert newest_before([], target, ONE) is None
+
+
+@pytest.mark.parametrize(
+    ("target", "chosen"),
+    [
+        (Target("latest"), EARLY),
+        (Target("xid", "800"), EARLY),
+        (Target("lsn", "0/7000000"), EARLY),
+        (Target("time", at(7).isoformat()), EARLY),
+        (Target("time", at(5).isoformat()), MADE),  # what was there at that moment
+    ],
+)
+def test_a_backup_that_the_newest_timeline_left_behind_is_passed_over(target: Target, chosen: BaseBackup) -> None:
+    assert newest_before([MADE, EARLY], target, LEFT) == chosen
+    assert newest_before([MADE], target, LEFT) == MADE  # and says itself what is wrong
+
+
+def test_a_time_to_which_only_the_newest_timeline_leads_is_reached_by_it() -> None:
+    """The old timeline has no WAL behind the backup, and the first of the new one was stored later."""
+    found = archive((1, (1,)), (2, range(2, 8)), histories={2: (Switch(2, 1, 2 * SEG + 400),)})
+    assert newest_before([MADE, EARLY], Target("time", at(1).isoformat()), found) == EARLY
+
+
+@pytest.mark.parametrize(
+    ("target", "end"),
+    [
+        (Target("latest"), 5 * SEG),
+        (Target("immediate"), MADE.stop),
+        (Target("lsn", "0/3000148"), 3 * SEG + 0x148),
+        (Target("time", at(2.5).isoformat()), 4 * SEG),
+        (Target("time", at(4).isoformat()), 5 * SEG),
+        (Target("xid", "800"), 5 * SEG),
+    ],
+)
+def test_how_much_there_is_to_replay(target: Target, end: int) -> None:
+    found = route(MADE, ONE, target)
+    assert isinstance(found, Route)
+    assert expected_end(MADE, ONE, found, target) == end
+
+
+def test_a_replay_that_ended_before_the_last_segment_left_something_out() -> None:
+    way = Route(timeline=1, end=9 * SEGMENT_SIZE, until=datetime(2026, 3, 1, tzinfo=UTC))
+    assert way.goes_on_after(8 * SEGMENT_SIZE - 1)
+    assert not way.goes_on_after(8 * SEGMENT_SIZE)
+    assert not way.goes_on_after(9 * SEGMENT_SIZE)
+
+
+@pytest.mark.parametrize(
+    ("found", "written", "reason"),
+    [
+        pytest.param(ONE, None, "TargetTooLate", id="nobody vouches for it"),
+        pytest.param(ONE, Written(1, 5 * SEG), None, id="all of it is archived"),
+        pytest.param(ONE, Written(1, 4 * SEG + 7), None, id="and more"),
+        pytest.param(ONE, Written(1, 5 * SEG + 1), "TargetTooLate", id="not all of it yet"),
+        pytest.param(ONE, Written(4, 5 * SEG), "TargetTooLate", id="of a timeline that is not archived yet"),
+        pytest.param(HOLE, Written(1, 6 * SEG), "TargetTooLate", id="with a hole"),
+        pytest.param(FAILED_OVER, Written(6, 8 * SEG), None, id="on the newest timeline"),
+        pytest.param(FAILED_OVER, Written(1, 4 * SEG), None, id="a failover later"),
+        pytest.param(FAILED_OVER, Written(1, 4 * SEG + 11), "TargetTooLate", id="what a failover gave up"),
+        pytest.param(NO_HISTORY, Written(1, 5 * SEG), "TargetTooLate", id="who knows what followed"),
+    ],
+)
+def test_a_time_after_the_newest_wal_where_its_source_says_what_there_was(
+    found: Archive, written: Written | None, reason: str | None
+) -> None:
+    chosen = route(MADE, found, Target("time", at(60).isoformat()), written)
+    assert (chosen.reason if isinstance(chosen, Verdict) else None) == reason
+
+
+@pytest.mark.parametrize(
+    ("timeline", "refused"),
+    [
+        pytest.param(2, False, id="of before the backup: nobody asks for it"),
+        pytest.param(4, True, id="the backup's own"),
+        pytest.param(6, True, id="it may be the one that counts"),
+    ],
+)
+def test_a_history_that_cannot_be_read_stops_what_needs_it(timeline: int, refused: bool) -> None:
+    damaged = Verdict(Readiness.STALLED, "ObjectCorrupt", "It is damaged.")
+    lines = {t: line for t, line in FAILED_OVER.histories.items() if t != timeline}
+    found = replace(FAILED_OVER, histories=lines, unread={timeline: damaged})
+    made = BaseBackup(id="b", timeline=4, stop=5 * SEG, finished=at(5))
+    assert (route(made, found, Target("latest")) == damaged) == refused
+    assert route(MADE, found, Target("latest")) == damaged
+
+
+@pytest.mark.parametrize(
+    ("found", "reason"),
+    [
+        pytest.param(HOLE, None, id="its cluster was lost while it stored the file"),
+        pytest.param(archive((1, (2, 3, 5, 30))), "WalMissing", id="too long ago: it is lost for another reason"),
+        pytest.param(FORK, "WalMissing", id="the first of a timeline: what was given up would be replayed"),
+        pytest.param(NO_HISTORY, "WalMissing", id="who knows what followed"),
+    ],
+)
+def test_the_newest_may_end_before_a_file_that_never_came(found: Archive, reason: str | None) -> None:
+    chosen = route(MADE, found, Target("latest"), torn=True)
+    assert (chosen.reason if isinstance(chosen, Verdict) else None) == reason
+    if isinstance(chosen, Route):
+        assert (chosen.end, chosen.lacks) == (4 * SEG, "000000010000000000000004")

@@ -1,0 +1,187 @@
+"""How long a Restore to a moment ago waits for its source, and what it replays when nothing was committed since."""
+
+from __future__ import annotations
+
+import time
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+from aiohttp import web
+
+from matriarch.agent.api import Api
+from matriarch.agent.instance import Instance
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.jsonclass import decode, encode
+from matriarch.decide.jobs import JobState
+from matriarch.decide.restore.facts import Mode, Step
+from matriarch.decide.restore.pitr import Archive, Route
+from matriarch.decide.restore.plan import plan_restore
+from matriarch.decide.restore.recovery_target import PATIENCE, SETTLED, is_settled, wait_for
+from matriarch.engines.postgresql.recovery import plan as recovery_plan
+from matriarch.engines.postgresql.recovery.plan import RecoveryPlan
+from matriarch.engines.postgresql.recovery.replay import NotReached, Replayed
+from matriarch.engines.postgresql.recovery.volume import _or_to_its_end
+from matriarch.jobs.spec import RecoverTask, RecoveryTarget, VerifyTask, WalPoint
+from matriarch.postgres.lsn import SEGMENT_SIZE
+from matriarch.repository.stores.base import Store
+from tests.unit.support.archive_world import MemoryStore
+from tests.unit.support.restore_world import NOW, WRONG_KEY, facts, work
+
+TICK = timedelta(microseconds=1)
+TIME = RecoveryTarget(kind="time", value="2026-03-01T02:00:00Z")
+
+
+@pytest.mark.parametrize(
+    ("later", "waits"),
+    [
+        pytest.param(-TICK, False, id="still to come: refused by the check"),
+        pytest.param(timedelta(0), True, id="now"),
+        pytest.param(PATIENCE, True, id="the source is silent"),
+        pytest.param(PATIENCE + TICK, False, id="it may be lost"),
+    ],
+)
+def test_for_how_long_a_source_is_waited_for(later: timedelta, waits: bool) -> None:
+    said = wait_for(NOW, NOW + later)
+    assert (said is not None) == waits
+    if said is not None:
+        assert "Waits until what was written up to 2026-03-01T02:00:00+00:00 is archived" in said.message
+
+
+def test_a_commit_has_its_time_before_its_record_is_written() -> None:
+    assert not is_settled(NOW, NOW + SETTLED - TICK)
+    assert is_settled(NOW, NOW + SETTLED)
+
+
+def test_no_job_is_made_before_the_source_has_said_it() -> None:
+    unsettled = wait_for(NOW, NOW)
+    waiting = plan_restore(facts(Mode.RECOVER, Step.VERIFY, unsettled=unsettled))
+    assert (waiting.make_job, waiting.verdict, waiting.finished) == (None, unsettled, False)
+    assert waiting.requeue is not None
+    assert plan_restore(facts(Mode.RECOVER, Step.VERIFY)).make_job is Step.VERIFY
+    failed = work(JobState.FAILED, result=WRONG_KEY)
+    assert plan_restore(facts(Mode.RECOVER, Step.VERIFY, unsettled=unsettled, work=failed)).finished
+
+
+def test_an_image_of_before_takes_a_task_without_it() -> None:
+    recover = RecoverTask(backup="b", restore_id="r", volume="/v", moment=TIME)
+    assert "written" not in encode(recover)
+    assert "written" not in encode(VerifyTask(moment=TIME))
+    told = VerifyTask(moment=TIME, written=WalPoint(timeline=2, lsn="0/5000000"))
+    assert decode(VerifyTask, encode(told)) == told
+
+
+@pytest.mark.parametrize("ends", [5, 4])
+async def test_the_end_is_that_of_the_first_replay(tmp_path: Path, ends: int) -> None:
+    """Whatever is archived between the two may be of after the moment."""
+    runs: list[str] = []
+    settings = tmp_path / "postgresql.auto.conf"
+    settings.write_text("restore_command = 'fetch'")
+
+    async def run() -> Replayed:
+        runs.append(settings.read_text())
+        if len(runs) == 1:
+            raise NotReached("")
+        return Replayed(3, ends * SEGMENT_SIZE, None, ())
+
+    route = Route(timeline=2, end=9 * SEGMENT_SIZE, until=datetime(2026, 3, 1, tzinfo=UTC))
+    known = cast("RecoveryPlan", type("Known", (), {"whole": 5 * SEGMENT_SIZE, "route": route}))
+    if ends < 5:
+        with pytest.raises(Unavailable, match="a file in between"):
+            await _or_to_its_end(TIME, known, tmp_path, run)
+    else:
+        assert (await _or_to_its_end(TIME, known, tmp_path, run)).timeline == 3
+    assert "restore_command = 'false'" in runs[1]
+    assert "recovery_target_timeline = '2'" in runs[1]
+    assert "recovery_target_time = ''" in runs[1]
+
+
+async def test_without_the_source_s_word_it_is_not_taken_for_reached(tmp_path: Path) -> None:
+    async def run() -> Replayed:
+        raise NotReached("")
+
+    known = cast("RecoveryPlan", type("Unknown", (), {"whole": None, "route": None}))
+    with pytest.raises(NotReached):
+        await _or_to_its_end(TIME, known, tmp_path, run)
+
+
+@pytest.mark.parametrize("comes", [True, False])
+def test_the_check_waits_until_the_segment_is_archived(monkeypatch: pytest.MonkeyPatch, comes: bool) -> None:
+    """The one that ends with the LSN, and not one that begins there."""
+    segments = {(2, 3): NOW}
+    monkeypatch.setattr(recovery_plan, "read_listing", lambda _: SimpleNamespace(segments=dict(segments)))
+    pauses: list[float] = []
+
+    def pause(seconds: float) -> None:
+        pauses.append(seconds)
+        if comes:
+            segments[2, 4] = NOW
+
+    found = recovery_plan.await_archived(
+        cast("Store", MemoryStore()), (), WalPoint(timeline=2, lsn="0/5000000"), pause, within=9.0 * comes
+    )
+    assert found == comes
+    assert len(pauses) == int(comes)
+
+
+@pytest.mark.parametrize(
+    ("archived", "says"),
+    [
+        pytest.param((), "its own end, 2026-03-01T02:00:00Z", id="no archive"),
+        pytest.param((2,), "its own end", id="switched off before the backup"),
+        pytest.param((3, 4), "", id="WAL follows"),
+    ],
+)
+def test_the_newest_without_later_wal_is_said_to_be_the_backup_s_end(
+    monkeypatch: pytest.MonkeyPatch, archived: tuple[int, ...], says: str
+) -> None:
+    physical = SimpleNamespace(timeline=1, stop_lsn="0/3000148")
+    origin = SimpleNamespace(system_identifier="7")
+    body = SimpleNamespace(id="b", physical=physical, finished="2026-03-01T02:00:00.000Z", suspect=False, origin=origin)
+    monkeypatch.setattr(recovery_plan.filling, "find", lambda *_: SimpleNamespace(body=body))
+    monkeypatch.setattr(recovery_plan.unpacking, "merged", lambda *_: None)
+    monkeypatch.setattr(recovery_plan, "_same_version", lambda _: None)
+    there = Archive(histories={}, segments={(1, number): NOW for number in archived})
+    monkeypatch.setattr(recovery_plan, "read_archive", lambda *_: there)
+    found = recovery_plan.find_way(cast("Store", MemoryStore()), "b", (), RecoveryTarget(kind="latest"))
+    assert says in found.choice
+    assert bool(found.choice) == bool(says)
+
+
+@pytest.mark.parametrize(
+    ("given", "outcome"),
+    [
+        pytest.param({}, None, id="it leads and archives"),
+        pytest.param({"is_holder": False}, "NotPrimary", id="a replica"),
+        pytest.param({"archive": None}, "NotArchiving", id="without an archive"),
+        pytest.param({"archive": {"error": "no answer"}}, "NotArchiving", id="its store is away"),
+        pytest.param({"in_recovery": True}, "Unavailable", id="it is being promoted"),
+    ],
+)
+async def test_what_an_agent_vouches_for(given: dict[str, Any], outcome: str | None) -> None:
+    async def look() -> Any:
+        return SimpleNamespace(in_recovery=given.get("in_recovery", False), timeline=2)
+
+    async def end_segment() -> int:
+        return 5 * SEGMENT_SIZE
+
+    instance = SimpleNamespace(
+        is_holder=given.get("is_holder", True),
+        archive=given.get("archive", {"error": ""}),
+        env=SimpleNamespace(instance="orders-1"),
+        look=look,
+        server=SimpleNamespace(end_segment=end_segment),
+    )
+    api = Api.__new__(Api)
+    api._instance = cast("Instance", instance)
+    if outcome is not None:
+        with pytest.raises((Refused, Unavailable)) as refused:
+            await api.segment(cast("web.Request", None), {})
+        assert vars(refused.value)["reason"] == outcome
+        return
+    began = time.time()
+    told = await api.segment(cast("web.Request", None), {})
+    assert (told["timeline"], told["lsn"]) == (2, "0/5000000")
+    assert began <= told["at"] <= time.time()

@@ -1,0 +1,432 @@
+"""How a cluster stands, by the contract that kstatus, kubectl wait, Argo CD and Flux read alike."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from matriarch.controller.cluster import facts as cluster_facts
+from matriarch.decide.cluster.assessment import HOPELESS_AFTER, LOST_AFTER, assess
+from matriarch.decide.cluster.facts import ClusterSnapshot, Pod, ReplicaFault, SavedState
+from matriarch.decide.cluster.volume_growth import not_grown, size_text
+from matriarch.decide.conditions import Condition, conditions, of_cluster, standing
+from matriarch.decide.ha.lease import Loss
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.postgres.timeline import WalPosition
+from matriarch.resources.names import RESTART
+from tests.unit.support.cluster_world import START, World, names, world
+
+
+def ready(count: int = 3, **wish: object) -> World:
+    w = world(count, **wish)
+    assert w.settle().verdict.standing is Readiness.READY
+    return w
+
+
+@pytest.mark.parametrize(
+    ("stands", "expected"),
+    [
+        (Readiness.READY, {"Ready": "True"}),
+        (Readiness.WORKING, {"Ready": "False", "Reconciling": "True"}),
+        (Readiness.STALLED, {"Ready": "False", "Stalled": "True"}),
+    ],
+)
+def test_reconciling_and_stalled_exclude_each_other(stands: Readiness, expected: dict[str, str]) -> None:
+    assert {c.type: c.status for c in standing(Verdict(stands, "Why", "What."))} == expected
+
+
+@given(st.sampled_from(list(Readiness)), st.sampled_from(list(Readiness)))
+def test_the_time_moves_exactly_with_the_status(first: Readiness, second: Readiness) -> None:
+    before = conditions((), standing(Verdict(first, "A", "a")), 1, "2026-01-01T00:00:00Z")
+    after = conditions(before, standing(Verdict(second, "B", "b")), 2, "2026-01-02T00:00:00Z")
+    old = {c["type"]: c for c in before}
+    for c in after:
+        same = c["type"] in old and old[c["type"]]["status"] == c["status"]
+        assert (c["lastTransitionTime"] == "2026-01-01T00:00:00Z") == same
+        assert c["observedGeneration"] == 2
+    assert len({c["type"] for c in after}) == len(after)
+
+
+def test_a_long_message_is_cut_to_what_the_schema_takes() -> None:
+    (made,) = conditions((), [Condition("A", "True", "B", "x" * 5000)], 1, "t")
+    assert len(made["message"]) == 4096
+
+
+def test_available_says_whether_writes_are_taken() -> None:
+    w = ready(3)
+    plan = w.reconcile()
+    kinds = {c.type: c for c in of_cluster(w.facts(), plan.verdict, w.now)}
+    assert kinds["Available"].status == "True"
+    assert kinds["SyncDegraded"].status == "False"
+    del w.pods["orders-1"]
+    gone = {c.type: c for c in of_cluster(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
+    assert gone["Available"].status == "False"
+
+
+def test_a_replica_that_is_away_leaves_the_cluster_available_but_not_ready() -> None:
+    w = ready(3)
+    w.unready.add("orders-3")
+    w.tick()
+    verdict = assess(w.facts(), w.memory, None, w.now)
+    assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "InstancesNotReady")
+    assert "orders-3" in verdict.message
+    assert {c.type: c.status for c in of_cluster(w.facts(), verdict, w.now)}["Available"] == "True"
+
+
+def test_an_agent_that_has_not_seen_the_configuration_is_waited_for() -> None:
+    facts = replace(ready(3).facts(), config_generation=2)
+    verdict = assess(facts, SavedState(), None, START)
+    assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "ApplyingConfiguration")
+
+
+def test_a_failover_under_way_is_no_reason_for_a_person() -> None:
+    w = ready(3)
+    del w.pods["orders-1"]
+    verdict = assess(w.facts(), w.memory, None, w.now)
+    assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "FailingOver")
+
+
+def test_a_lost_quorum_needs_a_person_in_the_end() -> None:
+    w = ready(3)
+    w.pods.clear()
+    now = w.now
+    memory = replace(w.memory, down_since=now)
+    soon = assess(w.facts(), memory, None, now + timedelta(minutes=2))
+    late = assess(w.facts(), memory, None, now + HOPELESS_AFTER)
+    assert (soon.standing, soon.reason) == (Readiness.WORKING, "QuorumLost")
+    assert (late.standing, late.reason) == (Readiness.STALLED, "QuorumLost")
+    assert "0 of 2 voters" in late.message
+
+
+def test_a_door_that_waits_for_lost_instances_says_how_to_replace_them() -> None:
+    """After a forced takeover the claims of the others hold their new Pods to a node that is gone."""
+    w = ready(3)
+
+    def seen(*, lost: set[str]) -> ClusterSnapshot:
+        facts = w.facts()
+        there = []
+        for i in facts.instances:
+            assert i.agent is not None
+            agent = replace(i.agent, door_open=False, door_reason="0 of 1 voters confirmed")
+            there.append(replace(i, agent=None if i.name in lost else agent))
+        return replace(facts, instances=tuple(there))
+
+    def verdict(lost: set[str], age: timedelta) -> Verdict:
+        return assess(seen(lost=lost), replace(w.memory, down_since=w.now - age), None, w.now)
+
+    soon = verdict({"orders-2", "orders-3"}, timedelta(minutes=1))
+    assert (soon.standing, soon.reason) == (Readiness.WORKING, "DoorClosed")
+    late = verdict({"orders-2", "orders-3"}, LOST_AFTER)
+    assert (late.standing, late.reason) == (Readiness.STALLED, "DoorClosed")
+    assert "`kubectl delete pvc/orders-2 pod/orders-2 pvc/orders-3 pod/orders-3`" in late.message
+    assert verdict({"orders-3"}, HOPELESS_AFTER).standing is Readiness.WORKING, "the other one may be copied for hours"
+    five = seen(lost={"orders-3"})  # alone after a forced takeover, until as many hold everything as the spec asks
+    assert five.lease is not None
+    alone = replace(five, lease=replace(five.lease, mode="alone", k=0, voters=()), wish=replace(five.wish, number=2))
+    waits = assess(alone, replace(w.memory, down_since=w.now - LOST_AFTER), None, w.now)
+    assert (waits.standing, waits.reason) == (Readiness.STALLED, "DoorClosed")
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_an_operator_that_reaches_nobody_does_not_call_the_primary_lost(count: int) -> None:
+    w = ready(count)
+    silent = replace(w.facts(), instances=tuple(replace(i, agent=None) for i in w.facts().instances))
+    memory = replace(w.memory, not_ready_since=w.now)
+    found = assess(silent, memory, None, w.now + HOPELESS_AFTER)
+    assert (found.standing, found.reason) == (Readiness.WORKING, "AgentsUnreachable")
+    assert "7443" in found.message
+    w.pods["orders-1"] = replace(w.pods["orders-1"], ready=False)
+    lost = replace(silent, instances=tuple(replace(i, pod=w.pods[i.name]) for i in silent.instances))
+    assert assess(lost, memory, None, w.now + HOPELESS_AFTER).reason != "AgentsUnreachable"
+
+
+@pytest.mark.parametrize(
+    ("instances", "required", "enough"), [(2, False, "one has"), (5, False, "one has"), (5, True, "2 have")]
+)
+def test_a_primary_that_acknowledges_alone_is_told(instances: int, required: bool, enough: str) -> None:
+    w = ready(instances, required=required)
+    assert w.lease is not None
+    w.lease = replace(w.lease, mode="alone", voters=(), k=0)
+    kinds = {c.type: c for c in of_cluster(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
+    assert (kinds["SyncDegraded"].status, kinds["SyncDegraded"].reason) == ("True", "Alone")
+    assert f"as soon as {enough} caught up" in kinds["SyncDegraded"].message
+
+
+def test_a_primary_whose_replicas_never_take_over_is_as_it_should_be() -> None:
+    w = ready(2)
+    assert w.lease is not None
+    w.lease = replace(w.lease, mode="alone", voters=(), k=0)
+    w.wish = replace(w.wish, number=0)
+    found = {c.type: c for c in of_cluster(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
+    assert (found["SyncDegraded"].status, found["SyncDegraded"].reason) == ("False", "NoneVotes")
+
+
+def test_a_primary_that_waits_for_fewer_replicas_than_asked_is_told() -> None:
+    w = ready(3, number=2, required=False)
+    assert w.lease is not None
+    w.lease = replace(w.lease, k=1)
+    kinds = {c.type: c for c in of_cluster(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
+    assert (kinds["SyncDegraded"].status, kinds["SyncDegraded"].reason) == ("True", "FewerReplicas")
+
+
+def test_advice_is_given_and_taken_back() -> None:
+    w = ready(2, advice=("Do not.",))
+    verdict = w.reconcile().verdict
+    assert "Advice" in {c.type for c in of_cluster(w.facts(), verdict, w.now)}
+    w.wish = replace(w.wish, advice=())
+    assert "Advice" not in {c.type for c in of_cluster(w.facts(), verdict, w.now)}
+
+
+def test_a_cpu_limit_that_nobody_asked_for_is_told() -> None:
+    w = ready(3)
+    w.pods["orders-2"] = replace(w.pods["orders-2"], cpu_limit="500m")
+
+    def told() -> str:
+        found = of_cluster(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)
+        return next((c.message for c in found if c.type == "Advice"), "")
+
+    assert "gives orders-2 a CPU limit of 500m" in told()
+    assert f"annotation {RESTART}" in told(), "how a cluster is restarted"
+    w.wish = replace(w.wish, cpu_limit="1")
+    assert told() == "", "the spec's own has its own advice"
+    w.wish = replace(w.wish, cpu_limit="")
+    w.image = "v2"
+    assert told() == "", "it may be of the spec of before"
+
+
+def test_creation_names_what_it_waits_for() -> None:
+    w = world(3)
+    w.reconcile()
+    verdict = assess(w.facts(), w.memory, None, w.now)
+    assert verdict.reason == "Creating"
+    assert all(n in verdict.message for n in names(3))
+
+
+def _told(world_: World, name: str, **said: object) -> ClusterSnapshot:
+    facts = world_.facts()
+    return replace(
+        facts,
+        instances=tuple(
+            replace(i, agent=replace(i.agent, **said)) if i.name == name and i.agent is not None else i  # type: ignore[arg-type]
+            for i in facts.instances
+        ),
+    )
+
+
+def test_a_full_volume_needs_a_person_until_it_grows() -> None:
+    w = ready(3)
+    facts = _told(w, "orders-1", volume="full", writes_stopped=True, free_bytes=20 << 20, total_bytes=300 << 20)
+    verdict = assess(facts, w.memory, None, w.now)
+    assert (verdict.standing, verdict.reason) == (Readiness.STALLED, "VolumeFull")
+    assert "spec.storage.size" in verdict.message
+    assert "20 of 300 MiB" in verdict.message
+    kinds = {c.type: c for c in of_cluster(facts, verdict, w.now)}
+    assert (kinds["Available"].status, kinds["VolumePressure"].status) == ("False", "True")
+    larger = replace(facts, wish=replace(facts.wish, storage=2 * facts.wish.storage))
+    grows = assess(larger, w.memory, None, w.now)
+    assert (grows.standing, grows.reason) == (Readiness.WORKING, "VolumeGrowing")
+    # The claim has taken the new size, and the volume has yet to.
+    claim = cluster_facts.claim(
+        {
+            "metadata": {"uid": "u"},
+            "spec": {"resources": {"requests": {"storage": "20Gi"}}},
+            "status": {
+                "phase": "Bound", "capacity": {"storage": "10Gi"},
+                "conditions": [{"type": "FileSystemResizePending", "status": "True", "message": "Waiting for a Pod."}],
+            },
+        }
+    )  # fmt: skip
+    asked = replace(larger, instances=tuple(replace(i, claim=claim) for i in larger.instances))
+    still = assess(asked, w.memory, None, w.now)
+    assert (still.standing, still.reason) == (Readiness.WORKING, "VolumeGrowing")
+    assert "FileSystemResizePending: Waiting for a Pod" in still.message
+
+
+def test_an_hour_without_a_replica_is_no_part_of_an_outage() -> None:
+    """Else a restart of all instances is at once a lost quorum, with a hint to give data up."""
+    said = [
+        {"type": "Ready", "status": "False", "lastTransitionTime": "2026-01-01T00:00:00Z"},
+        {"type": "Available", "status": "False", "lastTransitionTime": "2026-01-01T01:00:00Z"},
+    ]
+    assert cluster_facts.memory({"conditions": said}).down_since == START + timedelta(hours=1)
+    said[1]["status"] = "True"
+    assert cluster_facts.memory({"conditions": said}).down_since is None
+
+
+def test_a_primary_that_commits_nothing_is_not_available() -> None:
+    w = ready(1)
+    facts = _told(w, "orders-1", stuck=cluster_facts.agent({"stuck": "its disk hangs"}).stuck)
+    assert facts.serving
+    verdict = assess(facts, w.memory, None, w.now)
+    assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "NotCommitting")
+    available = {c.type: c for c in of_cluster(facts, verdict, w.now)}["Available"]
+    assert (available.status, available.reason) == ("False", "NotCommitting")
+    assert available.message == "orders-1 takes no writes: its disk hangs."
+
+
+def test_a_volume_that_may_not_grow_is_told_with_the_way_back_and_hides_nothing() -> None:
+    w = ready(3)
+    facts = w.facts()
+    claimed = facts.wish.storage
+    facts = replace(facts, wish=replace(facts.wish, storage=2 * claimed))
+    stands = assess(facts, w.memory, None, w.now)
+    said = "only dynamically provisioned pvc can be resized and the storageclass ... must support resize"
+    told = not_grown(facts, stands, "orders-1", "slow", said)
+    assert (told.standing, told.reason) == (Readiness.STALLED, "VolumeNotGrown")
+    assert "class slow does not let volumes grow" in told.message
+    assert f"Put {size_text(claimed)} back" in told.message
+    assert {c.type: c.status for c in of_cluster(facts, told, w.now)}["Available"] == "True"
+    first = facts.instances[0]
+    assert first.claim is not None
+    grown = replace(first, claim=replace(first.claim, requested=2 * claimed))
+    told = not_grown(replace(facts, instances=(grown, *facts.instances[1:])), stands, "orders-2", "slow", said)
+    assert "back" not in told.message, "none can shrink"
+    assert "Set allowVolumeExpansion: true" in told.message
+    assert "because exceeded quota." in not_grown(facts, stands, "orders-1", "slow", "exceeded quota").message
+    moves = Verdict(Readiness.WORKING, "RollingUpdate", "Restarting orders-2.")
+    assert not_grown(facts, moves, "orders-1", "slow", said).reason == "RollingUpdate"
+
+    full = _told(w, "orders-1", volume="full", writes_stopped=True, free_bytes=20 << 20, total_bytes=300 << 20)
+    full = replace(full, wish=facts.wish)
+    told = not_grown(full, assess(full, w.memory, None, w.now), "orders-1", "slow", said)
+    assert (told.standing, told.reason) == (Readiness.STALLED, "VolumeFull")
+    for verdict in (told, Verdict(Readiness.WORKING, "Forbidden", "Something else was refused.")):
+        available = {c.type: c for c in of_cluster(full, verdict, w.now)}["Available"]
+        assert available.status == "False"
+        assert "is full" in available.message
+
+
+def test_a_replica_that_is_repaired_is_told() -> None:
+    w = ready(3)
+    verdict = assess(w.facts(), w.memory, None, w.now)
+    assert {c.type: c.status for c in of_cluster(w.facts(), verdict, w.now)}["ReplicasHealthy"] == "True"
+    facts = _told(w, "orders-2", illness=ReplicaFault("WalMissing", "its WAL is gone", "clone", "in turn"))
+    found = {c.type: c for c in of_cluster(facts, verdict, w.now)}["ReplicasHealthy"]
+    assert (found.status, found.reason) == ("False", "WalMissing")
+    assert found.message == "orders-2: its WAL is gone; remedy: clone (in turn)"
+
+
+def _cut_off(w: World, **said: object) -> ClusterSnapshot:
+    """The primary serves and has no stream to orders-3."""
+    facts = _told(w, "orders-3", streaming=False, **said)
+    primary = facts.instances[0].agent
+    assert primary is not None
+    streams = tuple(s for s in primary.streams if s.instance != "orders-3")
+    return replace(
+        facts, instances=(replace(facts.instances[0], agent=replace(primary, streams=streams)), *facts.instances[1:])
+    )
+
+
+def test_a_replica_that_the_primary_does_not_reach_is_told() -> None:
+    w = ready(3)
+    since = w.now - timedelta(days=2)
+    facts = _cut_off(w, starved_since=since, ready=False)
+    verdict = assess(facts, w.memory, None, w.now)
+    assert (verdict.reason, verdict.message) == (
+        "InstancesNotReady",
+        f"orders-3: it has got no WAL since {since:%Y-%m-%dT%H:%M:%SZ}",
+    )
+    found = {c.type: c for c in of_cluster(facts, verdict, w.now)}["ReplicasHealthy"]
+    assert (found.status, found.reason) == ("False", "NoStream")
+    assert found.message.startswith(f"orders-3 has not streamed from orders-1 since {since:%Y-%m-%dT%H:%M:%SZ}")
+    assert "5432" in found.message
+    assert _replicas_healthy(_cut_off(w), w) == "True", "it says nothing yet: it copies, or replays what it has"
+    assert _replicas_healthy(_told(w, "orders-3", starved_since=since), w) == "True", "the primary has its stream again"
+    w.unready.add("orders-1")
+    assert _replicas_healthy(_told(w, "orders-3", starved_since=since), w) == "True", "there is nobody to stream from"
+
+
+def test_so_is_one_that_does_not_answer_at_all() -> None:
+    w = ready(3)
+    w.pods["orders-3"] = replace(w.pods["orders-3"], running=False, ready=False, ready_changed=w.now)
+    assert _replicas_healthy(w.facts(), w) == "True", "its Pod may just be replaced"
+    w.now += timedelta(minutes=1)
+    assert _replicas_healthy(w.facts(), w) == "False"
+
+
+def test_nor_does_one_get_well_whose_next_pod_does_not_come() -> None:
+    w = ready(3)
+    w.memory = replace(w.memory, not_ready_since=w.now)
+    w.pods["orders-3"] = Pod("next", "v1", waiting="0/2 nodes are available")
+    pending = w.facts()
+    del w.pods["orders-3"]
+    refused = w.facts()
+    for facts in (pending, refused):
+        assert _replicas_healthy(facts, w) == "True", "it may just be replaced"
+    w.now += timedelta(minutes=1)
+    for facts in (pending, refused):
+        assert _replicas_healthy(facts, w) == "False"
+
+
+def test_one_that_is_replaced_late_in_a_long_update_needs_no_repair() -> None:
+    w = ready(3)
+    placed = cluster_facts.memory({"instanceStatuses": [{"name": n, "node": "n"} for n in names(3)]}).placed
+    w.memory = replace(w.memory, not_ready_since=w.now - timedelta(minutes=5), placed=placed)
+    del w.pods["orders-3"]
+    assert _replicas_healthy(w.facts(), w) == "True", "its Pod went since the last look"
+    w.memory = replace(w.memory, placed=placed - {"orders-3"})
+    w.pods["orders-3"] = Pod("next", "v1", created=w.now)
+    assert _replicas_healthy(w.facts(), w) == "True", "nobody has said yet whether it is ready"
+    w.now += timedelta(minutes=1)
+    assert _replicas_healthy(w.facts(), w) == "False"
+
+
+def _replicas_healthy(facts: ClusterSnapshot, w: World) -> str:
+    verdict = Verdict(Readiness.READY, "AllInstancesReady", "")
+    return {c.type: c.status for c in of_cluster(facts, verdict, w.now)}["ReplicasHealthy"]
+
+
+def test_what_replicas_say_of_an_election_is_in_the_status() -> None:
+    w = ready(3)
+    del w.pods["orders-1"]
+    said = "no quorum: 1 of 2 voters answered; orders-2 last seen 12 s ago"
+    facts = w.facts()
+    told = tuple(
+        replace(i, agent=replace(i.agent, refusal=said if i.name == "orders-3" else "")) if i.agent else i
+        for i in facts.instances
+    )
+    verdict = assess(replace(facts, instances=told), w.memory, None, w.now)
+    assert verdict.reason == "FailingOver"
+    assert f"orders-3 says: {said}." in verdict.message
+    few = tuple(replace(i, agent=None) if i.name == "orders-2" else i for i in told)
+    lost = assess(replace(facts, instances=few), w.memory, None, w.now)
+    assert lost.reason == "QuorumLost"
+    assert said in lost.message
+
+
+def test_a_possible_loss_stays_until_somebody_looked_at_it() -> None:
+    w = ready(3)
+    assert w.lease is not None
+    assert w.lease.holder is not None
+    loss = Loss(7, w.lease.holder, WalPosition(1, 3 << 20), WalPosition(1, 1 << 20))
+    facts = replace(w.facts(), lease=replace(w.lease, mode="async", k=0, loss=loss))
+    found = {c.type: c for c in of_cluster(facts, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
+    assert found["PossibleLoss"].status == "True"
+    assert "at least 2 MiB" in found["PossibleLoss"].message
+    assert found["SyncDegraded"].status == "True", "the spec asks for quorum"
+    seen = replace(facts, wish=replace(facts.wish, loss_seen="7", asynchronous=True))
+    after = {c.type: c for c in of_cluster(seen, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
+    assert "PossibleLoss" not in after
+    alone = replace(seen, lease=replace(w.lease, mode="alone", voters=(), k=0))
+    told = {c.type: c for c in of_cluster(alone, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
+    assert (told["SyncDegraded"].status, told["SyncDegraded"].reason) == ("True", "Alone")
+    assert after["SyncDegraded"].status == "False"
+
+
+def test_a_primary_that_was_lost_after_it_went_on_alone_is_waited_for_and_it_is_said_why() -> None:
+    w = ready(3)
+    assert w.lease is not None
+    facts = replace(w.facts(), lease=replace(w.lease, mode="alone", voters=(), k=0))
+    w.pods = {name: replace(pod, ready=False) for name, pod in w.pods.items()}
+    gone = replace(facts, instances=tuple(replace(i, agent=None, pod=w.pods[i.name]) for i in facts.instances))
+    for age, stands, reason in (
+        (timedelta(0), Readiness.WORKING, "Starting"),
+        (timedelta(minutes=2), Readiness.WORKING, "PrimaryMissing"),
+        (HOPELESS_AFTER, Readiness.STALLED, "PrimaryMissing"),
+    ):
+        verdict = assess(gone, replace(w.memory, down_since=w.now - age), None, w.now)
+        assert (verdict.standing, verdict.reason) == (stands, reason)

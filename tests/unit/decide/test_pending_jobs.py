@@ -1,0 +1,103 @@
+"""A backup that has begun and whose Pod does not: how long others wait behind it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from matriarch.decide.backup.plan import plan_backup
+from matriarch.decide.jobs import BEGINS_WITHIN, MAX_JOBS, JobState, Phase, Result
+from tests.unit.decide.backup.test_plan import CLUSTER, DAY, HOUR, MINUTE, NO_MEMBER, NOW, job, running
+
+ELSEWHERE = "node(s) didn't match PersistentVolume's node affinity"
+
+
+@pytest.mark.parametrize(
+    ("given", "phase", "reason", "acts"),
+    [
+        pytest.param({"job": job(pending=BEGINS_WITHIN)}, Phase.RUNNING, "Running", "", id="its pod waits"),
+        pytest.param({"job": job(pending=DAY)}, Phase.RUNNING, "Retrying", "drop", id="it waited long enough"),
+        pytest.param(
+            {
+                "job": job(
+                    pending=MINUTE, waiting=f"Pod x has no node (0/3 nodes are available: 3 {ELSEWHERE}. no new …)."
+                )
+            },
+            Phase.RUNNING,
+            "Retrying",
+            "drop",
+            id="no node has both volumes",
+        ),
+        pytest.param(
+            {
+                "job": job(
+                    pending=MINUTE, waiting=f"0/3 nodes are available: 1 Insufficient cpu, 2 {ELSEWHERE}. preemption"
+                )
+            },
+            Phase.RUNNING,
+            "PodWaiting",
+            "",
+            id="the node that has both is full",
+        ),
+        pytest.param(
+            {"job": job(pending=DAY), "jobs_made": MAX_JOBS}, Phase.FAILED, "NeverStarted", "drop", id="once too often"
+        ),
+        pytest.param({"physical": False, "job": job(pending=DAY)}, Phase.RUNNING, "Retrying", "drop", id="logical"),
+        pytest.param({"physical": False, "job": job(pending=MINUTE)}, Phase.RUNNING, "Running", "", id="soon enough"),
+        pytest.param(
+            {"physical": False, "job": job(pending=MINUTE, waiting=f"0/3 nodes are available: 3 {ELSEWHERE}. no new")},
+            Phase.RUNNING,
+            "PodWaiting",
+            "",
+            id="the store's volume has no node yet",
+        ),
+        pytest.param(
+            {"physical": False, "job": job(pending=DAY), "jobs_made": MAX_JOBS},
+            Phase.FAILED,
+            "NeverStarted",
+            "drop",
+            id="a logical one, once too often",
+        ),
+        pytest.param({"job": job(podless=NOW - HOUR)}, Phase.RUNNING, "Retrying", "drop", id="a quota refuses its pod"),
+        pytest.param(
+            {"job": job(podless=NOW - HOUR), "heard": NOW - MINUTE},
+            Phase.RUNNING,
+            "Running",
+            "",
+            id="a drain sent its pod away",
+        ),
+        pytest.param(
+            {"physical": False, "job": job(pending=DAY), "cluster": None},
+            Phase.FAILED,
+            "ClusterDeleted",
+            "drop",
+            id="nobody is left to be read",
+        ),
+        pytest.param({"job_seen": False}, Phase.RUNNING, "Starting", "make", id="its member is there"),
+        pytest.param(
+            {"job_seen": False, "cluster": replace(CLUSTER, no_member=NO_MEMBER)},
+            Phase.RUNNING,
+            "NoMember",
+            "",
+            id="its member went away",
+        ),
+        pytest.param(
+            {"job_seen": False, "cluster": None}, Phase.FAILED, "ClusterDeleted", "", id="its cluster was deleted"
+        ),
+        pytest.param(
+            {"job": job(JobState.SUCCEEDED), "result": Result(ok=True, suspect=2)},
+            Phase.COMPLETE,
+            "Suspect",
+            "",
+            id="pages were bad",
+        ),
+    ],
+)
+def test_a_backup_that_does_not_begin_is_not_waited_for_without_end(
+    given: Any, phase: Phase, reason: str, acts: str
+) -> None:
+    plan = plan_backup(running(**{"physical": True, **given}))
+    assert (plan.phase, plan.verdict.reason) == (phase, reason)
+    assert (plan.drop_job, plan.make_job) == (acts == "drop", acts == "make")

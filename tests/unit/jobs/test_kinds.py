@@ -1,0 +1,88 @@
+"""The table of Job kinds, and the payloads and results that are exchanged with release 0.3.0."""
+
+from __future__ import annotations
+
+import json
+import os
+import pkgutil
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import get_args, get_type_hints
+
+import pytest
+
+from matriarch.common.reasons import Reason
+from matriarch.controller.backup.context import gather
+from matriarch.controller.jobs.template import job_template
+from matriarch.jobs import kinds
+from matriarch.jobs.kinds import KINDS, JobKind, kind_of
+from matriarch.jobs.result import Result
+from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import BackupTask, Exit, JobSpec, RecoveryTarget, Task, VerifyTask
+from matriarch.resources.job import job
+from tests.unit.jobs.test_spec import SPEC
+from tests.unit.support.backups_namespace import Namespace, cluster
+
+
+@pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.handler)
+def test_the_handler_and_the_spec_take_the_payload_of_the_kind(kind: JobKind) -> None:
+    assert list(get_type_hints(pkgutil.resolve_name(kind.handler)).values()) == [Job, kind.payload, Result]
+    assert get_type_hints(JobSpec)[kind.task] == kind.payload | None
+
+
+def test_every_task_has_a_kind() -> None:
+    assert {kind.task for kind in KINDS} == set(get_args(Task))
+
+
+def test_a_check_with_a_recovery_target_goes_to_the_recovery_entry_point() -> None:
+    """In an image of 0.3.0 the other entry point would ignore the target."""
+    assert kind_of(VerifyTask()).entry_point == "matriarch.backup.job"
+    assert kind_of(VerifyTask(moment=RecoveryTarget())).entry_point == "matriarch.recovery.job"
+
+
+@pytest.mark.parametrize("entry_point", sorted({kind.entry_point for kind in KINDS}))
+def test_an_unreadable_payload_is_refused_as_in_0_3_0(entry_point: str, tmp_path: Path) -> None:
+    log = tmp_path / "log"
+    env = {**os.environ, "PYTHONPATH": "operator", "MATRIARCH_JOB": "{}", "MATRIARCH_TERMINATION_LOG": str(log)}
+    done = subprocess.run([sys.executable, "-m", entry_point], env=env, capture_output=True, check=False, timeout=60)
+    result = Result.from_json(log.read_text())
+    assert (done.returncode, result.reason, result.task) == (Exit.REFUSED, Reason.BAD_SPEC, "list")
+
+
+def test_the_unused_keys_of_0_3_0_are_written_and_read() -> None:
+    payload = json.loads(SPEC.to_json())
+    assert (payload["delete"], payload["backup"]["retention"]) == (None, None)
+    assert JobSpec.from_json(json.dumps(payload)) == SPEC
+    with pytest.raises(ValueError, match=r"\$\.delete"):
+        JobSpec.from_json(json.dumps(payload | {"delete": {"backups": ["a"]}}))
+
+
+def test_the_controller_loads_no_handler() -> None:
+    program = "import sys, matriarch.controller.main, matriarch.controller.schedule.reconcile; print(*sys.modules)"
+    env = {**os.environ, "PYTHONPATH": "operator"}
+    loaded = set(subprocess.check_output([sys.executable, "-c", program], env=env, text=True, timeout=60).split())
+    assert "matriarch.jobs.kinds" in loaded
+    assert not loaded & {"matriarch.jobs.runner", *(kind.handler.partition(":")[0] for kind in KINDS)}
+
+
+def greet(_: Job, task: VerifyTask) -> Result:
+    return Result(ok=True, task="verify", reason=Reason.COMPLETED, message=task.backup)
+
+
+async def test_a_kind_without_a_store_is_a_table_entry_and_a_handler(monkeypatch: pytest.MonkeyPatch) -> None:
+    kind = JobKind(
+        task="verify", payload=VerifyTask, handler=f"{__name__}:greet", entry_point="x", label="x", store=None
+    )
+    monkeypatch.setattr(kinds, "KINDS", (kind,))
+    env = Namespace(cluster()).env()
+    around = await gather("prod", "orders", env)
+    template = job_template(env, around, None, VerifyTask(backup="hello"), name="greeting", owner=cluster())
+    assert [volume["name"] for volume in job(template)["spec"]["template"]["spec"]["volumes"]] == ["tmp"]
+    assert (await Job(JobSpec.from_json(template.task)).run()).message == "hello"
+
+
+async def test_a_kind_that_needs_a_store_refuses_a_payload_without_one() -> None:
+    result = await Job(replace(SPEC, store=None, keys=(), backup=BackupTask())).run()
+    assert (result.reason, result.retryable) == (Reason.BAD_SPEC, False)

@@ -1,0 +1,113 @@
+"""Backups that end in the middle of their housekeeping: what is deleted is told, and what is stored counts."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import threading
+import time
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from matriarch.common.errors import Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql import job_handlers
+from matriarch.jobs import runner
+from matriarch.jobs.result import Exit, exit_code
+from matriarch.jobs.spec import BackupTask, JobSpec, ServerSpec
+from matriarch.repository import catalog, ownership
+from matriarch.repository.manifest_reader import find_trusted
+from matriarch.repository.spec import ClusterIdentity, ExpectedStore, KnownManifest, LocalStore, Retention, StoreSpec
+from matriarch.repository.stores.local import LocalDirectory
+from tests.unit.support.stored_backups import KEY, add, store
+
+__all__ = ["store"]
+
+SPEC = JobSpec(
+    task="retain",
+    cluster=ClusterIdentity(namespace="prod", name="orders", uid="u"),
+    store=StoreSpec(local=LocalStore(path="/nowhere")),
+    retain=Retention(count=3),
+)
+BACKUP = replace(SPEC, task="backup", retain=None, server=ServerSpec(hosts=("/x",), tls=None), backup=BackupTask())
+
+
+@pytest.mark.parametrize("before", [(), ("a", "b")])
+def test_records_of_what_is_gone_go_too(monkeypatch: pytest.MonkeyPatch, before: tuple[str, ...]) -> None:
+    def fails(*_: object, deleted: list[str], **__: object) -> None:
+        deleted += before
+        raise Unavailable("the store went away", reason=Reason.STORE_UNAVAILABLE)
+
+    monkeypatch.setattr(job_handlers.catalog, "sweep", lambda *_: None)
+    monkeypatch.setattr(job_handlers.integrity, "lacking", lambda *_: ())
+    monkeypatch.setattr(job_handlers.expire, "retain", fails)
+    store: Any = SimpleNamespace(check=lambda: None, get=lambda _: b"{}")
+    work = runner.Job(SPEC, "/nowhere")
+    work.store = store
+    if not before:
+        with pytest.raises(Unavailable):
+            job_handlers.apply_retention(work, SPEC.retain)
+        return
+    result = job_handlers.apply_retention(work, SPEC.retain)
+    assert (result.ok, result.deleted) == (False, before)
+    assert exit_code(result) == Exit.REFUSED, "the next attempt of this Job would know nothing of them"
+
+
+def test_what_a_killed_pass_deleted_is_told_by_the_next(store: LocalDirectory) -> None:
+    gone, begun, kept = add(store, 3), add(store, 2), add(store, 1)
+    assert store.get(ownership.OWNER) is not None
+    catalog.delete_backup(store, gone)
+    store.put(catalog.tombstone_key(begun), catalog.whole(store, begun).raw)  # its manifest is still there
+    recorded = tuple(KnownManifest(id=m.body.id, sha256=m.sha256) for m in (gone, begun, kept))
+    spec = replace(SPEC, retain=Retention(count=3, expected=ExpectedStore(backups=recorded)))
+    work = runner.Job(spec, "/nowhere")
+    work.store, work.keys = store, (KEY,)
+    result = job_handlers.apply_retention(work, spec.retain)
+    assert (result.ok, result.deleted, result.backups) == (True, (gone.body.id,), 2)
+
+
+async def test_sigterm_after_the_manifest_cancels_no_backup(
+    store: LocalDirectory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    made, over = add(store, 1), threading.Event()
+
+    async def backup(_: object) -> object:
+        return find_trusted(store, made.body.id, (KEY,), False, None), ()
+
+    def sweep(*_: object) -> None:
+        os.kill(os.getpid(), signal.SIGTERM)
+        over.wait(30)
+
+    monkeypatch.setattr(runner, "open_store", lambda *_: store)
+    monkeypatch.setattr(job_handlers.backup, "backup", backup)
+    monkeypatch.setattr(job_handlers.catalog, "sweep", sweep)
+    try:
+        result = await asyncio.wait_for(runner.Job(BACKUP, "/nowhere").run(), 30)
+    finally:
+        over.set()
+    assert (result.ok, result.reason) == (True, Reason.COMPLETED)
+
+
+async def test_what_dead_backups_left_does_not_keep_a_store_full(
+    store: LocalDirectory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """No backup would succeed, and so none would sweep."""
+    add(store, 1)
+    yesterday = time.time() - 86400
+    for key in (catalog.marker_key("deaddeadde"), "physical/deaddeadde/p1"):
+        store.put(key, b"{}")
+        os.utime(Path(store.address, key), (yesterday, yesterday))
+
+    async def backup(_: object) -> object:
+        raise Unavailable("no room", reason=Reason.STORE_FULL)
+
+    monkeypatch.setattr(runner, "open_store", lambda *_: store)
+    monkeypatch.setattr(job_handlers.backup, "backup", backup)
+    result = await runner.Job(BACKUP, "/nowhere").run()
+    assert (result.reason, result.retryable) == (Reason.STORE_FULL, True)
+    assert list(store.list("physical")) == []

@@ -1,0 +1,58 @@
+"""A watch that ends in the middle: the API server is gone, or a load balancer cut an idle connection."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+
+import pytest
+
+from matriarch.common.errors import Unavailable
+from matriarch.kube import client
+from matriarch.kube.client import Kube
+from matriarch.kube.config import Connection, Credentials
+
+HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n"
+
+
+@pytest.fixture(params=["closed", "reset"])
+async def kube(request: pytest.FixtureRequest) -> AsyncIterator[Kube]:
+    """Its server answers every request, and cuts every watch after the headers."""
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if b"watch=true" not in await reader.readuntil(b"\r\n\r\n"):
+            writer.write(HEAD + b"Content-Length: 2\r\n\r\n{}")
+        else:
+            writer.write(HEAD + b"Transfer-Encoding: chunked\r\n\r\n")
+            await asyncio.sleep(0.05)
+            if request.param == "reset":
+                writer.transport.abort()
+        writer.close()
+
+    server = await asyncio.start_server(serve, "127.0.0.1", 0)
+    made = Kube(Connection(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", None, Credentials()))
+    yield made
+    await made.close()
+    server.close()
+
+
+async def cut(kube: Kube) -> None:
+    with pytest.raises(Unavailable):
+        async for _ in kube.stream("Lease", "prod", {}, inactivity=5):
+            pass
+    assert kube.is_away, "until it is known"
+
+
+async def test_a_server_that_answers_at_once_was_never_away(kube: Kube) -> None:
+    for _ in range(2):
+        await cut(kube)
+    await kube.served("a", "v1")
+    assert (kube.away_at, kube.is_away) == (0, False)
+
+
+async def test_one_that_answers_later_was_away(kube: Kube, monkeypatch: pytest.MonkeyPatch) -> None:
+    await cut(kube)
+    away_at = kube.away_at
+    monkeypatch.setattr(client, "_SOON", 0)
+    await kube.served("a", "v1")
+    assert (kube.away_at, kube.is_away) == (away_at, False)

@@ -1,0 +1,30 @@
+"""Credentials of a store show in no message, whatever a Secret holds by mistake or on purpose."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from matriarch.common.errors import Refused
+from matriarch.repository.spec import S3Store, StoreSpec
+from matriarch.repository.stores.base import open_store
+from matriarch.repository.stores.s3_errors import explain
+
+KEY = "-----BEGIN PRIVATE KEY-----\nMIGHAgEAMBMG\n-----END PRIVATE KEY-----\n"
+
+
+@pytest.mark.parametrize("entry", ["access-key", "secret-key"])
+def test_a_value_that_is_no_access_key_is_refused_and_not_quoted(tmp_path: Path, entry: str) -> None:
+    for name in ("access-key", "secret-key"):
+        (tmp_path / name).write_text(KEY if name == entry else "word\n")
+    spec = S3Store(bucket="backups", endpoint="http://127.0.0.1:1", credentials=str(tmp_path))
+    with pytest.raises(Refused, match="more than a word or a line") as error:
+        open_store(StoreSpec(s3=spec)).check()
+    assert error.value.reason == "CredentialsRefused"
+    assert "MIGH" not in str(error.value)
+
+
+def test_the_text_of_a_header_that_is_refused_is_not_passed_on() -> None:
+    error = explain(ValueError(f"Invalid header value {f'Credential={KEY}'.encode()!r}"), "s3://backups")
+    assert "MIGH" not in str(error)

@@ -1,0 +1,90 @@
+"""An upload in parts: as many as S3 takes, and never more of them in memory than a backup's Job has room for."""
+
+from __future__ import annotations
+
+import time
+import tracemalloc
+from typing import Any
+
+import pytest
+
+from matriarch.api.quantities import quantity
+from matriarch.engines.postgresql.dump.backup import to_store
+from matriarch.repository.spec import S3Store
+from matriarch.repository.stores import s3
+from matriarch.repository.stores import s3 as stores_s3
+from matriarch.resources.job import logical_memory
+
+GIB = 1 << 30
+
+
+class Slow:
+    """A server that takes parts more slowly than they are made."""
+
+    def __init__(self, pause: float = 0.05) -> None:
+        self.pause = pause
+        self.parts: dict[int, int] = {}
+
+    def create_multipart_upload(self, **_: Any) -> dict[str, str]:
+        return {"UploadId": "u"}
+
+    def upload_part(self, *, PartNumber: int, Body: bytes, **_: Any) -> dict[str, str]:  # noqa: N803 - S3's names
+        time.sleep(self.pause)
+        self.parts[PartNumber] = len(Body)
+        return {"ETag": str(PartNumber)}
+
+    def complete_multipart_upload(self, **_: Any) -> dict[str, str]:
+        return {}
+
+
+@pytest.mark.parametrize("stored", [GIB, 300 * GIB, 480 * GIB, 900 * GIB])
+def test_memory_has_a_bound_for_normal_sizes(stored: int) -> None:
+    server, store = Slow(), s3.S3(S3Store(bucket="b"))
+    store._made = server  # type: ignore[assignment]
+    upload, piece, pieces = store.upload("logical/x", estimate=stored), bytes(1 << 20), 400
+    tracemalloc.start()
+    try:
+        for _ in range(pieces):
+            upload.write(piece)
+        upload.finish()
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert sum(server.parts.values()) == pieces << 20
+    assert len({size for number, size in server.parts.items() if number < len(server.parts)}) == 1
+    assert peak < 170 << 20
+
+
+@pytest.mark.parametrize(("compression", "most"), [(True, 1.08), (False, 2.05)])
+@pytest.mark.parametrize("size", [GIB, 205 * GIB, 480 * GIB, 1000 * GIB])
+def test_random_bytes_fit_into_the_memory_of_the_job(size: int, compression: bool, most: float) -> None:
+    """`most`: bytes stored for each of a database that is all random bytea."""
+    estimate = to_store(size, compression=compression)
+    left, parts = int(size * most), []
+    while left > 0:
+        parts.append(min(left, stores_s3.part_size(estimate, len(parts) + 1)))
+        left -= parts[-1]
+    assert len(parts) <= stores_s3.MAX_PARTS
+    beside = 112 << 20  # what a Job holds besides, see docs/backup.md
+    assert beside + max(parts) <= quantity(logical_memory(size, compressed=compression))
+
+
+@pytest.mark.parametrize("stored", [GIB, 300 * GIB, 900 * GIB, 3000 * GIB])
+def test_there_are_parts_enough_also_for_three_times_the_estimate(stored: int) -> None:
+    first = stores_s3.part_size(stored, 1)
+    assert first <= max(stores_s3.PART, 160 << 20, stored // 6999)
+    sizes = [stores_s3.part_size(stored, number) for number in range(1, stores_s3.MAX_PARTS + 1)]
+    assert sum(size for size in sizes if size == first) >= stored
+    assert sum(sizes) >= 3 * stored
+
+
+def test_a_stream_of_more_parts_than_there_are_gets_bigger_ones() -> None:
+    server, store = Slow(pause=0), s3.S3(S3Store(bucket="b"))
+    store._made = server  # type: ignore[assignment]
+    upload, pieces = store.upload("logical/x", estimate=0, part=10), 2 * stores_s3.MAX_PARTS
+    for number in range(pieces):
+        upload.write(number.to_bytes(10))
+    upload.finish()
+    assert sorted(server.parts) == list(range(1, len(server.parts) + 1))
+    assert len(server.parts) <= stores_s3.MAX_PARTS
+    assert sum(server.parts.values()) == 10 * pieces

@@ -1,0 +1,294 @@
+"""The catalogue: the chain of manifests, forged and damaged ones, and what a folder does as a store."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import subprocess
+import sys
+import time
+import tracemalloc
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.dump import backup
+from matriarch.engines.postgresql.wal_archive.maintenance import tend
+from matriarch.jobs.spec import BackupTask, MaintenanceTask
+from matriarch.repository import catalog, expire, integrity, manifest_reader, names, ownership
+from matriarch.repository.crypto.format import canonical
+from matriarch.repository.crypto.keys import Dek, Kek, PrivateKey
+from matriarch.repository.manifest import object_context, write
+from matriarch.repository.manifest_body import Details, Physical, Section
+from matriarch.repository.pipeline import unpack
+from matriarch.repository.spec import ExpectedStore, KnownManifest, LocalStore, Retention
+from matriarch.repository.stores.base import ObjectExists
+from matriarch.repository.stores.local import LocalDirectory
+from tests.unit.support.stored_backups import KEY, SYSTEM, add, files, ids, let_open, store
+
+__all__ = ["store"]
+
+
+def test_a_catalogue_does_not_hold_what_every_backup_says_of_its_tables(store: LocalDirectory) -> None:
+    """Else a Job's memory would end with so many backups, and with it the deletions that make them fewer."""
+    tables = tuple(Section(kind="database", database=f"tenant_{n}", offset=n, size=n) for n in range(2000))
+    for age in range(20):
+        made = add(store, age, key=None)
+        whole = write(made.body, Details(sections=tables, databases=(), role_passwords=True), None)
+        store.put(made.key, whole.raw)
+    tracemalloc.start()
+    try:
+        known = catalog.read_catalog(store)
+        held, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert held < 20 * len(whole.raw) / 4
+    opened = manifest_reader.open_manifest(store, known.manifests[0], [])
+    assert len(opened.details.sections) == 2000
+    store.put(opened.manifest.key, opened.manifest.raw.replace(b"tenant_7", b"tenant_8"))
+    with pytest.raises(Unavailable, match="replaced meanwhile"):
+        manifest_reader.open_manifest(store, known.manifests[0], [])
+
+
+def test_what_is_written_is_read(store: LocalDirectory) -> None:
+    manifest = add(store, 1, text=b"-- text\n" * 500_000)
+    again = catalog.find(store, "latest")
+    assert again == manifest
+    opened = manifest_reader.open_manifest(store, again, [KEY])
+    body = opened.body
+    context = object_context(origin=body.origin, backup_id=body.id, path=body.object.path, codec="gzip")
+    assert b"".join(unpack(store, body.object, opened.dek, context)) == b"-- text\n" * 500_000
+    assert b"roles" not in manifest.raw  # the details are sealed
+
+
+def test_manifests_are_a_chain(store: LocalDirectory) -> None:
+    first, second = add(store, 3), add(store, 2)
+    catalog.delete_backup(store, second)
+    third = add(store, 1)
+    assert [m.body.sequence for m in (first, second, third)] == [1, 2, 3]
+    assert [m.body.previous for m in (first, second, third)] == [None, first.sha256, second.sha256]
+
+
+def test_the_data_of_manifests_that_are_gone_is_no_leftover(store: LocalDirectory) -> None:
+    """Somebody, or a rule of the bucket, emptied a folder: the data is what is left of the backups."""
+    made = add(store, 60)
+    known = KnownManifest(id=made.body.id, sha256=made.sha256, sequence=made.body.sequence)
+    store.delete(made.key)
+    os.utime(Path(store.address) / made.body.object.path, (0, 0))
+    for expected in (None, ExpectedStore(), ExpectedStore(head=known)):
+        assert catalog.sweep(store, integrity.lacking(store, expected)) == []
+    other = add(store, 1)
+    now = ExpectedStore(
+        head=KnownManifest(id=other.body.id, sha256=other.sha256, sequence=other.body.sequence), accepted=9
+    )
+    assert catalog.sweep(store, integrity.lacking(store, now)) == [made.body.object.path]
+
+
+def test_a_key_slot_that_was_damaged_in_the_store_makes_no_backup_a_forgery(store: LocalDirectory) -> None:
+    made = add(store, 1)
+    new = Kek.of(b"n" * 32)
+    let_open(store, made, KEY, new)
+    (slot,) = (Path(store.address) / "keys").rglob("*.json")
+    slot.chmod(0o600)
+    slot.write_text("{")
+    assert manifest_reader.is_ours(store, made, [KEY, new]) is True
+    assert manifest_reader.is_ours(store, made, [new]) is None
+    assert manifest_reader.open_manifest(store, made, [new, KEY]).body == made.body
+
+
+def test_another_attempt_does_not_clear_the_name_of_a_backup_that_cannot_be_read(
+    store: LocalDirectory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    made = add(store, 1)
+    name = names.parse(made.body.name)
+    assert name is not None
+    request = backup.BackupRequest(store=store, servers=[], prefer="primary", key=KEY, task=BackupTask(name=str(name)))
+    found = backup._finished(request, name)
+    assert found is not None
+    assert found.body == made.body
+
+    def get(key: str) -> bytes:
+        raise Refused("The credentials may not do this.", reason=Reason.CREDENTIALS_REFUSED)
+
+    monkeypatch.setattr(store, "get", get)
+    with pytest.raises(Refused, match="may not"):
+        backup._finished(request, name)
+
+
+@pytest.mark.parametrize(
+    "owner",
+    [b"", b"no", b"[]", b'"s"', b'{"cluster":"x","system_identifier":"8"}', b'{"system_identifier":[' + b"[" * 9999],
+)
+def test_an_owner_s_mark_that_says_nothing_stops_everything(store: LocalDirectory, owner: bytes) -> None:
+    store.put(ownership.OWNER, owner)
+    with pytest.raises(Corrupt, match="damaged"):
+        expire.retain(store, [KEY], Retention(days=1), SYSTEM)
+
+
+def forge(store: LocalDirectory, key: str | None = None, **claims: Any) -> None:
+    """An old backup in the clear that somebody without a key made up: what it claims is in no object."""
+    made = add(store, 400, key=None)
+    store.delete(made.key)
+    forged = write(replace(made.body, **claims), Details(sections=(), databases=(), role_passwords=True), None)
+    store.put(key or forged.key, forged.raw)
+
+
+PHYSICAL = Physical(
+    start_lsn="0/2000028", stop_lsn="0/3000000", timeline=1, wal=(), wal_segment_size=16 << 20, files=1, size=1,
+    packs=0, stored_size=0, pages="passed", pages_checked=1, bad_pages=0, zstd_level=1,
+)  # fmt: skip
+
+
+def test_the_look_at_a_store_counts_what_the_key_does_not_open(store: LocalDirectory) -> None:
+    old, new = Kek.of(b"o" * 32), PrivateKey(b"p" * 32)
+    _, slotted, *_ = (add(store, age, key=key) for age, key in ((4, old), (3, old), (2, KEY), (1, None)))
+    let_open(store, slotted, old, KEY)
+
+    def others(*keys: Kek) -> dict[str, int]:
+        return tend(store, keys, MaintenanceTask(expected=ExpectedStore())).other_keys
+
+    assert others(KEY) == {old.id: 1}
+    assert others(new.public) == {old.id: 2, KEY.id: 1}
+    assert others(KEY, old) == others() == {}
+
+
+@pytest.mark.parametrize("physical", [None, PHYSICAL])
+@pytest.mark.parametrize("path", ["x", "wal/x", "wal/00000001/x", "manifests/x", "keys/x", "owner.json", "logical/x"])
+def test_a_forged_manifest_deletes_nothing_of_others(
+    store: LocalDirectory, path: str, physical: Physical | None
+) -> None:
+    """Who may only write to the store must not have the deleting identity do the rest."""
+    add(store, 60)
+    add(store, 1)
+    store.put("wal/00000001/000000010000000000000001.zst.enc", b"w")
+    data = add(store, 2, key=None).body.object
+    forge(store, kind="physical" if physical else "logical", physical=physical, object=replace(data, path=path))
+    before = files(store)
+    done = expire.retain(store, [KEY], Retention(days=1), SYSTEM)
+    assert "Nothing is deleted" in (done.frozen or "")
+    assert files(store) == before
+
+
+def test_a_forged_manifest_of_another_s_id_or_data_key_deletes_neither_data_nor_slots(store: LocalDirectory) -> None:
+    real, newest = add(store, 2), add(store, 1)
+    let_open(store, real, KEY, Kek.of(b"n" * 32))
+    before = files(store)
+    other = add(store, 99)
+    store.delete(other.key)
+    old = other.body.finished
+    for body in (replace(real.body, sequence=0, finished=old), replace(other.body, encryption=real.body.encryption)):
+        forged = write(body, Details(sections=(), databases=(), role_passwords=True), Dek.generate())
+        store.put(forged.key, forged.raw)
+    assert len(expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted) == 2
+    assert ids(store) == [newest.body.id, real.body.id]
+    assert before <= files(store)
+
+
+def test_a_manifest_lies_where_its_number_and_id_say(store: LocalDirectory) -> None:
+    real = add(store, 1)
+    store.put(f"manifests/x/{real.key}", real.raw)
+    (broken,) = catalog.read_catalog(store).broken
+    assert "belongs elsewhere" in str(broken.error)
+
+
+@pytest.mark.parametrize("finished", ["", "yesterday", "2026-01-01T00:00:00"])
+def test_a_manifest_that_says_no_moment_is_damaged(store: LocalDirectory, finished: str) -> None:
+    forge(store, finished=finished)
+    assert len(catalog.read_catalog(store).broken) == 1
+
+
+@pytest.mark.parametrize("body", ["s", 7, ["a"], None, True])
+def test_a_manifest_of_something_else_is_damaged_although_its_digest_is_right(
+    store: LocalDirectory, body: object
+) -> None:
+    """The digest needs no key: whoever may write to the store can write such a thing."""
+    digest = hashlib.sha256(canonical(body)).hexdigest()
+    store.put("manifests/0000000009-k3vq7m2xw4.json", canonical({"body": body, "hmac": None, "sha256": digest}))
+    (broken,) = catalog.read_catalog(store).broken
+    assert "damaged" in str(broken.error)
+
+
+def test_a_damaged_manifest_freezes(store: LocalDirectory) -> None:
+    old, new = add(store, 60), add(store, 1)
+    path = Path(store.address) / new.key
+    path.write_bytes(path.read_bytes().replace(b'"rows":0', b'"rows":1'))
+    done = expire.retain(store, [KEY], Retention(days=1), SYSTEM)
+    assert done.deleted == ()
+    assert done.frozen is not None
+    assert "damaged" in done.frozen
+    assert old.body.id in ids(store)
+
+
+def test_another_s_prefix_is_left_alone(store: LocalDirectory) -> None:
+    add(store, 60)
+    add(store, 1)
+    with pytest.raises(Refused) as error:
+        expire.retain(store, [KEY], Retention(days=1), "8")
+    assert error.value.reason == "PrefixOwnedByAnother"
+    assert len(ids(store)) == 2
+    (Path(store.address) / "owner.json").write_text("{")
+    with pytest.raises(Corrupt):
+        ownership.claim(store, None, SYSTEM, "now")
+
+
+def test_an_upload_never_replaces(store: LocalDirectory) -> None:
+    manifest = add(store, 1)
+    upload = store.upload(manifest.body.object.path, estimate=0)
+    upload.write(b"other")
+    with pytest.raises(ObjectExists):
+        upload.finish()
+    upload.abort()
+    assert store.size(manifest.body.object.path) == manifest.body.object.stored_size
+
+
+def test_keys_of_a_store_stay_inside_it(store: LocalDirectory) -> None:
+    for key in ("../x", "a/../../x", "/etc/x", "a//b", ""):
+        with pytest.raises(MatriarchError):
+            store.get(key)
+
+
+def test_colons_where_a_file_system_has_none(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+    """FAT and SMB: percent-encoded there, and read back under the real name."""
+    import errno
+
+    touch = Path.touch
+
+    def fat(self: Path, *args: Any, **more: Any) -> None:
+        if ":" in self.name:
+            raise OSError(errno.EINVAL, "Invalid argument")
+        touch(self, *args, **more)
+
+    monkeypatch.setattr(Path, "touch", fat)
+    there = LocalDirectory(LocalStore(path=store.address))
+    manifest = add(there, 1)
+    assert [p.name for p in (Path(store.address) / "logical").iterdir()] == [manifest.body.file.replace(":", "%3A")]
+    assert [e.key for e in there.list("logical")] == [manifest.body.object.path]
+    assert catalog.find(there, "latest") == manifest
+
+
+def test_a_full_volume_is_told_by_what_makes_room(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorter rules do not: retention waits for a good backup, and there is no room for one."""
+    import errno
+
+    def full(*_: Any, **__: Any) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    with monkeypatch.context() as patched:
+        patched.setattr("matriarch.repository.stores.local.os.fsync", full)
+        with pytest.raises(Unavailable, match=r"local\.size.*matriarch delete-backup") as refused:
+            store.put("a", b"b")
+    assert refused.value.reason == Reason.STORE_FULL
+
+
+@pytest.mark.parametrize("which", [(), ("--quick",)])
+def test_backups_are_read_at_the_rate_that_was_asked_for(store: LocalDirectory, which: tuple[str, ...]) -> None:
+    add(store, 1, text=b"-- text\n" * (4 << 17))
+    command = [sys.executable, "-m", "matriarch.cli.main", "verify", "--store", store.address, "--max-rate", "1Mi"]
+    environment = {**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": KEY.secret.hex()}
+    begun = time.monotonic()
+    subprocess.run([*command, *which], env=environment, capture_output=True, check=True)
+    assert time.monotonic() - begun > 2, "4 MiB took less than two seconds"

@@ -1,0 +1,55 @@
+"""A role of the cloud in place of keys: the spec annotates the accounts, and takes that back."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from matriarch.api.cluster.defaults import fill
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.controller.cluster.drift import gives_more, is_there
+from matriarch.resources.blueprint import Blueprint
+from matriarch.resources.pod import pod, pod_hash
+from matriarch.resources.rbac import access
+
+ROLE = {"eks.amazonaws.com/role-arn": "arn:aws:iam::1:role/backups"}
+STORE = {"name": "offsite", "s3": {"bucket": "backups"}}
+
+
+def blueprint(**spec: Any) -> Blueprint:
+    backup = {"stores": [STORE], "walArchive": {"store": "offsite"}}
+    whole = {"version": "17", "instances": 3, "storage": {"size": "1Gi"}, "backup": backup, **spec}
+    metadata = {"name": "orders", "namespace": "prod", "uid": "u"}
+    cluster = DatabaseCluster.model_validate({"metadata": metadata, "spec": whole})
+    return Blueprint(cluster, fill("orders", cluster.spec), "image")
+
+
+def accounts(b: Blueprint) -> dict[str, Any]:
+    return {o["metadata"]["name"]: o for o in access(b, b.instances) if o["kind"] == "ServiceAccount"}
+
+
+def test_instances_and_jobs_have_the_role() -> None:
+    found = accounts(blueprint(serviceAccountAnnotations=ROLE))
+    assert set(found) == {"orders", "orders-backup"}
+    assert all(account["metadata"]["annotations"].items() >= ROLE.items() for account in found.values())
+
+
+def test_an_annotation_that_was_taken_back_goes() -> None:
+    before, now = accounts(blueprint(serviceAccountAnnotations=ROLE)), accounts(blueprint())
+    for name in before:
+        assert is_there(now[name], before[name]), "others may annotate it, too"
+        assert gives_more(now[name], before[name])
+        assert not gives_more(before[name], before[name])
+        assert not gives_more(before[name], now[name])
+        assert not gives_more(now[name], None)
+
+
+def test_pods_are_made_anew_for_another_role_and_not_for_none() -> None:
+    plain, role = blueprint(), blueprint(serviceAccountAnnotations=ROLE)
+    assert pod_hash(plain, "orders-1") != pod_hash(role, "orders-1")
+    assert pod_hash(plain, "orders-1") == pod_hash(blueprint(serviceAccountAnnotations={}), "orders-1")
+
+
+def test_an_archive_without_keys_mounts_none() -> None:
+    volumes = {v["name"] for v in pod(blueprint(), "orders-1", "claim")["spec"]["volumes"]}
+    assert "archive-store" not in volumes
+    assert "archive-key" in volumes

@@ -1,0 +1,341 @@
+"""From the resource to PostgreSQL and back to the status: who asks for an archive, and who does not."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from matriarch.agent.config import ArchiveSettings, ClusterConfig
+from matriarch.agent.volume import archiving as module
+from matriarch.agent.volume.archiving import ArchiverProcess, config_for
+from matriarch.api.backup.stores import EncryptionKeyRef
+from matriarch.api.cluster.defaults import fill
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.controller.backup import archive_key, store
+from matriarch.controller.backup.store import StoreLocation
+from matriarch.controller.cluster.facts import agent
+from matriarch.controller.cluster.spec import wish_of
+from matriarch.decide.backup.archive_health import condition
+from matriarch.decide.cluster.actions import Apply, CreatePod, Plan
+from matriarch.decide.cluster.facts import Archive, Ref, SavedState
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.engines.postgresql.wal_archive import main as archive_main
+from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
+from matriarch.postgres.config.settings import Archive as Mode
+from matriarch.postgres.config.settings import ServerSettings, render_main
+from matriarch.repository.spec import ClusterIdentity, GcsStore, LocalStore, ObjectLock, S3Store, StoreSpec
+from matriarch.resources.archive import keys
+from matriarch.resources.blueprint import Blueprint
+from matriarch.resources.config import KEY, config
+from matriarch.resources.pod import pod, pod_hash
+from tests.unit.support.cluster_world import world
+
+S3 = {"bucket": "backups", "prefix": "a/", "endpoint": "https://s3.example", "credentials": {"secretName": "s3"}}
+ARCHIVE = {"stores": [{"name": "main", "s3": S3}], "walArchive": {"store": "main", "maxRate": "20Mi"}}
+
+
+def blueprint(backup: dict[str, Any] | None) -> Blueprint:
+    spec: dict[str, Any] = {"version": "17", "instances": 3, "storage": {"size": "1Gi"}}
+    if backup is not None:
+        spec["backup"] = backup
+    cluster = DatabaseCluster.model_validate(
+        {
+            "apiVersion": "matriarch.dev/v1alpha1",
+            "kind": "DatabaseCluster",
+            "metadata": {"name": "orders", "namespace": "prod", "uid": "u", "generation": 1},
+            "spec": spec,
+        }
+    )
+    return Blueprint(cluster, fill("orders", cluster.spec), "image")
+
+
+def read(b: Blueprint) -> ClusterConfig:
+    return ClusterConfig.parse(json.loads(config(b, "orders-1")["data"][KEY]))
+
+
+def settings(archive: Mode) -> dict[str, str]:
+    text = render_main(ServerSettings(archive=archive), instance="orders-1", socket_dir="/s", tls_folder="/t")
+    return {n: v.strip("'") for n, v in (line.split(" = ", 1) for line in text.splitlines() if " = " in line)}
+
+
+LOCAL = {"name": "near", "local": {"size": "1Gi"}}
+
+
+@pytest.mark.parametrize(
+    "backup",
+    [
+        pytest.param({"stores": [LOCAL, *ARCHIVE["stores"]]}, id="the first store is a volume"),
+        pytest.param({**ARCHIVE, "walArchive": {"enabled": False}}, id="switched off"),
+        pytest.param({**ARCHIVE, "walArchive": {"enabled": False, "store": "main"}}, id="off, and its store named"),
+    ],
+)
+def test_without_an_archive_a_cluster_is_as_one_without_a_store(backup: dict[str, Any]) -> None:
+    b = blueprint(backup)
+    assert pod_hash(blueprint(None), "orders-1") == pod_hash(b, "orders-1")
+    assert (read(b).archive, read(b).archive_ready) == (None, False)
+    assert settings("off")["archive_mode"] == "off"
+
+
+def test_a_cluster_with_a_bucket_is_ready_to_archive_without_another_start() -> None:
+    """The agents of an earlier version know nothing of that, and must not begin."""
+    waits = blueprint({"stores": ARCHIVE["stores"]})
+    asks = blueprint({"stores": ARCHIVE["stores"], "walArchive": {}})
+    assert "archive" not in json.loads(config(waits, "orders-1")["data"][KEY])
+    assert (read(waits).archive, read(waits).archive_ready) == (None, True)
+    assert not wish_of(waits).archives
+    assert wish_of(asks).archives
+    assert pod_hash(waits, "orders-1") == pod_hash(asks, "orders-1")
+    assert settings("ready")["archive_mode"] == settings("on")["archive_mode"] == "always"
+    assert settings("ready")["archive_command"] == "/bin/true"
+
+
+def test_a_cluster_that_asks() -> None:
+    b = blueprint(ARCHIVE)
+    assert read(b).archive == ArchiveSettings(
+        bucket="backups",
+        prefix="a",
+        region="us-east-1",
+        endpoint="https://s3.example",
+        path_style=None,
+        keys=("backup-key",),
+        max_rate=20 << 20,
+        name="main",
+    )
+    values = settings("on")
+    assert (values["archive_mode"], values["archive_command"]) == ("always", "/usr/local/bin/matriarch-wal push %p %f")
+    assert 0 < int(values["archive_timeout"].removesuffix("s")) < 60
+    spec = pod(b, "orders-1", "claim")["spec"]
+    volumes = {v["name"]: v["projected"]["sources"] for v in spec["volumes"] if "projected" in v}
+    mounts = {m["name"]: m["mountPath"] for m in spec["containers"][0]["volumeMounts"]}
+    assert mounts["archive-store"] == "/etc/matriarch/archive-store"
+    assert mounts["archive-key"] == "/etc/matriarch/archive-key"
+    assert [s["secret"]["name"] for s in volumes["archive-store"]] == ["s3"]
+    assert [s["secret"]["name"] for s in volumes["archive-key"]] == ["orders-backup-key"]
+    assert all(s["secret"]["optional"] for sources in volumes.values() for s in sources)
+    assert pod_hash(b, "orders-1") != pod_hash(blueprint(None), "orders-1")
+
+
+def keys_of(b: Blueprint) -> list[tuple[str, bool, str]]:
+    """Secret, whether it may be missing, and the file's name: of each key that a Pod mounts."""
+    volume = next(v for v in pod(b, "orders-1", "claim")["spec"]["volumes"] if v["name"] == "archive-key")
+    found = [s["secret"] for s in volume["projected"]["sources"]]
+    return [(s["name"], s["optional"], s["items"][0]["path"]) for s in found]
+
+
+def written(b: Blueprint, spec: Blueprint | None = None) -> Blueprint:
+    """The next round's, after the status of this one was written; of another spec where that was changed meanwhile."""
+    status = b.cluster.status.model_copy(update={"archive_keys": list(keys(b))})
+    after = spec or b
+    return replace(after, cluster=after.cluster.model_copy(update={"status": status}))
+
+
+def test_the_archive_has_the_key_of_its_store_and_keeps_those_that_it_had() -> None:
+    of_cluster = blueprint(ARCHIVE)
+    own = blueprint({**ARCHIVE, "stores": [{**ARCHIVE["stores"][0], "encryption": {"keySecret": {"name": "own"}}}]})
+    assert keys_of(own) == [("own", True, "backup-key")]
+    both = [("own", True, "backup-key"), ("orders-backup-key", True, "backup-key.1")]
+    changed = written(of_cluster, own)
+    assert keys_of(changed) == keys_of(written(changed)) == both
+    assert pod_hash(written(of_cluster), "orders-1") == pod_hash(of_cluster, "orders-1"), "no Pod goes for a note"
+    off = replace(changed, defaults=replace(changed.defaults, wal_archive=None))
+    assert keys_of(written(off, own)) == both, "it may be switched on again"
+
+
+def test_while_the_key_is_refused_a_cluster_does_not_begin_to_archive() -> None:
+    told = Ref("ConfigMap", "orders-config")
+    plan: Any = Plan((Apply(told), CreatePod("orders-2")), Verdict(Readiness.WORKING, "Scaling", ""), SavedState())
+    for before, left in ((None, 1), (ARCHIVE, 2)):
+        published = config(blueprint(before), "orders-1")
+        assert published["metadata"]["name"] == told.name
+        view: Any = SimpleNamespace(blueprint=blueprint(ARCHIVE), existing={told: published})
+        assert len(archive_key.held_back(plan, view).actions) == left
+
+
+def test_who_reads_the_archive_has_its_earlier_keys_and_who_reads_another_store_has_not() -> None:
+    b = blueprint({**ARCHIVE, "stores": [*ARCHIVE["stores"], {"name": "far", "s3": S3}]})
+    old, new = EncryptionKeyRef(name="old", key="key"), EncryptionKeyRef(name="new", key="key")
+    status = b.cluster.status.model_copy(update={"archive_keys": [new, old]})
+    cluster = b.cluster.model_copy(update={"status": status})
+    main, far = b.cluster.spec.backup.stores if b.cluster.spec.backup else ()
+    place = StoreLocation(store=main, folder="f", key=old, cluster="orders")
+    assert store.with_archive(place, cluster).earlier == (new,)
+    assert store.with_archive(replace(place, key=new), cluster).earlier == (old,)
+    assert store.with_archive(replace(place, key=None), cluster).earlier == ()
+    assert store.with_archive(replace(place, store=far), cluster).earlier == ()
+    assert store.with_archive(place, None).earlier == ()
+    assert b.cluster.spec.backup is not None
+    off = b.cluster.spec.model_copy(update={"backup": b.cluster.spec.backup.model_copy(update={"wal_archive": None})})
+    assert store.with_archive(place, cluster.model_copy(update={"spec": off})).earlier == (new,), "WAL stays"
+
+
+def test_a_bucket_at_google() -> None:
+    """With a key it is mounted as the keys of S3 are; without one nothing is, and Google's own chain is asked."""
+    gcs = {"bucket": "acme-backups", "prefix": "/a/", "projectId": "acme", "credentials": {"secretName": "gcs"}}
+    b = blueprint({**ARCHIVE, "stores": [{"name": "main", "gcs": gcs}]})
+    wish = read(b).archive
+    assert wish is not None
+    assert (wish.kind, wish.bucket, wish.prefix, wish.project, wish.max_rate) == (
+        "gcs", "acme-backups", "a", "acme", 20 << 20,
+    )  # fmt: skip
+    spec = pod(b, "orders-1", "claim")["spec"]
+    (source,) = next(v for v in spec["volumes"] if v["name"] == "archive-store")["projected"]["sources"]
+    assert source["secret"] == {"name": "gcs", "items": [{"key": "key.json", "path": "key.json"}], "optional": True}
+    told = config_for(an_instance(Path("/x"), wish), wish).store
+    assert told == StoreSpec(
+        gcs=GcsStore(bucket="acme-backups", prefix="a", project="acme", credentials="/etc/matriarch/archive-store")
+    )
+    place = StoreLocation(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")  # type: ignore[union-attr]
+    assert store.spec(place) == StoreSpec(gcs=GcsStore(bucket="acme-backups", prefix="a/f", project="acme"))
+    assert store.address(place) == "gs://acme-backups/a/f"
+    assert [(f.secret, dict(f.files)) for f in store.store_files(place)] == [("gcs", {"key.json": "key.json"})]
+    assert store.claim(place) is None
+    assert not store.deletes_apart(place)
+
+    del gcs["credentials"]
+    b = blueprint({**ARCHIVE, "stores": [{"name": "main", "gcs": gcs}]})
+    mounts = {m["name"]: m["mountPath"] for m in pod(b, "orders-1", "claim")["spec"]["containers"][0]["volumeMounts"]}
+    assert "archive-store" not in mounts
+    assert mounts["archive-key"] == "/etc/matriarch/archive-key"
+
+
+def test_the_archiver_locks_what_it_stores_and_never_has_the_right_to_delete() -> None:
+    locking = {**S3, "objectLock": {"mode": "Compliance", "days": 45}, "deleteCredentials": {"secretName": "s3-delete"}}
+    b = blueprint({**ARCHIVE, "stores": [{"name": "main", "s3": locking}]})
+    wish = read(b).archive
+    assert wish is not None
+    assert wish.lock == ("COMPLIANCE", 45)
+    assert "s3-delete" not in json.dumps(pod(b, "orders-1", "claim"))
+    place = StoreLocation(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")  # type: ignore[union-attr]
+    for_jobs = store.spec(place).s3
+    assert for_jobs is not None
+    assert for_jobs.lock == ObjectLock(mode="COMPLIANCE", days=45)
+    assert [f.secret for f in store.store_files(place)] == ["s3"]
+    assert [f.secret for f in store.store_files(place, deleting=True)] == ["s3-delete"]
+    was = store.spec(replace(place, as_of="2026-03-01T14:05:00Z")).s3
+    assert was is not None
+    assert was.as_of == "2026-03-01T14:05:00Z"
+
+
+@pytest.mark.parametrize(("window", "lock", "said"), [(None, 30, False), (None, 29, True), (7, 7, False), (8, 7, True)])
+def test_a_lock_that_ends_before_the_recovery_window_is_said(window: int | None, lock: int, said: bool) -> None:
+    locking = {**S3, "objectLock": {"mode": "Compliance", "days": lock}}
+    archive = {"store": "main", "recoveryWindowDays": window}
+    advice = wish_of(blueprint({"stores": [{"name": "main", "s3": locking}], "walArchive": archive})).advice
+    assert any("object lock" in a and "the recovery window" in a for a in advice) == said
+
+
+def test_in_the_clear_there_is_no_key() -> None:
+    b = blueprint({**ARCHIVE, "encryption": {"disabled": "i-accept-plaintext-backups"}})
+    wish = read(b).archive
+    assert wish is not None
+    assert wish.keys == ()
+    assert "archive-key" not in json.dumps(pod(b, "orders-1", "claim"))
+
+
+@pytest.mark.parametrize(
+    ("told", "status", "reason"),
+    [
+        (None, "Unknown", "NotStarted"),
+        (Archive(), "True", "Archiving"),
+        (Archive(pending=9, oldest_pending=59.0), "True", "Archiving"),
+        (Archive(pending=9, oldest_pending=61.0), "False", "ArchiveBehind"),
+        (Archive(error="The store is away.", reason="StoreUnavailable"), "False", "StoreUnavailable"),
+        (Archive(error="Other content.", reason="SplitBrain", oldest_pending=99.0), "False", "SplitBrain"),
+    ],
+)
+def test_the_condition(told: Archive | None, status: str, reason: str) -> None:
+    w = world(3, archives=True)
+    w.settle()
+    facts = w.facts()
+    instances = tuple(
+        replace(i, agent=replace(i.agent, archive=told)) if i.agent is not None else i for i in facts.instances
+    )
+    found = condition(replace(facts, instances=instances))
+    assert found is not None
+    assert (found.type, found.status, found.reason) == ("ArchivingWal", status, reason)
+    assert condition(replace(facts, wish=replace(facts.wish, archives=False))) is None
+
+
+def test_what_an_agent_says_of_its_archive() -> None:
+    told = {"pending": 3, "oldest_pending": 1.5, "last_name": "n", "last_lsn": "0/1", "last_at": 5.0, "error": "e"}
+    assert agent({"archive": told}).archive == Archive(3, 1.5, "n", "0/1", 5.0, "e", "")
+    assert agent({}).archive is None
+
+
+def an_instance(tmp_path: Path, wish: ArchiveSettings | None) -> Any:
+    """As much of an Instance as the task looks at."""
+    return SimpleNamespace(
+        config=SimpleNamespace(archive=wish, uid="u"),
+        env=SimpleNamespace(namespace="prod", cluster="orders"),
+        server=SimpleNamespace(
+            paths=SimpleNamespace(pgdata=tmp_path / "pgdata", volume=tmp_path), postmaster=lambda: None
+        ),
+        server_role="primary",
+        is_holder=True,
+        lease=None,
+        system_identifier="",
+        archive=None,
+        warnings={},
+    )
+
+
+async def until(what: Any) -> None:
+    async with asyncio.timeout(30):
+        while not what():  # noqa: ASYNC110 - another process
+            await asyncio.sleep(0.02)
+
+
+async def test_the_agent_keeps_an_archiver(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Started, told who leads, started again after a kill, and ended with the wish."""
+    monkeypatch.setattr(module, "EVERY", 0.05)
+    monkeypatch.setenv("PYTHONPATH", "operator")
+    wish = read(blueprint(ARCHIVE)).archive
+    assert wish is not None
+    made = config_for(an_instance(tmp_path, wish), wish)
+    assert ArchiveConfig.from_json(made.to_json()) == made
+    assert (made.store.s3 or pytest.fail("no bucket")).prefix == "a"
+    assert made.own_folder
+    assert ENVIRONMENT.startswith("MATRIARCH_")
+    instance = an_instance(tmp_path, wish)
+    archiving = ArchiverProcess(instance, str(tmp_path / "s"))
+    task = asyncio.create_task(archiving.keep())
+    try:
+        await until(lambda: instance.archive is not None and instance.archive["leads"])
+        first = archiving._process
+        assert first is not None
+        instance.is_holder = False
+        await until(lambda: not instance.archive["leads"])
+        first.kill()
+        await until(lambda: archiving._process is not first and archiving._process is not None)
+        instance.archive = None
+        await until(lambda: instance.archive is not None)
+        second = archiving._process
+        assert second is not None
+        instance.config.archive = None
+        await until(lambda: instance.archive is None and second.returncode is not None)
+    finally:
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            await task
+        await archiving.close()
+
+
+def test_the_archivers_folder_is_where_the_clusters_backups_are() -> None:
+    """One folder for both: a restore finds the WAL beside the backup that it belongs to."""
+    cluster = ClusterIdentity(namespace="prod", name="orders", uid="u")
+    for prefix, wanted in (("", "prod/orders-74"), ("a", "a/prod/orders-74"), ("/a/b/", "a/b/prod/orders-74")):
+        s3 = ArchiveConfig(
+            cluster=cluster, store=StoreSpec(s3=S3Store(bucket="b", prefix=prefix)), pgdata="/", own_folder=True
+        )
+        assert (archive_main._with_folder(s3, 74).s3 or pytest.fail("no bucket")).prefix == wanted
+        local = replace(s3, store=StoreSpec(local=LocalStore(path="/x", prefix=prefix)))
+        assert (archive_main._with_folder(local, 74).local or pytest.fail("no folder")).prefix == wanted
+        assert archive_main._with_folder(replace(s3, own_folder=False), 74) == s3.store
+    assert store.folder("prod", "orders", "74") == "prod/orders-74"

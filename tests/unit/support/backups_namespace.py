@@ -1,0 +1,115 @@
+"""A namespace that is a dict: a cluster, its schedule and its backups, as the reconcilers of backups find them."""
+
+from __future__ import annotations
+
+import copy
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+from typing import Any
+
+from matriarch.controller.cluster.upgrades import Upgrades
+from matriarch.controller.settings import Settings
+from matriarch.jobs.result import Result
+from matriarch.jobs.spec import JobSpec
+from matriarch.kube.client import Object
+from matriarch.resources.job import CONTAINER
+
+NOW = datetime(2026, 3, 10, 2, 5, tzinfo=UTC)
+SYSTEM = "7412345678901234567"
+OFTEN: Object = {"drill": {"cron": "0 12 * * *"}}
+
+
+def store(name: str) -> Object:
+    return {"name": name, "s3": {"bucket": name, "credentials": {"secretName": "s3"}}}
+
+
+class Namespace:
+    """As much of an API server as the reconcilers of backups ask for."""
+
+    def __init__(self, *objects: Object) -> None:
+        self.found = {(o["kind"], o["metadata"]["name"]): o for o in objects}
+
+    async def get(self, kind: str, _: str, name: str) -> Object | None:
+        return copy.deepcopy(self.found.get((kind, name)))
+
+    async def list(self, kind: str, *_: Any, **__: Any) -> list[Object]:
+        return [copy.deepcopy(o) for (k, _), o in self.found.items() if k == kind]
+
+    async def create(self, made: Object) -> Object:
+        self.found[made["kind"], made["metadata"]["name"]] = made
+        return made
+
+    async def patch(self, kind: str, _: str, name: str, change: Object) -> Object:
+        metadata = self.found[kind, name]["metadata"]
+        if "metadata" in change:
+            metadata["annotations"] = {**(metadata.get("annotations") or {}), **change["metadata"]["annotations"]}
+        self.found[kind, name].setdefault("spec", {}).update(change.get("spec") or {})
+        return copy.deepcopy(self.found[kind, name])
+
+    async def delete(self, kind: str, _: str, name: str, **__: Any) -> None:
+        self.found.pop((kind, name), None)
+
+    async def apply_status(self, obj: Object, **_: Any) -> None:
+        self.found[obj["kind"], obj["metadata"]["name"]]["status"] = obj["status"]
+
+    def env(self, *, image_for: str = "17") -> Any:
+        async def record(*_: Any, **__: Any) -> None: ...
+
+        return SimpleNamespace(
+            kube=self,
+            recorder=SimpleNamespace(record=record),
+            settings=Settings(postgres_images={image_for: "postgres"}),
+            now=lambda: NOW,
+            enqueue=lambda *_: None,
+            upgrades=Upgrades(),
+        )
+
+    def end_job(self, result: Result) -> None:
+        """The only Job ends with this word."""
+        (job,) = (o for (kind, _), o in self.found.items() if kind == "Job")
+        job["status"] = {"conditions": [{"type": "Complete", "status": "True"}]}
+        ended = {"name": CONTAINER, "state": {"terminated": {"message": result.to_json()}}}
+        pod = {"kind": "Pod", "metadata": {"name": "pod"}, "status": {"containerStatuses": [ended]}}
+        self.found["Pod", "pod"] = pod
+
+    def task(self) -> JobSpec:
+        """What the only Job is told."""
+        (job,) = (o for (kind, _), o in self.found.items() if kind == "Job")
+        env = job["spec"]["template"]["spec"]["containers"][0]["env"]
+        return JobSpec.from_json(next(e["value"] for e in env if e["name"] == "MATRIARCH_JOB"))
+
+
+def make(kind: str, name: str, spec: Object, status: Object | None = None, **metadata: Any) -> Object:
+    return {
+        "apiVersion": "matriarch.dev/v1alpha1",
+        "kind": kind,
+        "metadata": {
+            "name": name, "namespace": "prod", "uid": f"uid-{name}", "generation": 1, "resourceVersion": "1",
+            "creationTimestamp": "2026-01-01T00:00:00Z", **metadata,
+        },
+        "spec": spec,
+        "status": status or {},
+    }  # fmt: skip
+
+
+def cluster(*stores: str, **backup: Any) -> Object:
+    spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}}
+    spec |= {"backup": {"stores": [store(name) for name in stores or ("near",)], **backup}}
+    return make("DatabaseCluster", "orders", spec, {"systemIdentifier": SYSTEM, "readyInstances": 1})
+
+
+def schedule(**spec: Any) -> Object:
+    return make("BackupSchedule", "nightly", {"cluster": "orders", "cron": "0 2 * * *", **spec})
+
+
+def backup(days_ago: int, *, of: str | None = "nightly", where: str = "near", **status: Any) -> Object:
+    """A complete one, whose id is `id<days_ago>aa`."""
+    made = NOW - timedelta(days=days_ago)
+    chosen, at = f"id{days_ago}aa", f"{made:%Y-%m-%dT%H:%M:%SZ}"
+    status = {
+        "phase": "Complete", "id": chosen, "backupName": f"backup-{made:%Y-%m-%dT%H:%M:%S}.000Z-{chosen}.sql.gz",
+        "finishedAt": at, "store": store(where), "folder": f"prod/orders-{SYSTEM}", "systemIdentifier": SYSTEM,
+        **status,
+    }  # fmt: skip
+    labels = {"matriarch.dev/schedule": of} if of else {}
+    return make("Backup", f"b{days_ago}", {"cluster": "orders"}, status, labels=labels, creationTimestamp=at)

@@ -1,0 +1,159 @@
+"""Members of one cluster that talk to each other directly, and share a Lease and a clock."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from matriarch.agent import instance
+from matriarch.agent.clock import SECOND
+from matriarch.agent.config import ClusterConfig
+from matriarch.agent.election import ballots, candidate, leases, voting
+from matriarch.agent.election.candidate import taken_from_peer
+from matriarch.agent.election.leases import Leases
+from matriarch.agent.heartbeat.messages import HeartbeatState, HeartbeatView, PeerView
+from matriarch.agent.instance import Instance
+from matriarch.common.errors import Unavailable
+from matriarch.decide.ha import lease_codec
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.member import Member
+from matriarch.kube.errors import Conflict
+from matriarch.postgres.timeline import WalPosition
+
+A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
+WAL = 100 << 20
+QUORUM = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1, opened=True)
+ASYNC = replace(QUORUM, mode="async", k=0, wal=WalPosition(1, WAL))
+
+
+class Api:
+    """One Lease; `before` runs ahead of the next write."""
+
+    def __init__(self, state: LeaseState) -> None:
+        self.version, self.before, self.down = 10, lambda: None, False
+        self.write(state, "t0")
+
+    def write(self, state: LeaseState, renewed: str) -> None:
+        self.version += 1
+        self.object = lease_codec.to_manifest(
+            state, cluster="orders", namespace="prod", renew_time=renewed, labels={}, resource_version=str(self.version)
+        )
+
+    @property
+    def is_away(self) -> bool:
+        return self.down
+
+    @property
+    def state(self) -> LeaseState:
+        return lease_codec.from_manifest(self.object).state
+
+    async def get(self, *_: object, **__: object) -> dict[str, Any]:
+        if self.down:
+            raise Unavailable("no API server")
+        return self.object
+
+    async def replace(self, obj: dict[str, Any], **_: object) -> dict[str, Any]:
+        if self.down:
+            raise Unavailable("no API server")
+        before, self.before = self.before, lambda: None
+        before()
+        if obj["metadata"]["resourceVersion"] != self.object["metadata"]["resourceVersion"]:
+            raise Conflict("changed", status=409, reason="Conflict")
+        self.version += 1
+        self.object = {**obj, "metadata": {**obj["metadata"], "resourceVersion": str(self.version)}}
+        return self.object
+
+
+class Beats:
+    """What this member hears of the others."""
+
+    def __init__(self) -> None:
+        self.view = HeartbeatView(1, started=1)
+
+    async def send(self, state: HeartbeatState) -> None:
+        self.view = replace(self.view, sequence=state.sequence)
+
+    async def in_force(self, sequence: int, within: float) -> bool:
+        return True
+
+    def hear(self, **of: PeerView) -> None:
+        self.view = replace(self.view, peers=tuple(of.values()))
+
+
+class Postgres:
+    """A standby whose WAL ends at `lsn`."""
+
+    leads = False
+
+    def __init__(self, lsn: int) -> None:
+        self.lsn, self.cut, self.readers = lsn, False, True
+        self.replayed = lsn
+
+    async def status(self, **_: object) -> Any:
+        return SimpleNamespace(
+            position=WalPosition(1, self.lsn), in_recovery=True, system_identifier="7", replayed_lsn=self.replayed
+        )
+
+    async def vote_position(self) -> WalPosition:
+        return WalPosition(1, self.lsn)
+
+    async def cut_stream(self) -> None:
+        self.cut = True
+
+    async def end_client_sessions(self) -> None:
+        self.readers = False
+
+
+class Herd:
+    """B and C; A is gone. `now` is the clock of both."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, state: LeaseState, **lsn: int) -> None:
+        self.now, self.api = 1000 * SECOND, Api(state)
+        for module in (ballots, candidate, instance, leases, voting):
+            monkeypatch.setattr(module, "boottime", lambda: self.now)
+        self.members = {m.instance: self._member(m, lsn.get(name, WAL)) for name, m in (("b", B), ("c", C))}
+        self.silent: set[str] = set()
+
+    def _member(self, me: Member, lsn: int) -> Instance:
+        made = Instance(
+            SimpleNamespace(instance=me.instance, cluster="orders", namespace="prod"),  # type: ignore[arg-type]
+            SimpleNamespace(write_promise=lambda _: None),  # type: ignore[arg-type]
+            self.api,  # type: ignore[arg-type]
+            Leases(self.api, "orders", "prod", {}, keep=lambda _: None),  # type: ignore[arg-type]
+            SimpleNamespace(),  # type: ignore[arg-type]
+            Beats(),  # type: ignore[arg-type]
+            Postgres(lsn),  # type: ignore[arg-type]
+            SimpleNamespace(),  # type: ignore[arg-type]
+            self,  # type: ignore[arg-type]
+            config=ClusterConfig(1, ("orders-1", "orders-2", "orders-3"), 0, required=False, asynchronous=True),
+            me=me,
+            server_role="standby",
+            quiet_since=1,
+        )
+        made.leases.seen(self.api.object)
+        return made
+
+    async def post(self, to: str, path: str, body: Mapping[str, Any], *, timeout: float = 1.0) -> dict[str, Any]:
+        if to not in self.members or to in self.silent:
+            raise Unavailable(f"{to} does not answer")
+        other = self.members[to]
+        match path:
+            case "/v1/prevote":
+                return await voting.prevote(other, body["epoch"])
+            case "/v1/promise":
+                return await voting.promise(other, body["epoch"], to_another=True)
+            case "/v1/lead":
+                await taken_from_peer(other, dict(body))
+        return {}
+
+    @property
+    def b(self) -> Instance:
+        return self.members["orders-2"]
+
+    @property
+    def c(self) -> Instance:
+        return self.members["orders-3"]

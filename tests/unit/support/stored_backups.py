@@ -1,0 +1,77 @@
+"""A store in a folder with whole backups of any age in it, as Jobs might have made them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from matriarch.engines.postgresql.wal_archive.key_rotation import add_slot
+from matriarch.repository import catalog, names, ownership
+from matriarch.repository.crypto.format import SUITE
+from matriarch.repository.crypto.keys import Dek, Kek
+from matriarch.repository.manifest import Manifest, object_context, write
+from matriarch.repository.manifest_body import Body, Details, Encryption, Origin
+from matriarch.repository.names import BackupName
+from matriarch.repository.pipeline import Packer
+from matriarch.repository.spec import LocalStore
+from matriarch.repository.stores.local import LocalDirectory
+
+KEY = Kek.of(b"k" * 32)
+SYSTEM = "7000000000000000001"
+ORIGIN = Origin(
+    namespace="prod", cluster="orders", cluster_uid="u", instance="orders-2", system_identifier=SYSTEM, timeline=3,
+    source="standby", server_version="17.6", tool_version="test",
+)  # fmt: skip
+
+
+@pytest.fixture
+def store(tmp_path: Path) -> LocalDirectory:
+    (tmp_path / "store").mkdir()
+    found = LocalDirectory(LocalStore(path=str(tmp_path / "store")))
+    ownership.claim(found, None, SYSTEM, "now")
+    return found
+
+
+def add(
+    store: LocalDirectory, age_days: float, *, key: Kek | None = KEY, text: bytes = b"SELECT 1;\n", **more: Any
+) -> Manifest:
+    """A whole backup that a Job might have made so long ago."""
+    finished = datetime.now(UTC) - timedelta(days=age_days)
+    name = BackupName(finished, names.new_id())
+    path = f"logical/{name.file(compressed=True, encrypted=key is not None)}"
+    dek = Dek.generate() if key else None
+    encryption = Encryption(suite=SUITE, dek=dek.id, slots=(key.wrap(dek),)) if key and dek else None
+    context = object_context(origin=ORIGIN, backup_id=name.id, path=path, codec="gzip")
+    with Packer(store, path, codec="gzip", context=context, dek=dek, encryption=encryption, estimate=0) as packer:
+        packer.write(text)
+        packer.end_section("roles")
+        data = packer.finish()
+    details = Details(sections=packer.sections, databases=(), role_passwords=True)
+    sequence, previous = catalog.newest(store)
+    body = Body(
+        format=1, kind="logical", sequence=sequence + 1, previous=previous, id=name.id, name=str(name),
+        file=path.rpartition("/")[2], started=names.timestamp(finished), finished=names.timestamp(finished),
+        resource=None, schedule=None, scheduled_for=None, origin=ORIGIN, snapshot_lsn="0/0", encryption=encryption,
+        object=data, tables=0, rows=0, warnings=(), details="",
+    )  # fmt: skip
+    manifest = write(replace(body, **more), details, dek)
+    store.put(manifest.key, manifest.raw, if_absent=True)
+    return manifest
+
+
+def ids(store: LocalDirectory) -> list[str]:
+    return [m.body.id for m in catalog.read_catalog(store).manifests]
+
+
+def files(store: LocalDirectory) -> set[str]:
+    return {e.key for e in store.list("")}
+
+
+def let_open(store: LocalDirectory, made: Manifest, old: Kek, new: Kek) -> None:
+    """As a rotation does with one backup."""
+    assert made.body.encryption is not None
+    add_slot(store, made.body.name, made.body.encryption.dek, made.body.encryption.slots, (old,), new)

@@ -1,0 +1,82 @@
+"""The certificate that the REST API makes for itself, and a change of it under way."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from matriarch.common import pki
+from matriarch.web.certificate import Tls, given, renewed
+
+HOSTS = ["matriarch-web", "matriarch-web.matriarch-system.svc", "localhost"]
+NOW = datetime.now(UTC)
+NOTHING = dict.fromkeys(("ca.crt", "ca.key", "tls.crt", "tls.key"), "")
+
+
+def test_it_is_made_once_and_then_stays() -> None:
+    made = renewed(NOTHING, HOSTS, NOW)
+    assert made is not None
+    assert renewed(made, HOSTS, NOW + timedelta(days=59)) is None
+    assert "PRIVATE" not in made["ca.crt"]
+
+
+def test_a_new_leaf_has_the_authority_that_callers_know() -> None:
+    first = renewed(NOTHING, HOSTS, NOW) or {}
+    for later in (
+        renewed(first, HOSTS, NOW + timedelta(days=61)),
+        renewed(first, [*HOSTS, "other"], NOW),
+        renewed({**first, "tls.key": ""}, HOSTS, NOW),
+    ):
+        assert later is not None
+        assert later["ca.crt"] == first["ca.crt"]
+        assert later["tls.crt"] != first["tls.crt"]
+
+
+@pytest.mark.parametrize("part", ["ca.crt", "ca.key"])
+def test_a_lost_authority_is_followed_by_another(part: str) -> None:
+    first = renewed(NOTHING, HOSTS, NOW) or {}
+    for damaged in ({**first, part: ""}, {**first, part: "x"}):
+        later = renewed(damaged, HOSTS, NOW)
+        assert later is not None
+        assert later["ca.crt"] not in ("", "x", first["ca.crt"])
+
+
+async def _met(tls: Tls, authority: str, host: str | None) -> str:
+    """The fingerprint that a new caller sees; `host` None: he calls an address, and says no name."""
+    server = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0, ssl=tls.context)
+    async with server:
+        port = server.sockets[0].getsockname()[1]
+        context = ssl.create_default_context(cadata=authority)
+        context.check_hostname = host is not None
+        context.verify_flags |= ssl.VERIFY_X509_STRICT  # as newer clients do
+        _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context, server_hostname=host or "")
+        found = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
+        writer.close()
+        await writer.wait_closed()
+    described = pki.describe(ssl.DER_cert_to_PEM_cert(found))
+    assert described is not None
+    return described.fingerprint
+
+
+@pytest.mark.parametrize("host", ["localhost", None])
+async def test_new_connections_get_the_newest(tmp_path: Path, host: str | None) -> None:
+    """As a mounted Secret changes."""
+    tls, source = Tls(), given(tmp_path)
+    data = renewed(NOTHING, HOSTS, NOW) or {}
+    seen = []
+    for _ in range(2):
+        (tmp_path / "tls.crt").write_text(data["tls.crt"])
+        (tmp_path / "tls.key").write_text(data["tls.key"])
+        tls.take(await source())
+        seen.append(await _met(tls, data["ca.crt"], host))
+        data = renewed({**data, "tls.crt": ""}, HOSTS, NOW) or {}
+    assert len(set(seen)) == 2
+
+    (tmp_path / "tls.crt").write_text(data["tls.crt"])  # the other half is not there yet
+    with pytest.raises(ssl.SSLError):
+        tls.take(await source())
+    assert await _met(tls, data["ca.crt"], host) == seen[-1]

@@ -1,0 +1,171 @@
+"""What the REST API takes, and the resources that come of it."""
+
+from __future__ import annotations
+
+import base64
+import json
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+
+from matriarch.api.backup.spec import BackupSpec
+from matriarch.api.restore import RestoreSpec
+from matriarch.common.errors import Refused
+from matriarch.web import requests
+from matriarch.web.callers import bearer, home
+from matriarch.web.requests import backup_for, read_order, restore_for
+
+NOW = datetime(2026, 3, 1, 2, 0, 0, tzinfo=UTC)
+
+
+def order(query: dict[str, str] | None = None, key: str | None = None, **body: Any) -> requests.ResourceRequest:
+    return read_order(json.dumps(body).encode(), query or {}, key)
+
+
+@pytest.mark.parametrize(
+    ("body", "said"),
+    [
+        pytest.param(b"", "no JSON", id="nothing"),
+        pytest.param(b"{'action': 'create'}", "no JSON", id="Python's quotes"),
+        pytest.param(b"[" * 60_000, "no JSON", id="deeper than the parser goes"),
+        pytest.param(b"\xff", "no JSON", id="no text"),
+        pytest.param(b'["create"]', "no JSON object", id="a list"),
+        pytest.param(b"{}", '"action" is', id="no action"),
+        pytest.param(b'{"action": "delete"}', '"action" is', id="another action"),
+        pytest.param(b'{"action": {}}', '"action" is', id="an action of another form"),
+        pytest.param(b'{"action": "create", "metod": "physical"}', "create has no field metod", id="misspelt"),
+        pytest.param(
+            b'{"action": "create", "backupId": "a"}', "create has no field backupId", id="of the other action"
+        ),
+        pytest.param(b'{"action": "create", "method": "fast"}', "method is logical or physical", id="no such word"),
+        pytest.param(b'{"action": "create", "jobs": "4"}', "jobs is a whole number", id="text for a number"),
+        pytest.param(b'{"action": "create", "jobs": true}', "jobs is a whole number", id="true is no number"),
+        pytest.param(b'{"action": "create", "cluster": "../x"}', "cluster is no name", id="a path"),
+        pytest.param(b'{"action": "create", "namespace": ""}', "namespace is no name", id="an empty name"),
+        pytest.param(b'{"action": "restore"}', "restore needs backupId", id="what to restore"),
+    ],
+)
+def test_what_is_wrong_is_said_in_one_sentence(body: bytes, said: str) -> None:
+    with pytest.raises(Refused, match=said) as error:
+        read_order(body, {}, None)
+    assert str(error.value).endswith(".")
+    assert error.value.reason == "BadRequest"
+
+
+def test_the_url_says_where_as_well_as_the_body() -> None:
+    assert order({"cluster": "orders"}, action="create").given == {"cluster": "orders"}
+    assert order({"cluster": "orders"}, action="create", cluster="orders").given == {"cluster": "orders"}
+    with pytest.raises(Refused, match="another one in the body"):
+        order({"cluster": "orders"}, action="restore", backupId="a", cluster="shop")
+    with pytest.raises(Refused, match="no parameter clutser"):
+        order({"clutser": "orders"}, action="create")
+
+
+def test_a_backup_has_what_was_asked_for() -> None:
+    asked = order(action="create", namespace="prod", method="physical", store="offsite", incremental={}, maxRate="20Mi")
+    spec = backup_for(asked, "orders")
+    assert spec == {
+        "cluster": "orders", "method": "physical", "store": "offsite", "incremental": {}, "maxRate": "20Mi",
+    }  # fmt: skip
+    BackupSpec.model_validate(spec)
+
+
+def test_every_field_of_a_create_is_one_of_a_backup() -> None:
+    known = {field.alias for field in BackupSpec.model_fields.values()}
+    assert set(requests.CREATE) - {"namespace"} <= known
+
+
+def test_a_restore_without_more_is_the_whole_procedure_in_place() -> None:
+    spec = restore_for(order(action="restore", backupId="x"), "orders", "nightly")
+    assert spec == {
+        "source": {"backup": {"name": "nightly"}}, "target": {"cluster": "orders"}, "inPlace": {"confirm": "orders"},
+    }  # fmt: skip
+    RestoreSpec.model_validate(spec)
+
+
+def test_a_restore_in_place_stops_the_application() -> None:
+    asked = order(
+        action="restore",
+        backupId="x",
+        application={"app": "shop"},
+        skipSafetyBackup=True,
+        recoveryTarget={"to": "latest"},
+    )
+    spec = restore_for(asked, "orders", "files")
+    assert spec["inPlace"] == {
+        "confirm": "orders", "applicationSelector": {"matchLabels": {"app": "shop"}}, "skipSafetyBackup": True,
+    }  # fmt: skip
+    assert spec["recoveryTarget"] == {"to": "latest"}
+
+
+def test_a_restore_into_a_new_cluster_replaces_nothing() -> None:
+    asked = order(action="restore", backupId="x", target="copy", overrides={"instances": 1}, maxRate="50Mi")
+    assert restore_for(asked, "orders", "nightly") == {
+        "source": {"backup": {"name": "nightly"}},
+        "target": {"cluster": "copy", "overrides": {"instances": 1}},
+        "maxRate": "50Mi",
+    }
+    assert asked.new_name("orders", NOW).startswith("copy-20260301-020000-")
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"target": "copy", "application": {"app": "a"}}, {"target": "c", "skipSafetyBackup": True}, {"overrides": {}}],
+)
+def test_what_belongs_to_the_other_way_is_refused(fields: dict[str, Any]) -> None:
+    with pytest.raises(Refused, match="can't be given here"):
+        restore_for(order(action="restore", backupId="x", **fields), "orders", "nightly")
+
+
+def test_a_key_makes_one_resource_and_only_for_one_request() -> None:
+    first, again = (order(action="create", key="a", method="logical") for _ in range(2))
+    other = order(action="create", key="a", method="physical")
+    assert first.kept_name == again.kept_name == other.kept_name
+    assert order(action="create", key="b").kept_name != first.kept_name
+    made = requests.resource(first, "prod", first.kept_name or "", backup_for(first, "orders"))
+    assert requests.same(made, again) is made
+    with pytest.raises(Refused, match="take a new key") as error:
+        requests.same(made, other)
+    assert error.value.reason == "KeyReused"
+    with pytest.raises(Refused, match="Idempotency-Key"):
+        order(action="create", key="ä")
+
+
+@pytest.mark.parametrize(
+    ("header", "token"),
+    [
+        ("Bearer abc.DEF-_~+/==", "abc.DEF-_~+/=="),
+        ("bearer  abc", "abc"),
+        (None, None),
+        ("", None),
+        ("Bearer ", None),  # an empty one would make an anonymous call of it
+        ("Basic YTpi", None),
+        ("Bearer a b", None),
+        ("Bearer a\nX-Remote-User: admin", None),
+    ],
+)
+def test_only_what_can_be_a_token_is_handed_on(header: str | None, token: str | None) -> None:
+    assert bearer(header) == token
+
+
+def claim(claims: object) -> str:
+    return f"e30.{base64.urlsafe_b64encode(json.dumps(claims).encode()).decode().rstrip('=')}.c2ln"
+
+
+@pytest.mark.parametrize(
+    ("token", "namespace"),
+    [
+        (claim({"kubernetes.io": {"namespace": "prod"}}), "prod"),
+        (claim({"kubernetes.io/serviceaccount/namespace": "old"}), "old"),
+        (claim({"sub": "somebody"}), None),
+        (claim({"kubernetes.io": ["prod"]}), None),
+        (claim({"kubernetes.io": {"namespace": 7}}), None),
+        (claim("text"), None),
+        ("opaque", None),
+        ("a.b.c", None),
+        ("a.ä.c", None),
+    ],
+)
+def test_a_token_tells_where_its_account_is_at_home(token: str, namespace: str | None) -> None:
+    assert home(token) == namespace

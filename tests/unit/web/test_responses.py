@@ -1,0 +1,188 @@
+"""What the REST API says of resources, in the form that docs/reference/openapi.json promises."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+
+from dev.generate import openapi
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.kube.errors import from_answer
+from matriarch.web import responses
+from matriarch.web.api import Unauthorized, only, refusal
+
+NOW = datetime(2026, 3, 2, 2, 0, 0, tzinfo=UTC)
+TYPES: dict[str, Any] = {
+    "string": str, "integer": int, "boolean": bool, "object": dict, "array": list, "null": type(None),
+}  # fmt: skip
+
+
+def conforms(value: Any, schema: dict[str, Any], at: str = "") -> None:
+    """The part of JSON Schema that the description uses."""
+    types = schema["type"] if isinstance(schema["type"], list) else [schema["type"]]
+    assert type(value) in {TYPES[name] for name in types}, f"{at}: {value!r} is no {types}"
+    if isinstance(value, dict):
+        assert list(value) == schema["required"] == list(schema["properties"]), at
+        for name, one in value.items():
+            conforms(one, schema["properties"][name], f"{at}.{name}")
+    if isinstance(value, list):
+        for one in value:
+            conforms(one, schema["items"], f"{at}[]")
+
+
+def backup(name: str, made: str, **status: Any) -> dict[str, Any]:
+    metadata = {"name": name, "namespace": "prod", "creationTimestamp": made}
+    return {"kind": "Backup", "metadata": metadata, "spec": {"cluster": "orders"}, "status": status}
+
+
+OLD = backup(
+    "old", "2026-03-01T02:00:00Z",
+    phase="Complete", id="k3vq7m2xw4", backupName="backup-2026-03-01T02:00:00.000Z-k3vq7m2xw4.sql.gz.enc",
+    startedAt="2026-03-01T02:00:01Z", finishedAt="2026-03-01T02:00:09Z", sizeBytes=300, storedBytes=90, encrypted=True,
+    store={"name": "offsite"}, progress={"step": "Storing", "percent": 100},
+)  # fmt: skip
+NEW = backup("new", "2026-03-02T01:00:00Z", phase="Running", progress={"step": "Dumping", "percent": 40})
+FRESH = {k: v for k, v in backup("fresh", "2026-03-02T01:59:00Z").items() if k != "status"}
+SCHEDULE = {
+    "metadata": {"name": "nightly"},
+    "spec": {"cluster": "orders"},
+    "status": {
+        "nextRun": "2026-03-03T02:00:00Z",
+        "drills": [{"result": "Passed", "backupId": "k3vq7m2xw4"}],
+        "retention": {
+            "expiring": [{"backup": OLD["status"]["backupName"], "after": "2026-03-31T02:00:00Z"}],
+        },
+    },
+}
+
+
+def test_backups_come_newest_first_and_no_more_than_asked_for() -> None:
+    found = responses.backups([OLD, FRESH, NEW], [], [SCHEDULE], 100)
+    conforms(found, openapi.BACKUPS)
+    assert [b["name"] for b in found["backups"]] == ["fresh", "new", "old"]
+    few = responses.backups([OLD, FRESH, NEW], [], [SCHEDULE], 2)
+    assert (few["total"], [b["name"] for b in few["backups"]]) == (3, ["fresh", "new"])
+
+
+def test_a_backup_tells_what_a_person_wants_to_know() -> None:
+    *_, found = responses.backups([OLD, NEW], [], [SCHEDULE], 100)["backups"]
+    assert (found["verified"], found["suspect"], found["expires"]) == (True, False, "2026-03-31T02:00:00Z")
+    assert (found["store"], found["method"], found["progress"]) == ("offsite", "logical", None)
+    assert found["watch"] == "/api/database/backup/old?namespace=prod"
+    assert responses.backup(NEW)["progress"]["percent"] == 40
+
+
+def test_a_restore_tells_its_steps() -> None:
+    obj = {
+        "kind": "Restore",
+        "metadata": {"name": "back", "namespace": "prod", "creationTimestamp": "2026-03-02T01:00:00Z"},
+        "spec": {
+            "source": {"backup": {"name": "old"}},
+            "target": {"cluster": "orders"},
+            "inPlace": {"confirm": "orders"},
+        },
+    }
+    conforms(responses.restore(obj), openapi.RESTORE)
+    steps = [{"name": "check", "state": "done", "startedAt": "2026-03-02T01:00:01Z"}]
+    error = {"reason": "Suspect", "message": "Pages failed."}
+    failed = responses.restore({**obj, "status": {"phase": "Failed", "steps": steps, "error": error}})
+    conforms(failed, openapi.RESTORE)
+    assert (failed["inPlace"], failed["state"], failed["message"]) == (True, "Failed", "Pages failed.")
+
+
+def cluster(*conditions: tuple[str, str], **status: Any) -> dict[str, Any]:
+    found = [
+        {"type": kind, "status": state, "reason": "R", "message": f"{kind} said so."} for kind, state in conditions
+    ]
+    return {"metadata": {"name": "orders", "namespace": "prod"}, "status": {"conditions": found, **status}}
+
+
+WELL = ("BackupHealthy", "True")
+
+
+@pytest.mark.parametrize(
+    ("obj", "healthy", "said"),
+    [
+        pytest.param(cluster(WELL), True, "BackupHealthy said so", id="well"),
+        pytest.param(cluster(("BackupHealthy", "False")), False, "BackupHealthy said so", id="overdue or failed"),
+        pytest.param(cluster(("BackupHealthy", "Unknown")), False, "Nothing is known", id="unknown is not well"),
+        pytest.param({"metadata": {"name": "orders", "namespace": "prod"}}, False, "Nothing is known", id="new"),
+        pytest.param(cluster(WELL, ("ArchivingWal", "False")), False, "ArchivingWal said so", id="WAL stays behind"),
+        pytest.param(cluster(WELL, ("StoreIntact", "False")), False, "StoreIntact said so", id="a store lost some"),
+        pytest.param(cluster(WELL, ("WalContinuous", "False")), False, "WalContinuous said so", id="WAL is missing"),
+        pytest.param(cluster(WELL, ("BackupsEncrypted", "False")), True, "BackupHealthy", id="plain, as the spec says"),
+        pytest.param(cluster(WELL, ("Ready", "False")), True, "BackupHealthy", id="not about backups"),
+    ],
+)
+def test_health_is_what_the_conditions_say(obj: dict[str, Any], healthy: bool, said: str) -> None:
+    found = responses.health(obj, [SCHEDULE], NOW)
+    conforms(found, openapi.HEALTH)
+    assert found["healthy"] is healthy
+    assert said in found["message"]
+
+
+def test_an_operator_that_does_not_work_is_no_health() -> None:
+    """Conditions stand as they were written last: only the time of the next run moves on by itself."""
+    assert responses.health(cluster(WELL), [SCHEDULE], datetime(2026, 3, 3, 2, 10, tzinfo=UTC))["healthy"]
+    late = responses.health(cluster(WELL), [SCHEDULE], datetime(2026, 3, 3, 2, 20, tzinfo=UTC))
+    assert not late["healthy"]
+    assert "nightly" in late["message"]
+    asleep = {**SCHEDULE, "spec": {"cluster": "orders", "suspend": True}}
+    assert responses.health(cluster(WELL), [asleep], datetime(2026, 3, 4, tzinfo=UTC))["healthy"]
+
+
+def test_health_has_the_times() -> None:
+    backup_status = {
+        "lastSuccessAt": "2026-03-01T02:00:00Z",
+        "lastBackupName": "b.sql",
+        "lastFailureAt": "2026-02-01T02:00:00Z",
+    }
+    archive = {"lastStoredAt": "2026-03-02T01:59:00Z", "pending": 0}
+    found = responses.health(cluster(WELL, backup=backup_status, walArchive=archive), [SCHEDULE], NOW)
+    conforms(found, openapi.HEALTH)
+    assert found["lastSuccess"] == {"at": "2026-03-01T02:00:00Z", "ageSeconds": 86400, "backupId": "b.sql"}
+    assert found["nextRun"] == {"at": "2026-03-03T02:00:00Z", "schedule": "nightly"}
+    assert found["walArchive"]["pending"] == 0
+
+
+def status_of(code: int, **more: Any) -> Any:
+    return from_answer(code, {"reason": "Because", "message": "its own words", **more}, doing="POST /apis")
+
+
+@pytest.mark.parametrize(
+    ("error", "status", "reason", "said"),
+    [
+        pytest.param(status_of(403), 403, "Because", "its own words", id="403"),
+        pytest.param(status_of(404), 404, "Because", "its own words", id="404"),
+        pytest.param(status_of(409), 409, "Because", "its own words", id="409"),
+        pytest.param(status_of(422), 422, "Because", "its own words", id="422"),
+        pytest.param(status_of(401), 401, "Unauthorized", "does not know this token", id="401"),
+        pytest.param(status_of(503), 502, "Unavailable", "does not answer", id="away is not unhealthy"),
+        pytest.param(status_of(500, message="failed calling webhook"), 502, "Unavailable", "webhook", id="webhook"),
+        pytest.param(Unavailable("no answer"), 502, "Unavailable", "no answer", id="no answer"),
+        pytest.param(Unauthorized("Send one."), 401, "Unauthorized", "Send one", id="no token"),
+        pytest.param(Refused("a", reason="BackupAmbiguous"), 400, "BackupAmbiguous", "a", id="ambiguous"),
+        pytest.param(Refused("a", reason="BackupNotFound"), 404, "BackupNotFound", "a", id="no such backup"),
+    ],
+)
+def test_a_refusal_keeps_its_code_and_its_words(error: Any, status: int, reason: str, said: str) -> None:
+    answer = refusal(error)
+    assert answer.status == status
+    assert f'"reason": "{reason}"' in str(answer.text)
+    assert said in str(answer.text)
+    assert ("WWW-Authenticate" in answer.headers) == (status == 401)
+
+
+def test_a_cluster_is_chosen_only_where_there_is_no_choice() -> None:
+    assert only(["orders"], "prod") == "orders"
+    with pytest.raises(Refused, match=r"2 clusters \(orders, shop\): say which one"):
+        only(["orders", "shop"], "prod")
+    with pytest.raises(Refused, match="no DatabaseCluster in namespace prod"):
+        only([], "prod")
+
+
+def test_the_description_is_what_the_sources_say() -> None:
+    """After a change: `python -m dev.generate.openapi`."""
+    assert openapi.PATH.read_text(encoding="utf-8") == openapi.text()
