@@ -20,10 +20,12 @@ from matriarch.agent.config import ArchiveSettings, ReplicaConfig
 from matriarch.agent.replica_cluster import source_archive
 from matriarch.agent.volume import archiving
 from matriarch.engines.postgresql.basebackup import backup
+from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.engines.postgresql.server import Server
 from matriarch.repository import ownership
 from matriarch.repository.spec import ClusterIdentity, StoreSpec
-from matriarch.repository.stores.base import Store, open_store
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
 from tests.postgres.backup.bed import KEY, s3_spec
 from tests.postgres.backup.conftest import s3server, short_folder, tools
 from tests.postgres.pgbox import Box, Member, eventually
@@ -72,7 +74,7 @@ class Far:
         ownership.claim(self.store, identity, self.system, "2026-01-01T00:00:00Z")
         url = f"postgresql://postgres@/app?host={member.paths.socket_dir}&port={member.box.port}"
         await backup.backup(
-            backup.PhysicalBackupRequest(
+            PhysicalBackupRequest(
                 store=self.store, server=Server.from_url(url), pgdata=member.paths.pgdata, key=KEY, cluster=identity
             )
         )

@@ -17,8 +17,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from matriarch.common.certificates import AUTHORITY_LIFE, LEAF_LIFE, Certificate
 from matriarch.common.errors import Corrupt
-from matriarch.decide.cluster.certificates import AUTHORITY_LIFE, LEAF_LIFE, Certificate
 
 _BACKDATED = timedelta(minutes=10)  # clocks of nodes differ
 

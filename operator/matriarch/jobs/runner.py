@@ -32,7 +32,8 @@ from matriarch.jobs.spec import JobSpec
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.names import timestamp
 from matriarch.repository.ownership import only_cluster
-from matriarch.repository.stores.base import Store, open_store
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
 
 log = logging.getLogger(__name__)
 

@@ -15,13 +15,10 @@ import re
 import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube.errors import ApiError, Gone, from_answer
-
-if TYPE_CHECKING:
-    from matriarch.kube.client import Kube
 
 Object = dict[str, Any]
 
@@ -34,8 +31,20 @@ _VALUE = re.compile(r"([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?")
 log = logging.getLogger(__name__)
 
 
+class WatchClient(Protocol):
+    """The two calls of the API client that a watch needs."""
+
+    async def list_with_version(
+        self, kind: str, namespace: str | None, *, labels: Mapping[str, str] | None, name: str | None
+    ) -> tuple[list[Object], str]: ...
+
+    def stream(
+        self, kind: str, namespace: str | None, query: Mapping[str, str], *, inactivity: float
+    ) -> AsyncIterator[bytes]: ...
+
+
 async def watch_objects(
-    kube: Kube,
+    kube: WatchClient,
     kind: str,
     namespace: str | None,
     *,

@@ -20,7 +20,8 @@ from matriarch.engines.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import ClusterIdentity, StoreSpec
-from matriarch.repository.stores.base import Store, open_store
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
 from tests.postgres.backup.bed import Postgres
 
 KEY = Kek.of(bytes(range(32)))

@@ -14,7 +14,7 @@ from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec, RecoverTask
 from matriarch.repository import catalog
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
-from matriarch.repository.stores.base import open_store
+from matriarch.repository.stores.factory import open_store
 from tests.postgres.archive.archivebed import CLUSTER
 from tests.postgres.backup.bed import KEY, Postgres
 from tests.postgres.backup.physbed import physical_backup

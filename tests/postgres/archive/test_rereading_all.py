@@ -21,7 +21,7 @@ from matriarch.engines.postgresql.wal_archive import key_rotation
 from matriarch.repository import lineage, ownership
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore, StoreSpec
-from matriarch.repository.stores.base import open_store
+from matriarch.repository.stores.factory import open_store
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import Postgres, local, make_backup, s3
 from tests.postgres.backup.incrbed import incremental, summarizing

@@ -19,7 +19,8 @@ from matriarch.jobs.result import MaintenanceResult
 from matriarch.jobs.spec import MaintenanceTask
 from matriarch.repository import catalog, expire
 from matriarch.repository.spec import ExpectedStore, KnownManifest, ObjectLock, Retention, StoreSpec
-from matriarch.repository.stores.base import Store, open_store
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
 from tests.postgres.archive.test_expiring import Killed, Mortal
 from tests.postgres.backup.bed import Postgres, s3_spec

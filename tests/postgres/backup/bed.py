@@ -25,6 +25,7 @@ import asyncpg
 from matriarch.common.progress import ProgressTracker
 from matriarch.engines.postgresql.dump import backup
 from matriarch.engines.postgresql.load import restore
+from matriarch.engines.postgresql.load.request import RestoreRequest
 from matriarch.engines.postgresql.server import Server
 from matriarch.jobs import spec as jobspec
 from matriarch.jobs.result import RestoreResult
@@ -286,7 +287,7 @@ def do_restore(
     **task: Any,
 ) -> RestoreResult:
     wanted = RestoreTask(**{"backup": "latest", "mode": "new", "restore_id": restore_id, **task})
-    request = restore.RestoreRequest(
+    request = RestoreRequest(
         store=store,
         servers=[target.server()],
         keys=keys,

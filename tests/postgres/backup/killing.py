@@ -43,7 +43,8 @@ from matriarch.jobs.spec import BackupTask, JobSpec, ServerSpec
 from matriarch.repository import catalog, manifest_reader, names
 from matriarch.repository.names import BackupName
 from matriarch.repository.spec import StoreSpec
-from matriarch.repository.stores.base import Store, open_store
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
 from tests.postgres.archive.archivebed import Archiver, archiving, done, wait
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, do_restore, install_tools, job_environment, s3_spec
 from tests.postgres.backup.physbed import physical_restore, started

@@ -16,6 +16,7 @@ import asyncpg
 
 from matriarch.decide.restore.pitr import Target
 from matriarch.engines.postgresql.basebackup import backup
+from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.engines.postgresql.recovery import restore
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
@@ -28,12 +29,10 @@ def physical_backup(store: Store, source: Postgres, *, key: Kek | None = KEY, **
     return in_loop(backup.backup(physical_request(store, source, key=key, **how)))
 
 
-def physical_request(
-    store: Store, source: Postgres, *, key: Kek | None = KEY, **how: Any
-) -> backup.PhysicalBackupRequest:
+def physical_request(store: Store, source: Postgres, *, key: Kek | None = KEY, **how: Any) -> PhysicalBackupRequest:
     how.setdefault("pgdata", source.folder / "data")
     how.setdefault("cluster", CLUSTER)
-    return backup.PhysicalBackupRequest(store=store, server=source.server(), key=key, encryption=key is not None, **how)
+    return PhysicalBackupRequest(store=store, server=source.server(), key=key, encryption=key is not None, **how)
 
 
 def physical_restore(

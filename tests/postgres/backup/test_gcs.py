@@ -207,7 +207,7 @@ def test_other_stores_pay_no_memory_for_it() -> None:
 import sys
 from matriarch.backup import job, job_handlers
 from matriarch.repository.spec import LocalStore, S3Store, StoreSpec
-from matriarch.repository.stores.base import open_store
+from matriarch.repository.stores.factory import open_store
 open_store(StoreSpec(s3=S3Store(bucket="b", endpoint="http://127.0.0.1:1", credentials=""))).client
 open_store(StoreSpec(local=LocalStore(path="/x")))
 print([m for m in sys.modules if m.startswith(("google", "requests", "matriarch.repository.stores.gcs"))])

@@ -19,6 +19,7 @@ from matriarch.engines.postgresql.databases import DatabaseInfo
 from matriarch.engines.postgresql.dump import backup
 from matriarch.engines.postgresql.load import restore
 from matriarch.engines.postgresql.load import target as places
+from matriarch.engines.postgresql.load.request import RestoreRequest
 from matriarch.engines.postgresql.server import Session
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import JobSpec, RestoreTask, ServerSpec
@@ -77,7 +78,7 @@ def test_replaced_in_one_step_while_clients_are_connected(store: LocalDirectory,
     async def both() -> set[int]:
         end = asyncio.Event()
         clients = [asyncio.ensure_future(client(end)) for _ in range(3)]
-        request = restore.RestoreRequest(
+        request = RestoreRequest(
             store=store,
             servers=[shop.server()],
             keys=(KEY,),
@@ -330,7 +331,7 @@ def test_two_restores_of_one_server_do_not_meet(
     async def held() -> None:
         session = await shop.server().connect("postgres")
         await places.lock(session)
-        request = restore.RestoreRequest(
+        request = RestoreRequest(
             store=store,
             servers=[shop.server()],
             keys=(KEY,),
@@ -349,7 +350,7 @@ def test_the_wrong_kind_of_target(store: LocalDirectory, shop: Postgres) -> None
     with pytest.raises(Refused) as error:
         do_restore(store, replace(shop), backup="latest", databases=("nope",))
     assert error.value.reason == "BadSpec"
-    request = restore.RestoreRequest(
+    request = RestoreRequest(
         store=store,
         servers=[shop.server("keeper")],
         keys=(KEY,),

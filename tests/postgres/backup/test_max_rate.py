@@ -23,7 +23,7 @@ from matriarch.jobs.spec import BackupTask, Exit, JobSpec, RestoreTask, ServerSp
 from matriarch.repository import names
 from matriarch.repository.names import BackupName
 from matriarch.repository.spec import StoreSpec
-from matriarch.repository.stores.base import open_store
+from matriarch.repository.stores.factory import open_store
 from tests.postgres.backup.bed import CLUSTER, Postgres, job_environment, keys_in, local, make_backup, s3_spec
 from tests.postgres.backup.physbed import physical_restore, started
 

@@ -21,7 +21,8 @@ from matriarch.engines.postgresql.recovery.unpacking import verify as verify_phy
 from matriarch.repository import catalog, expire
 from matriarch.repository.spec import ObjectLock, Retention, S3Store, StoreSpec
 from matriarch.repository.stores import s3
-from matriarch.repository.stores.base import ObjectExists, Store, open_store
+from matriarch.repository.stores.base import ObjectExists, Store
+from matriarch.repository.stores.factory import open_store
 from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup.bed import KEY, Postgres, make_backup, s3_spec
 from tests.postgres.backup.physbed import physical_backup

@@ -46,7 +46,7 @@ def download(spec: StoreSpec, s3server: S3Server, folder: Path) -> Path:
 @pytest.mark.timeout(420)
 def test_a_store_becomes_servers_again(tools: Path, short_folder: Path, tmp_path: Path, s3server: S3Server) -> None:
     """Logical for a key, physical for a public key, and an archive that goes on after it."""
-    from matriarch.repository.stores.base import open_store
+    from matriarch.repository.stores.factory import open_store
     from tests.postgres.backup.bed import fill
 
     spec = StoreSpec(s3=s3_spec(s3server, "backups", tmp_path / "credentials", prefix=f"alone-{tmp_path.name}"))

@@ -15,6 +15,7 @@ import pytest
 from dev.rootfs import Rootfs
 from matriarch.agent.postgres import processes
 from matriarch.engines.postgresql.basebackup import backup
+from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.engines.postgresql.server import Server
 from matriarch.postgres.config.preload import DOOR, SYNC_WAIT
 from matriarch.postgres.standby_names import NOBODY
@@ -55,7 +56,7 @@ async def backed_up(box: Box, folder: Path) -> None:
     await member.server.set_standby_names(NOBODY)
     await member.server.configure(replace(member.settings, standby_names=NOBODY, read_only=True, delay=3600))
     where = f"postgresql://postgres@/postgres?host={member.paths.socket_dir}&port={box.port}"
-    request = backup.PhysicalBackupRequest(
+    request = PhysicalBackupRequest(
         store=local(folder), server=Server.from_url(where), pgdata=member.paths.pgdata, cluster=CLUSTER, key=KEY
     )
     await backup.backup(request)

@@ -15,6 +15,7 @@ from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.engines.postgresql.dump import backup as engine
 from matriarch.engines.postgresql.dump import large_tables
 from matriarch.engines.postgresql.load import restore
+from matriarch.engines.postgresql.load.request import RestoreRequest
 from matriarch.engines.postgresql.server import Server
 from matriarch.jobs.spec import BackupTask, RestoreTask, ServerSpec
 from matriarch.repository.pipeline import Packer
@@ -99,7 +100,7 @@ async def test_a_cluster_is_backed_up_and_restored_by_certificates(
     await one.sql("DELETE FROM t")
     writer = server(box, one, "postgres", tmp_path / "restore-tls", names)
     task = RestoreTask(backup="latest", mode="in-place", restore_id="r")
-    again = restore.RestoreRequest(store=store, servers=[writer], keys=(KEY,), task=task)
+    again = RestoreRequest(store=store, servers=[writer], keys=(KEY,), task=task)
     done = await restore.restore(again)
     assert done.rows == 1001
     assert await one.value("SELECT count(*) FROM t") == 1000

@@ -14,7 +14,8 @@ from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.spec import StoreSpec
-from matriarch.repository.stores.base import Store, open_store
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
 from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop, s3_spec
 from tests.postgres.backup.physbed import physical_backup

@@ -18,7 +18,8 @@ from matriarch.jobs.result import Result
 from matriarch.repository import catalog
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.spec import LocalStore, StoreSpec
-from matriarch.repository.stores.base import Store, open_store
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
 from tests.postgres.backup.bed import KEY, Postgres, in_loop, local, make_backup
 from tests.postgres.backup.physbed import physical_backup
 from tests.postgres.drill.drillbed import Archived, drill

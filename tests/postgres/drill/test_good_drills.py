@@ -18,7 +18,7 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.drill_spec import DrillQuery
 from matriarch.jobs.result import Result
 from matriarch.repository.spec import StoreSpec
-from matriarch.repository.stores.base import open_store
+from matriarch.repository.stores.factory import open_store
 from tests.postgres.backup.bed import Postgres, do_restore, job_environment, local, make_backup
 from tests.postgres.backup.physbed import building_unlogged_index, physical_backup
 from tests.postgres.backup.test_physical_cli import matriarch

@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
-from matriarch.api.model import Rule
+from matriarch.api.cluster.replication import Replication
+from matriarch.api.model import Metadata, Rule
 from matriarch.postgres.config.reserved_parameters import OWNED, refusal
-
-if TYPE_CHECKING:
-    from matriarch.api.cluster.spec import DatabaseCluster, DatabaseClusterSpec
 
 VERSIONS = ("17",)
 """Major versions of PostgreSQL that this release runs."""
@@ -59,59 +57,81 @@ PARAMETERS: tuple[Rule, ...] = (
 # --- DatabaseCluster ----------------------------------------------------------------------------------------------
 
 
+class SpecFields(Protocol):
+    """The fields of DatabaseClusterSpec that the rules read. The model imports this module, not the reverse."""
+
+    @property
+    def version(self) -> str: ...
+    @property
+    def instances(self) -> int: ...
+    @property
+    def primary(self) -> str | None: ...
+    @property
+    def replication(self) -> Replication | None: ...
+
+
+class ClusterFields(Protocol):
+    """The fields of DatabaseCluster that the rules read."""
+
+    @property
+    def metadata(self) -> Metadata: ...
+    @property
+    def spec(self) -> SpecFields: ...
+
+
 _KNOWN_VERSIONS = f'this release runs {", ".join(VERSIONS)}. Write version: "{VERSIONS[-1]}"'
 
 
-def _version(spec: DatabaseClusterSpec) -> str | None:
+def _version(spec: SpecFields) -> str | None:
     return None if spec.version in VERSIONS else f"version {spec.version} is not known: {_KNOWN_VERSIONS}"
 
 
-def _number_too_high(spec: DatabaseClusterSpec) -> bool:
+def _number_too_high(spec: SpecFields) -> bool:
     sync = spec.replication.sync if spec.replication else None
     return sync is not None and sync.number is not None and sync.number >= spec.instances
 
 
-def _instances(cluster: DatabaseCluster) -> set[str]:
+def _instances(cluster: ClusterFields) -> set[str]:
     return {f"{cluster.metadata.name}-{n}" for n in range(1, cluster.spec.instances + 1)}
 
 
-def _stray_priority(cluster: DatabaseCluster) -> bool:
+def _stray_priority(cluster: ClusterFields) -> bool:
     replication = cluster.spec.replication
     named = {p.instance for p in (replication.priorities if replication else None) or []}
     return not named <= _instances(cluster)
 
 
-def _delayed(spec: DatabaseClusterSpec) -> set[str]:
+def _delayed(spec: SpecFields) -> set[str]:
     return {d.instance for d in (spec.replication.delayed if spec.replication else None) or []}
 
 
-def _cascading(spec: DatabaseClusterSpec) -> dict[str, str | None]:
+def _cascading(spec: SpecFields) -> dict[str, str | None]:
     """Each with its upstream."""
     return {c.instance: c.upstream for c in (spec.replication.cascading if spec.replication else None) or []}
 
 
-def never_primary(spec: DatabaseClusterSpec) -> set[str]:
+def never_primary(spec: SpecFields) -> set[str]:
     """Replicas that acknowledge nothing either."""
     return _delayed(spec) | set(_cascading(spec))
 
 
-def _stray_delayed(cluster: DatabaseCluster) -> bool:
+def _stray_delayed(cluster: ClusterFields) -> bool:
     named = _delayed(cluster.spec)
     return not named <= _instances(cluster) or cluster.spec.primary in named
 
 
-def _too_many_delayed(spec: DatabaseClusterSpec) -> bool:
+def _too_many_delayed(spec: SpecFields) -> bool:
     named = _delayed(spec)
     sync = spec.replication.sync if spec.replication else None
     return bool(named) and ((sync.number if sync else None) or 0) + len(named) >= spec.instances
 
 
-def _stray_cascading(cluster: DatabaseCluster) -> bool:
+def _stray_cascading(cluster: ClusterFields) -> bool:
     named = _cascading(cluster.spec)
     return not {*named, *filter(None, named.values())} <= _instances(cluster) or cluster.spec.primary in named
 
 
-def _too_many_cascading(spec: DatabaseClusterSpec) -> bool:
+def _too_many_cascading(spec: SpecFields) -> bool:
     sync = spec.replication.sync if spec.replication else None
     number = sync.number if sync is not None and sync.number is not None else 1
     return bool(_cascading(spec)) and number + len(never_primary(spec)) >= spec.instances

@@ -18,7 +18,8 @@ from matriarch.repository.crypto import bundle, sealed_box
 from matriarch.repository.crypto.bundle import BundleInfo
 from matriarch.repository.crypto.keys import Kek, PrivateKey, PublicKey
 from matriarch.repository.names import timestamp
-from matriarch.repository.stores.base import Store, open_store
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
 
 DECRYPTOR = Path(__file__).with_name("decryptor.txt")
 """A copy of docs/recovery/matriarch-decrypt.py, so that it is wherever the command is."""

@@ -24,7 +24,7 @@ from matriarch.jobs.spec import JobSpec
 from matriarch.kube.client import Kube, Object
 from matriarch.repository.manifest_reader import find_trusted
 from matriarch.repository.spec import ClusterIdentity
-from matriarch.repository.stores.base import open_store
+from matriarch.repository.stores.factory import open_store
 
 ANNOTATION = "matriarch.dev/drill"
 _EVERY = 2.0  # seconds between looks

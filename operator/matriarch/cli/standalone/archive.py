@@ -15,7 +15,7 @@ from matriarch.decide.backup.wal_retention import ExpiryAction, Step
 from matriarch.engines.postgresql.wal_archive import expire as engine
 from matriarch.engines.postgresql.wal_archive.restorable import Restorable, restorable
 from matriarch.postgres.lsn import format_lsn
-from matriarch.repository.stores.base import open_store
+from matriarch.repository.stores.factory import open_store
 
 
 def expire(

@@ -27,7 +27,8 @@ from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import Manifest, OpenedManifest
 from matriarch.repository.ownership import only_cluster
 from matriarch.repository.spec import GcsStore, LocalStore, S3Store, StoreSpec
-from matriarch.repository.stores.base import Store, open_store
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
 
 
 def parse_store(text: str, endpoint: str | None) -> StoreSpec:

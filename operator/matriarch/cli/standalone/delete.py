@@ -11,7 +11,7 @@ from matriarch.cli.terminal import ago, note, show, show_json
 from matriarch.common.progress import size
 from matriarch.repository import catalog, expire, ownership
 from matriarch.repository.manifest import Manifest
-from matriarch.repository.stores.base import open_store
+from matriarch.repository.stores.factory import open_store
 
 
 def delete(

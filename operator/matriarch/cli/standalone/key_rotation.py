@@ -11,7 +11,7 @@ from matriarch.cli.terminal import Exit, note, show, show_json
 from matriarch.engines.postgresql.wal_archive import key_rotation
 from matriarch.engines.postgresql.wal_archive.key_rotation import DataKeyEntry
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.stores.base import open_store
+from matriarch.repository.stores.factory import open_store
 
 
 def show_keys(store: str, *, endpoint: str | None, as_json: bool) -> None:

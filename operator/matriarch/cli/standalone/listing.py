@@ -22,7 +22,8 @@ from matriarch.repository import catalog, lineage, manifest_reader, ownership
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import Manifest, OpenedManifest
-from matriarch.repository.stores.base import Store, open_store
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
 
 
 class _State(NamedTuple):

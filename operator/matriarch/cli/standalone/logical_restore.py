@@ -12,10 +12,11 @@ from matriarch.cli.terminal import note, show, show_json
 from matriarch.common.jsonclass import encode
 from matriarch.engines.postgresql import subscriptions
 from matriarch.engines.postgresql.load import restore
+from matriarch.engines.postgresql.load.request import RestoreRequest
 from matriarch.engines.postgresql.server import Server, choose
 from matriarch.jobs.spec import RestoreTask
 from matriarch.repository.names import new_id
-from matriarch.repository.stores.base import open_store
+from matriarch.repository.stores.factory import open_store
 
 
 def restore_to(
@@ -30,7 +31,7 @@ def restore_to(
         server = Server.from_url(to)
         await choose([server], "any")  # before the store is read for minutes
         where = await asyncio.to_thread(cluster_store, store, endpoint, stop)
-        request = restore.RestoreRequest(
+        request = RestoreRequest(
             store=open_store(where, stop),
             servers=[server],
             keys=keys,

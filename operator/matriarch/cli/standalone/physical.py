@@ -16,6 +16,7 @@ from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import Archive, Target
 from matriarch.engines.postgresql.basebackup import backup as engine
+from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.engines.postgresql.recovery import restore as filling
 from matriarch.engines.postgresql.recovery.plan import ends_early
 from matriarch.engines.postgresql.server import Server
@@ -27,7 +28,8 @@ from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Body
 from matriarch.repository.spec import ClusterIdentity
-from matriarch.repository.stores.base import Store, open_store
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
 
 
 def backup(
@@ -39,7 +41,7 @@ def backup(
     async def work() -> OpenedManifest:
         keys = read_keys(key_files)
         return await engine.backup(
-            engine.PhysicalBackupRequest(
+            PhysicalBackupRequest(
                 store=open_store(parse_store(store, endpoint), stop),
                 server=Server.from_url(url),
                 pgdata=pgdata,

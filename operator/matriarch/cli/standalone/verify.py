@@ -21,7 +21,8 @@ from matriarch.engines.postgresql.wal_archive.restorable import restorable
 from matriarch.engines.postgresql.wal_archive.verify import ArchiveVerification, reread
 from matriarch.repository import catalog, ownership
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.stores.base import Store, open_store
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
 
 
 @dataclass(slots=True)

@@ -15,6 +15,7 @@ from matriarch.engines.postgresql import subscriptions
 from matriarch.engines.postgresql.dump import backup
 from matriarch.engines.postgresql.load import restore, unsaved_objects
 from matriarch.engines.postgresql.load.loader import check_object
+from matriarch.engines.postgresql.load.request import RestoreRequest
 from matriarch.engines.postgresql.server import Server
 from matriarch.jobs.backup_result import describe
 from matriarch.jobs.result import ExpiringBackup, Result
@@ -90,6 +91,7 @@ async def _back_up_files(job: Job, task: BackupTask) -> OpenedManifest:
     """Make a physical backup of the instance whose volume is mounted in this Pod."""
     # Imported here so that logical backups do not pay the memory for numpy and zstandard.
     from matriarch.engines.postgresql.basebackup import backup as physical
+    from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
 
     spec, store, keys = job.spec, job.store, job.keys
     assert task.pgdata is not None
@@ -98,7 +100,7 @@ async def _back_up_files(job: Job, task: BackupTask) -> OpenedManifest:
     if task.name is not None and chosen is None:
         raise Refused(f"{task.name!r} is no name of a backup.", reason=Reason.BAD_SPEC)
     return await physical.backup(
-        physical.PhysicalBackupRequest(
+        PhysicalBackupRequest(
             store=store,
             server=Server.from_spec(spec.server, spec.server.hosts[0]),
             pgdata=Path(task.pgdata),
@@ -121,7 +123,7 @@ async def run_restore(job: Job, task: RestoreTask) -> Result:
     """Load a logical backup into a running server and compare the result with the manifest."""
     spec, store, keys = job.spec, job.store, job.keys
     assert spec.server is not None
-    request = restore.RestoreRequest(
+    request = RestoreRequest(
         store=store,
         servers=[Server.from_spec(spec.server, host) for host in spec.server.hosts],
         keys=keys,

@@ -13,10 +13,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Protocol
 
-from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
-from matriarch.repository.spec import StoreSpec
 
 PART_OF_MANY = 5 << 20  # bytes; the least that S3 takes, for who writes several objects at a time
 SMALL = 64 << 20  # bytes; more than any manifest: `get` reads no more
@@ -121,29 +119,3 @@ def beginning(store: Store, key: str, size: int) -> bytes:
         if hasattr(pieces, "close"):
             pieces.close()
     return bytes(found)
-
-
-def open_store(
-    spec: StoreSpec, stop: StopFlag | None = None, *, outage: float | None = None, connections: int | None = None
-) -> Store:
-    """The store that `spec` describes; nothing is contacted yet. `stop` ends its waiting.
-
-    `outage`: seconds that one call waits for a store that is away; `connections`: how many calls are made at a time.
-    """
-    if spec.s3 is not None:
-        from matriarch.repository.stores.s3 import S3
-
-        s3 = S3(spec.s3, stop or StopFlag(), outage=outage, connections=connections)
-        if spec.s3.as_of is not None:
-            from matriarch.repository.stores.s3_versions import AsOf
-
-            return AsOf(s3, spec.s3.as_of)
-        return s3
-    if spec.gcs is not None:
-        from matriarch.repository.stores.gcs import Gcs
-
-        return Gcs(spec.gcs, stop or StopFlag(), outage=outage, connections=connections)
-    assert spec.local is not None
-    from matriarch.repository.stores.local import LocalDirectory
-
-    return LocalDirectory(spec.local)

@@ -11,18 +11,10 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from matriarch.common import pki
+from matriarch.common.certificates import AUTHORITY_LIFE, LEAF_LIFE, Certificate
 from matriarch.controller.cluster import certificates
 from matriarch.controller.cluster.view import ClusterView
-from matriarch.decide.cluster.certificates import (
-    AUTHORITY_LIFE,
-    LEAF_LIFE,
-    PUBLISHED,
-    Certificate,
-    CertificateAuthority,
-    Leaf,
-    Step,
-    plan_certificates,
-)
+from matriarch.decide.cluster.certificates import PUBLISHED, CertificateAuthority, Leaf, Step, plan_certificates
 from matriarch.decide.cluster.facts import Ref
 from tests.blueprints import blueprint
 

@@ -8,7 +8,7 @@ import pytest
 
 from matriarch.common.errors import Refused
 from matriarch.repository.spec import S3Store, StoreSpec
-from matriarch.repository.stores.base import open_store
+from matriarch.repository.stores.factory import open_store
 from matriarch.repository.stores.s3_errors import explain
 
 KEY = "-----BEGIN PRIVATE KEY-----\nMIGHAgEAMBMG\n-----END PRIVATE KEY-----\n"

@@ -15,11 +15,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
-from pathlib import Path
 
-from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
-from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.basebackup import wal
 from matriarch.engines.postgresql.basebackup.delta import Delta, ParentFile, cut, of_relation, unchanged
@@ -31,53 +29,24 @@ from matriarch.engines.postgresql.basebackup.pack_reader import order
 from matriarch.engines.postgresql.basebackup.packing import PackedFiles, PackWorkers
 from matriarch.engines.postgresql.basebackup.page_checksums import PAGE
 from matriarch.engines.postgresql.basebackup.parent import ParentBackup, find_base, summaries_before
+from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.engines.postgresql.basebackup.session import BackupStart, begin, connected, end, read_control
 from matriarch.engines.postgresql.basebackup.walk import Tree, walk
 from matriarch.engines.postgresql.databases import largest
 from matriarch.engines.postgresql.dump.backup import is_whole
 from matriarch.engines.postgresql.origin import origin_of, require_system
-from matriarch.engines.postgresql.server import Server, ServerFacts, Session, not_the_primary
+from matriarch.engines.postgresql.server import ServerFacts, Session, not_the_primary
 from matriarch.postgres.lsn import format_lsn
 from matriarch.repository import catalog, lineage, manifest_reader, names, ownership
 from matriarch.repository.completion import Marker, complete, discard
 from matriarch.repository.crypto.format import SUITE
-from matriarch.repository.crypto.keys import Dek, Kek
+from matriarch.repository.crypto.keys import Dek
 from matriarch.repository.manifest import FORMAT, Manifest, OpenedManifest
 from matriarch.repository.manifest_body import Body, DataObject, Details, Encryption, Lineage, Physical
 from matriarch.repository.names import BackupName
-from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import Store, clock_warnings
 
-LEVEL = 1  # of zstd
-WORKERS = 2
 _SHOWN = 10  # bad pages that are named in the manifest's warnings; all are in the map
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PhysicalBackupRequest:
-    """`key` None: in the clear, which the caller has asked for. `pgdata` is the server's data directory.
-
-    `max_increments` None: a full backup; else an incremental one where a chain with fewer can go on.
-    `primary_only`: a server that is a standby by now is refused (Unavailable, SourceChanged).
-    `chosen` was chosen before: an attempt at it that is complete already is only reported. None: a new one.
-    """
-
-    store: Store
-    server: Server
-    pgdata: Path
-    key: Kek | None
-    chosen: BackupName | None = None
-    encryption: bool = True
-    workers: int = WORKERS
-    level: int = LEVEL
-    max_increments: int | None = None
-    primary_only: bool = False  # a standby may not have replayed all that was acknowledged
-    cluster: ClusterIdentity | None = None
-    resource: str | None = None
-    schedule: str | None = None
-    scheduled_for: str | None = None
-    tracker: ProgressTracker = field(default_factory=ProgressTracker)
-    stop: StopFlag = field(default_factory=StopFlag)
 
 
 @dataclass(frozen=True, slots=True)

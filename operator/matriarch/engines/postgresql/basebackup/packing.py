@@ -23,7 +23,7 @@ from matriarch.repository.manifest_body import DataObject
 from matriarch.repository.stores.base import ObjectExists
 
 if TYPE_CHECKING:
-    from matriarch.engines.postgresql.basebackup.backup import PhysicalBackupRequest
+    from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,6 +26,7 @@ from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.drill import checks, physical
 from matriarch.engines.postgresql.drill.server import TemporaryServer
 from matriarch.engines.postgresql.load import restore
+from matriarch.engines.postgresql.load.request import RestoreRequest
 from matriarch.jobs.drill_spec import DrillResult, DrillTask
 from matriarch.jobs.spec import JobSpec, RestoreTask
 from matriarch.postgres.config.preload import AT_START
@@ -205,7 +206,7 @@ async def _load(
         amcheck=False,  # of all databases, later
     )
     done = await restore.restore(
-        restore.RestoreRequest(store=store, servers=[place.server], keys=keys, task=wanted, tracker=clock, stop=stop)
+        RestoreRequest(store=store, servers=[place.server], keys=keys, task=wanted, tracker=clock, stop=stop)
     )
     clock.step("Comparing")
     await checks.holds(place)

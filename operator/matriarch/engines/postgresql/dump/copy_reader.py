@@ -23,8 +23,8 @@ from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.dump.large_tables import LargeTable
 from matriarch.engines.postgresql.logical import fingerprint
-from matriarch.engines.postgresql.logical.native import NATIVE
-from matriarch.engines.postgresql.logical.row_checksum import LONG, RowChecksum
+from matriarch.engines.postgresql.logical.native import LONG, NATIVE
+from matriarch.engines.postgresql.logical.row_checksum import RowChecksum
 from matriarch.engines.postgresql.server import Server, Session
 from matriarch.engines.postgresql.subprocesses import STALL
 

@@ -28,7 +28,7 @@ from matriarch.repository.manifest_body import Database, Properties, Section
 from matriarch.repository.stores.base import Store
 
 if TYPE_CHECKING:
-    from matriarch.engines.postgresql.load.restore import RestoreRequest
+    from matriarch.engines.postgresql.load.request import RestoreRequest
 
 _CONNECTION_LOST = 2  # psql's exit code
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 
 import asyncpg
 
@@ -28,6 +28,7 @@ from matriarch.engines.postgresql.load import disk_space, target, unsaved_object
 from matriarch.engines.postgresql.load.compare import measure
 from matriarch.engines.postgresql.load.loader import check_object, load
 from matriarch.engines.postgresql.load.parallel import check_tool
+from matriarch.engines.postgresql.load.request import RestoreRequest
 from matriarch.engines.postgresql.load.target import TargetDatabase
 from matriarch.engines.postgresql.logical import extensions, fingerprint
 from matriarch.engines.postgresql.logical.fingerprint import Difference
@@ -37,11 +38,9 @@ from matriarch.engines.postgresql.subprocesses import find_tool, tool_version
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
 from matriarch.postgres.config.preload import AT_START, libraries
-from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Database, Table
 from matriarch.repository.manifest_reader import find_trusted
-from matriarch.repository.stores.base import Store
 
 # The first minor releases whose psql knows \restrict.
 _RESTRICT = {13: 22, 14: 19, 15: 14, 16: 10, 17: 6}
@@ -56,18 +55,6 @@ _UNREACHED = (
     TimeoutError,
     MatriarchError,
 )
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RestoreRequest:
-    store: Store
-    servers: list[Server]
-    keys: tuple[Kek, ...]
-    task: RestoreTask
-    tracker: ProgressTracker = field(default_factory=ProgressTracker)
-    stop: StopFlag = field(default_factory=StopFlag)
-    behind_door: bool = False
-    """Replace nothing unless the server keeps clients out."""
 
 
 async def restore(request: RestoreRequest) -> RestoreResult:

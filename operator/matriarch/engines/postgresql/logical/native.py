@@ -10,6 +10,11 @@ import hashlib
 import sys
 from pathlib import Path
 
+LONG = 1024  # bytes of a line; a longer one is hashed by SHA-256, whose first 8 bytes count
+
+Numbers = ctypes.Array[ctypes.c_uint64]
+
+
 _SOURCE = Path(__file__).with_suffix(".c")
 
 

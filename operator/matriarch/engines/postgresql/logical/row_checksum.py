@@ -13,17 +13,14 @@ import ctypes
 import hashlib
 from typing import Any
 
-from matriarch.engines.postgresql.logical.native import NATIVE
+from matriarch.engines.postgresql.logical.native import LONG, NATIVE, Numbers
 
-LONG = 1024  # bytes of a line; a longer one is hashed by SHA-256, whose first 8 bytes count
 BLOCK = 1 << 19  # bytes that are looked at in one go; numpy takes 100 bytes a line, so 50 MiB at the very worst
 SLACK = 8  # bytes behind the text that a word's reading may touch
 
 _MASK = (1 << 64) - 1
 _P, _Q, _R = 0x9E3779B97F4A7C15, 0xC2B2AE3D27D4EB4F, 0x165667B19E3779F9
 _HEAD = b"COPY "
-
-Numbers = ctypes.Array[ctypes.c_uint64]
 
 
 class RowChecksum:

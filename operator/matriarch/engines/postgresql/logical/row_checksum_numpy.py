@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from matriarch.engines.postgresql.logical.row_checksum import LONG, Numbers
+from matriarch.engines.postgresql.logical.native import LONG, Numbers
 
 _MASK = (1 << 64) - 1
 _P, _Q, _R = (np.uint64(n) for n in (0x9E3779B97F4A7C15, 0xC2B2AE3D27D4EB4F, 0x165667B19E3779F9))

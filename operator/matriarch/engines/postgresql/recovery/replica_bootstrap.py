@@ -27,7 +27,7 @@ from matriarch.engines.postgresql.wal_archive.wal_repository import system_of
 from matriarch.jobs.spec import RecoveryTarget
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.ownership import OWNER
-from matriarch.repository.stores.base import open_store
+from matriarch.repository.stores.factory import open_store
 
 _EVERY = 1.0  # seconds
 

@@ -31,7 +31,7 @@ from matriarch.engines.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import StoreSpec
-from matriarch.repository.stores.base import open_store
+from matriarch.repository.stores.factory import open_store
 
 log = logging.getLogger("matriarch.archive")
 

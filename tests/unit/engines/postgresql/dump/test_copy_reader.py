@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 
 from matriarch.common.errors import Unavailable
 from matriarch.engines.postgresql.dump import copy_reader
-from matriarch.engines.postgresql.logical.native import NATIVE
-from matriarch.engines.postgresql.logical.row_checksum import LONG, RowChecksum, plain
+from matriarch.engines.postgresql.logical.native import LONG, NATIVE
+from matriarch.engines.postgresql.logical.row_checksum import RowChecksum, plain
 from matriarch.engines.postgresql.server import Session
 
 pytestmark = pytest.mark.skipif(NATIVE is None, reason="there was no compiler")

@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 from matriarch.engines.postgresql.dump.copy_text import BackgroundCopyText, CopyText, Rows
 from matriarch.engines.postgresql.dump.database import in_stream
 from matriarch.engines.postgresql.logical.fingerprint import DumpedTable
-from matriarch.engines.postgresql.logical.native import NATIVE, load
-from matriarch.engines.postgresql.logical.row_checksum import BLOCK, LONG, RowChecksum, plain
+from matriarch.engines.postgresql.logical.native import LONG, NATIVE, load
+from matriarch.engines.postgresql.logical.row_checksum import BLOCK, RowChecksum, plain
 
 LINE = st.one_of(
     st.binary(max_size=40),
