@@ -25,8 +25,8 @@ from matriarch.controller.reconcile import RECONCILERS, run_one
 from matriarch.controller.restore import reconcile as restore_reconcile
 from matriarch.controller.schedule import reconcile as schedule_reconcile
 from matriarch.controller.settings import Settings
-from matriarch.jobs import result as jobresult
-from matriarch.jobs import spec as jobspec
+from matriarch.jobs import result as job_result
+from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.events import Recorder
 
@@ -156,7 +156,7 @@ class World:
         return sorted(found, key=lambda job: job["metadata"]["name"])
 
     async def pod_ends(
-        self, job: Object, result: jobresult.Result | None, *, code: int = 0, reason: str = "Error"
+        self, job: Object, result: job_result.Result | None, *, code: int = 0, reason: str = "Error"
     ) -> None:
         """The kubelet: the Job's pod ended and left its word, or none."""
         pod = await self.make(
@@ -189,12 +189,12 @@ class World:
         name = job["metadata"]["name"]
         await self.kube.patch("Job", self.namespace, name, {"status": status}, subresource="status")
 
-    async def finish(self, job: Object, result: jobresult.Result) -> None:
+    async def finish(self, job: Object, result: job_result.Result) -> None:
         """A Job that ended well."""
         await self.pod_ends(job, result)
         await self.job_ends(job)
 
-    async def refuse(self, job: Object, result: jobresult.Result) -> None:
+    async def refuse(self, job: Object, result: job_result.Result) -> None:
         """A Job that ended with a word that no repetition mends."""
         await self.pod_ends(job, result, code=20)
         await self.job_ends(job, failed="PodFailurePolicy")
@@ -223,15 +223,15 @@ async def begun(world: World, name: str = "by-hand", **spec: object) -> tuple[Ob
     return backup, next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
 
 
-def task(job: Object) -> jobspec.JobSpec:
+def task(job: Object) -> job_spec.JobSpec:
     """What the Job is told."""
     env = job["spec"]["template"]["spec"]["containers"][0]["env"]
-    return jobspec.JobSpec.from_json(next(e["value"] for e in env if e["name"] == "MATRIARCH_JOB"))
+    return job_spec.JobSpec.from_json(next(e["value"] for e in env if e["name"] == "MATRIARCH_JOB"))
 
 
-def backup_result(name: str, **more: Any) -> jobresult.Result:
+def backup_result(name: str, **more: Any) -> job_result.Result:
     """What the engine says of a complete backup, or of one that it checked."""
-    done = jobresult.BackupResult(
+    done = job_result.BackupResult(
         id=name.split("Z-")[1].split(".", maxsplit=1)[0],
         name=name,
         sequence=1,
@@ -251,17 +251,17 @@ def backup_result(name: str, **more: Any) -> jobresult.Result:
         snapshot_lsn="0/3000148",
         source="standby",
         instance="orders-2",
-        databases=(jobresult.DatabaseResult(name="shop", owner="keeper", size=300_000_000),),
+        databases=(job_result.DatabaseResult(name="shop", owner="keeper", size=300_000_000),),
         tables=8,
         rows=214_000,
     )
-    return jobresult.Result(**{
+    return job_result.Result(**{
         "ok": True, "task": "backup", "reason": reasons.Reason.COMPLETED, "message": "Done.", "backup": done, **more
     })  # fmt: skip
 
 
-def failure(task: jobspec.Task, reason: reasons.Reason, message: str) -> jobresult.Result:
-    return jobresult.Result(ok=False, task=task, reason=reason, message=message)
+def failure(task: job_spec.Task, reason: reasons.Reason, message: str) -> job_result.Result:
+    return job_result.Result(ok=False, task=task, reason=reason, message=message)
 
 
 def condition(obj: Object, kind: str) -> tuple[str, str] | None:

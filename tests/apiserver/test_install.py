@@ -315,13 +315,13 @@ def test_no_right_is_a_wildcard_or_reaches_beyond_the_namespaces(rights: set[tup
 # Calls whose kind does not stand there as a word.
 BUILT = {
     ("replace", "Lease"),  # kube/lease.py, actions.py
-    ("replace", "Secret"),  # certify.py
-    ("create", "DatabaseCluster"),  # restore_reconcile.py: the new cluster
-    ("create", "Backup"),  # restore_reconcile.py: the safety backup
+    ("replace", "Secret"),  # cluster/certificates.py
+    ("create", "DatabaseCluster"),  # restore/reconcile.py: the new cluster
+    ("create", "Backup"),  # restore/reconcile.py: the safety backup
     ("create", "Event"),  # kube/events.py
     ("apply_status", "DatabaseCluster"),  # status.py
-    ("patch", "Backup"),  # once.py
-    ("patch", "Restore"),  # once.py
+    ("patch", "Backup"),  # jobs/run_once.py
+    ("patch", "Restore"),  # jobs/run_once.py
     ("get", "StatefulSet"),  # application.py
     ("list", "StatefulSet"),  # application.py
     ("patch", "StatefulSet"),  # application.py

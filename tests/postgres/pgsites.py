@@ -27,7 +27,7 @@ from matriarch.agent.instance import Instance
 from matriarch.agent.loop import Loop
 from matriarch.agent.member_files import MemberFiles
 from matriarch.agent.primary import leadership
-from matriarch.agent.replica_cluster import role_changes as sites_of_agents
+from matriarch.agent.replica_cluster import role_changes
 from matriarch.agent.standby import follow
 from matriarch.agent.status import instance_status
 from matriarch.agent.volume.archiving import ArchiverProcess
@@ -184,7 +184,7 @@ class Site:
 
     async def _run(self) -> None:
         loop = Loop(self.instance)
-        jobs = [self._watch(), keep_renewing(self.instance), sites_of_agents.keep_designated(self.instance)]
+        jobs = [self._watch(), keep_renewing(self.instance), role_changes.keep_designated(self.instance)]
         jobs.append(loop.source_archive.keep())
         archiving = ArchiverProcess(self.instance, str(self.member.paths.run / "archive.sock"))
         if self.archive is not None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.agent.replica_cluster import role_changes as sites_of_agents
+from matriarch.agent.replica_cluster import role_changes
 from matriarch.agent.standby import follow
 from matriarch.decide.instance import replica_repair
 from tests.postgres.pgbox import Box, eventually
@@ -215,8 +215,8 @@ async def test_the_other_instances_cascade_and_take_the_place(sites: tuple[Site,
     assert len(await home.member.server.replication()) == 1
     await eventually(lambda: _streams_from(three, two), "the other one cascades", within=30)
 
-    next_one = await sites_of_agents.check_next(three.instance, two.member.instance)
-    await sites_of_agents.hand_on(three.instance, next_one)
+    next_one = await role_changes.check_next(three.instance, two.member.instance)
+    await role_changes.hand_on(three.instance, next_one)
     await two.follows()
     await eventually(lambda: _streams_from(two, three), "the places are exchanged", within=30)
     await home.member.sql("INSERT INTO t VALUES (3)")

@@ -66,7 +66,6 @@ class Instance:
     quiet_since: int = field(default_factory=boottime)
     server_role: ServerRole = "stopped"
     status: ServerStatus | None = None
-    status_at: int = 0
     system_identifier: str = ""
     state: str = "starting"  # for people, as InstanceStatus names it
     reason: str = ""
@@ -299,7 +298,7 @@ class Instance:
         """A fresh look at PostgreSQL; None when it does not answer."""
         status = await self.server.status(timeout=timeout)
         if status is not None:
-            self.status, self.status_at = status, boottime()
+            self.status = status
             self.system_identifier = status.system_identifier
             before_promotion = status.in_recovery and self.server.leads  # asked before it, and answered after it
             if self.server_role in ("starting", "primary", "standby") and not before_promotion:

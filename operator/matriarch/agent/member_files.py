@@ -1,15 +1,12 @@
-"""What a member must remember across restarts: `/var/lib/matriarch/member/`.
+"""State that a member keeps across restarts, in `/var/lib/matriarch/member/`.
 
-Beside PGDATA, never inside it: pg_rewind and a base backup copy or wipe what is inside, and a voter that forgets its
-promise can acknowledge to two epochs. Every write is a temporary file, fsync, rename, fsync of the folder, so a
-crash leaves the old content or the new one. A file that cannot be read is never taken for an absent one.
+The files lie beside PGDATA, never inside it: pg_rewind and a base backup copy or wipe PGDATA, and a voter that forgets
+its promise can acknowledge writes of two epochs. Every write is a temporary file, fsync, rename and fsync of the
+directory, so a crash leaves the old content or the new. An unreadable file is never treated as a missing one.
 
-All methods but those named keep_ wait for the disk: the agent calls them in a thread, with a time limit of its own.
-
-Keeps the newest of what the API server has on the volume too, without anybody waiting for the disk.
-
-An agent that starts while the API server is away goes by it, so an old copy is worth mending: a write that fails is
-tried again until it is there, or until there is something newer.
+Methods named `keep_*` copy objects of the API server to the volume in the background. An agent that starts during an
+API outage relies on these copies, so a failed write is retried until it succeeds or a newer value replaces it. All
+other methods block on the disk, and the agent calls them in a thread with a timeout.
 """
 
 from __future__ import annotations

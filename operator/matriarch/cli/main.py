@@ -80,17 +80,17 @@ def promote(
 
         forced.promote(name, instance, namespace, yes=yes)
         return
-    from matriarch.cli.commands import switchover as switching
+    from matriarch.cli.commands import switchover as switchover_command
 
-    switching.switchover(name, instance, namespace)
+    switchover_command.switchover(name, instance, namespace)
 
 
 @app.command()
 def switchover(name: Annotated[str, typer.Argument(help="a DatabaseCluster")], namespace: Namespace = None) -> None:
     """Make the best replica the primary. Exit code 1: it was refused or given up."""
-    from matriarch.cli.commands import switchover as switching
+    from matriarch.cli.commands import switchover as switchover_command
 
-    switching.switchover(name, None, namespace)
+    switchover_command.switchover(name, None, namespace)
 
 
 @app.command()

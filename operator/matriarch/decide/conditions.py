@@ -134,7 +134,8 @@ def _kept(facts: ClusterSnapshot) -> Condition | None:
     where = ", ".join(f"{name}: that of before Restore {uid}" for name, uid in kept)
     uids = ",".join(dict.fromkeys(uid for _, uid in kept))
     message = (
-        f"Replaced data is kept and takes room ({where}). Annotate the cluster with {terminating_pvcs.FORGET_REPLACED}={uids} "
+        f"Replaced data is kept and takes room ({where}). Annotate the cluster with "
+        f"{terminating_pvcs.FORGET_REPLACED}={uids} "
         "when nobody needs it any more."
     )
     return Condition("ReplacedDataKept", "True", "NotConfirmed", message[:1024])

@@ -1,10 +1,8 @@
 """What Backups, Restores and drills have in common: a Job does the work.
 
-What it would mount, how it stands, its last word about its task, and why it failed.
-
-A backup's Job whose Pod does not begin: how long others wait behind it, and what is said when that is over.
-
-No image, no Secret, no room on any node, a quota: none of it ends a Job before its deadline, which is a day or a week.
+This module describes what a Job mounts, its state, its result and why it failed. It also limits how long other backups
+wait behind a Job whose Pod does not start. A missing image or Secret, full nodes or a quota would not end that Job
+before its deadline, which is a day or a week.
 """
 
 from __future__ import annotations

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import NoReturn
 
 from matriarch.common.reasons import Reason
-from matriarch.jobs import result as jobresult
-from matriarch.jobs import spec as jobspec
+from matriarch.jobs import result as job_result
+from matriarch.jobs import spec as job_spec
 from matriarch.jobs.result import Result, exit_code
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec
@@ -32,7 +32,7 @@ async def _run(spec: JobSpec) -> NoReturn:
     message = "The Job was told to stop, and its store or server did not answer; a later Job removes what is left."
     overdue = Result(ok=False, task=spec.task, reason=Reason.CANCELLED, message=message, retryable=True)
     signal.signal(signal.SIGALRM, lambda *_: _leave(overdue))
-    result = await Job(spec, os.environ.get("MATRIARCH_KEY_FOLDER", jobspec.KEY_FOLDER)).run(count_down)
+    result = await Job(spec, os.environ.get("MATRIARCH_KEY_FOLDER", job_spec.KEY_FOLDER)).run(count_down)
     signal.alarm(0)
     _leave(result)
 
@@ -41,7 +41,7 @@ def _leave(result: Result) -> NoReturn:
     """Say the result and go at once: a thread may still wait for a store that hangs, and the grace period is short."""
     text = result.to_json()
     print(text, flush=True)
-    path = Path(os.environ.get("MATRIARCH_TERMINATION_LOG", jobresult.TERMINATION_LOG))
+    path = Path(os.environ.get("MATRIARCH_TERMINATION_LOG", job_result.TERMINATION_LOG))
     with contextlib.suppress(OSError):  # by hand there is none
         path.write_text(text)
     os._exit(exit_code(result))
@@ -50,9 +50,9 @@ def _leave(result: Result) -> NoReturn:
 def main() -> NoReturn:
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s", stream=sys.stderr)
     try:
-        spec = JobSpec.from_json(os.environ[jobspec.ENVIRONMENT])
+        spec = JobSpec.from_json(os.environ[job_spec.ENVIRONMENT])
     except (KeyError, ValueError) as error:
-        message = f"The task in {jobspec.ENVIRONMENT} is not usable: {error}"
-        _leave(Result(ok=False, task=jobresult.UNKNOWN_TASK, reason=Reason.BAD_SPEC, message=message))
+        message = f"The task in {job_spec.ENVIRONMENT} is not usable: {error}"
+        _leave(Result(ok=False, task=job_result.UNKNOWN_TASK, reason=Reason.BAD_SPEC, message=message))
     asyncio.run(_run(spec))
     raise AssertionError("unreachable: _run ends the process")

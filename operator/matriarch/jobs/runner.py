@@ -25,7 +25,7 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.common.throttle import Throttle
-from matriarch.jobs import spec as jobspec
+from matriarch.jobs import spec as job_spec
 from matriarch.jobs.kinds import kind_of
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import JobSpec
@@ -46,7 +46,7 @@ class Job:
     """One run, and what its handler works with. `folder` is where the keys are mounted."""
 
     spec: JobSpec
-    folder: str = jobspec.KEY_FOLDER
+    folder: str = job_spec.KEY_FOLDER
     tracker: ProgressTracker = field(default_factory=ProgressTracker)
     stop: StopFlag = field(default_factory=StopFlag)
     keys: tuple[Kek, ...] = field(default=(), init=False, repr=False)

@@ -1,12 +1,11 @@
-"""SQL text into a stored object and back, as a stream: compress, seal, digest, upload; and the reverse.
+"""Stream SQL text into a stored object (compress, encrypt, hash, upload) and back.
 
 Memory is bounded by the upload's parts and a few chunks, whatever the size of the database (docs/backup.md). The
-stream inside the envelope is one plain gzip member, so that standard tools can read it once it is decrypted.
+decrypted stream is one plain gzip member, so standard tools can read it.
 
-The digest of a long text: SHA-256 over the CRC-32 of each MiB of it, four bytes each, the highest first.
-
-What was stored has a SHA-256 of its own, and an envelope, against faults of the store and against people. This one is
-for faults between the server and there, and for that a SHA-256 of every byte of text took a tenth of a backup's time.
+The stored object has a SHA-256 and an authenticated envelope, against store faults and tampering. The text has its own
+digest, against faults between the server and the store: a SHA-256 over the big-endian CRC-32 of each MiB. A SHA-256 of
+every byte would cost a tenth of a backup's time.
 """
 
 from __future__ import annotations

@@ -27,6 +27,6 @@ def note(store: Store, uid: str) -> None:
 
 
 def shared(store: Store, uid: str, now: datetime) -> str | None:
-    """As decide.backup.sharing.shared, for the cluster of this UID or, where it is empty, a person. `now`: the store's."""
+    """Apply `decide.backup.sharing.shared` for this cluster UID (empty: a user). `now` is the store's time."""
     seen = {e.key.rpartition("/")[2].removesuffix(".json"): e.modified for e in store.list(NOTES)}
     return sharing.shared(uid, seen, now)

@@ -12,7 +12,7 @@ import pytest
 from dev.s3 import S3Server
 from matriarch.decide.backup import sharing, wal_retention
 from matriarch.decide.restore import wal_gaps
-from matriarch.engines.postgresql.wal_archive import maintenance as tending
+from matriarch.engines.postgresql.wal_archive import maintenance
 from matriarch.engines.postgresql.wal_archive.listing import read_listing
 from matriarch.engines.postgresql.wal_archive.restorable import restorable
 from matriarch.jobs.result import MaintenanceResult
@@ -28,7 +28,7 @@ from tests.postgres.backup.physbed import physical_backup, physical_restore
 
 
 def tend(store: Store, expected: ExpectedStore, *, delete: bool = True) -> MaintenanceResult:
-    return tending.tend(store, (KEY,), MaintenanceTask(expected=expected, wal=True, delete=delete))
+    return maintenance.tend(store, (KEY,), MaintenanceTask(expected=expected, wal=True, delete=delete))
 
 
 def remember(found: MaintenanceResult) -> ExpectedStore:
@@ -101,7 +101,7 @@ def test_what_is_marked_goes_under_kills_at_every_change_and_nothing_while_anyth
     deleted = kills = 0
     for _ in range(100):
         try:
-            found = tending.tend(
+            found = maintenance.tend(
                 Mortal(where, 1),  # type: ignore[arg-type]  # a store, by delegation
                 (KEY,),
                 MaintenanceTask(expected=expected, wal=True, delete=True),
@@ -137,7 +137,7 @@ def test_two_clusters_in_one_folder_delete_nothing_until_one_is_gone(
 
     def look(uid: str) -> tuple[str, str]:
         task = MaintenanceTask(expected=ExpectedStore(backups=tuple(made)), wal=True, delete=True)
-        found = tending.tend(where, (KEY,), task, uid).wal
+        found = maintenance.tend(where, (KEY,), task, uid).wal
         assert found is not None
         return found.step, found.frozen or ""
 

@@ -27,7 +27,7 @@ from matriarch.engines.postgresql.dump import backup
 from matriarch.engines.postgresql.load import restore
 from matriarch.engines.postgresql.load.request import RestoreRequest
 from matriarch.engines.postgresql.server import Server
-from matriarch.jobs import spec as jobspec
+from matriarch.jobs import spec as job_spec
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository.crypto.keys import Kek, LocalKey
@@ -356,7 +356,7 @@ def keys_in(store: Store, *folders: str) -> list[str]:
     ]
 
 
-def job_environment(spec: jobspec.JobSpec, folder: Path, key: LocalKey | None = KEY) -> Mapping[str, str]:
+def job_environment(spec: job_spec.JobSpec, folder: Path, key: LocalKey | None = KEY) -> Mapping[str, str]:
     """For `python -m matriarch.backup.job` as a process of its own."""
     (folder / "keys").mkdir(exist_ok=True)
     if key is not None:

@@ -164,7 +164,7 @@ import asyncio, sys
 from pathlib import Path
 from tests.postgres.backup.bed import Postgres, local
 from tests.postgres.backup.physbed import physical_request
-from matriarch.backup.physical import backup
+from matriarch.engines.postgresql.basebackup import backup
 source = Postgres(Path(sys.argv[1]))
 asyncio.run(backup.backup(physical_request(local(Path(sys.argv[2])), source, max_increments=50)))
 """

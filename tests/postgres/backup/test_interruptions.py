@@ -25,7 +25,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.dump import backup as engine
 from matriarch.engines.postgresql.load import loader
-from matriarch.jobs import spec as jobspec
+from matriarch.jobs import spec as job_spec
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import BackupTask, JobSpec, ServerSpec
 from matriarch.repository import catalog, manifest_reader
@@ -252,7 +252,7 @@ def test_a_job_that_is_killed_in_its_middle(
         process.send_signal(number)
         code = process.wait(30)
     if number == signal.SIGTERM:
-        assert code == jobspec.Exit.CANCELLED
+        assert code == job_spec.Exit.CANCELLED
         found = result(tmp_path / "job")
         assert (found.ok, found.reason, found.retryable) == (False, "Cancelled", True)
         assert list(store.unfinished()) == []
@@ -284,7 +284,7 @@ def test_a_job_whose_store_never_answers_tells_its_end_before_it_is_killed(
             try:
                 eventually(lambda: proxy.struck)
                 process.terminate()
-                assert process.wait(faultproxy.HELD - 5) == jobspec.Exit.CANCELLED
+                assert process.wait(faultproxy.HELD - 5) == job_spec.Exit.CANCELLED
             finally:
                 process.kill()
     found = result(tmp_path / "job")

@@ -334,7 +334,7 @@ import asyncio, sys
 from pathlib import Path
 from tests.postgres.backup.bed import Postgres, local
 from tests.postgres.backup.physbed import physical_request
-from matriarch.backup.physical import backup
+from matriarch.engines.postgresql.basebackup import backup
 asyncio.run(backup.backup(physical_request(local(Path(sys.argv[2])), Postgres(Path(sys.argv[1])))))
 """
 

@@ -11,20 +11,22 @@ from hypothesis import strategies as st
 
 from matriarch.common.progress import Progress
 from matriarch.common.reasons import Reason
-from matriarch.jobs import result as jobresult
-from matriarch.jobs import spec as jobspec
+from matriarch.jobs import result as job_result
+from matriarch.jobs import spec as job_spec
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import JobSpec
-from matriarch.repository import spec as storespec
+from matriarch.repository import spec as repository_spec
 
 SPEC = JobSpec(
     task="backup",
-    cluster=storespec.ClusterIdentity(namespace="prod", name="orders", uid="u-1"),
-    store=storespec.StoreSpec(s3=storespec.S3Store(bucket="b", prefix="orders", endpoint="https://s3:9000")),
+    cluster=repository_spec.ClusterIdentity(namespace="prod", name="orders", uid="u-1"),
+    store=repository_spec.StoreSpec(
+        s3=repository_spec.S3Store(bucket="b", prefix="orders", endpoint="https://s3:9000")
+    ),
     keys=("orders-backup-key",),
-    server=jobspec.ServerSpec(hosts=("orders-ro", "orders-rw"), prefer="standby"),
-    backup=jobspec.BackupTask(schedule="nightly"),
-    report=jobspec.ProgressTarget(kind="Backup", namespace="prod", name="nightly", uid="u-2"),
+    server=job_spec.ServerSpec(hosts=("orders-ro", "orders-rw"), prefer="standby"),
+    backup=job_spec.BackupTask(schedule="nightly"),
+    report=job_spec.ProgressTarget(kind="Backup", namespace="prod", name="nightly", uid="u-2"),
 )
 
 
@@ -34,7 +36,7 @@ def test_round_trip() -> None:
 
 def test_a_bucket_at_google_goes_through_and_no_other_store_mentions_it() -> None:
     """An engine of an earlier release refuses fields that it does not know."""
-    gcs = storespec.StoreSpec(gcs=storespec.GcsStore(bucket="b", prefix="orders", project="acme"))
+    gcs = repository_spec.StoreSpec(gcs=repository_spec.GcsStore(bucket="b", prefix="orders", project="acme"))
     spec = replace(SPEC, store=gcs)
     assert JobSpec.from_json(spec.to_json()) == spec
     assert "gcs" not in SPEC.to_json()
@@ -42,9 +44,9 @@ def test_a_bucket_at_google_goes_through_and_no_other_store_mentions_it() -> Non
 
 def test_a_folder_below_a_store() -> None:
     for kind, store in (
-        ("s3", storespec.StoreSpec(s3=storespec.S3Store(bucket="b", prefix="/a/", region="r"))),
-        ("gcs", storespec.StoreSpec(gcs=storespec.GcsStore(bucket="b", prefix="/a/", project="p"))),
-        ("local", storespec.StoreSpec(local=storespec.LocalStore(path="/x", prefix="a"))),
+        ("s3", repository_spec.StoreSpec(s3=repository_spec.S3Store(bucket="b", prefix="/a/", region="r"))),
+        ("gcs", repository_spec.StoreSpec(gcs=repository_spec.GcsStore(bucket="b", prefix="/a/", project="p"))),
+        ("local", repository_spec.StoreSpec(local=repository_spec.LocalStore(path="/x", prefix="a"))),
     ):
         found, before = getattr(store.below("prod/orders-74"), kind), getattr(store, kind)
         assert found == replace(before, prefix="a/prod/orders-74")
@@ -89,7 +91,7 @@ def test_a_result_always_fits_the_termination_log(message: str, warnings: list[s
         deleted=tuple(deleted),
     )
     text = result.to_json()
-    assert len(text.encode()) <= jobresult.RESULT_LIMIT
+    assert len(text.encode()) <= job_result.RESULT_LIMIT
     again = Result.from_json(text)
     assert replace(again, message="", warnings=(), deleted=()) == replace(result, message="", warnings=(), deleted=())
 

@@ -66,7 +66,7 @@ async def _replays(instance: Instance) -> bool:
     now = await instance.server.status()
     if now is None:
         return False
-    instance.status, instance.status_at = now, boottime()
+    instance.status = now
     return now.replayed_lsn > before.replayed_lsn
 
 

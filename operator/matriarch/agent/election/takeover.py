@@ -1,4 +1,4 @@
-"""This instance takes the lead by force, where somebody asked for it and nobody can elect it (`decide/ha/takeover.py`)."""
+"""Carry out a forced takeover that the user requested when no election is possible (`decide/ha/takeover.py`)."""
 
 from __future__ import annotations
 

@@ -1,11 +1,7 @@
-"""What the agent and the heartbeat process tell each other.
+"""The messages between the agent and the heartbeat process, and their JSON encoding.
 
-All instants are CLOCK_BOOTTIME nanoseconds of this machine (`time.clock_gettime_ns(time.CLOCK_BOOTTIME)`);
-they are never compared with another machine's. None stands for never.
-
-HeartbeatState and HeartbeatView as JSON, for the socket between agent and heartbeat.
-
-Apart from `messages.py`, which is the shape alone. Whoever decodes trusts nothing: ValueError for anything unexpected.
+All instants are CLOCK_BOOTTIME nanoseconds of this machine, and are never compared with another machine's. None means
+never. The decoders raise ValueError for anything unexpected.
 """
 
 from __future__ import annotations

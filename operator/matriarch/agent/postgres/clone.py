@@ -1,12 +1,10 @@
-"""A data directory from another server: cloned whole, or rewound to where the timelines parted.
+"""Clone a data directory from another server, or rewind it to the point where the timelines diverged.
 
-Either leaves what was there before or a directory that can be started as a standby, whenever it is killed.
+If either is killed, it leaves the previous directory or one that can start as a standby.
 
-WAL that a rewound directory begins with, kept while pg_rewind removes it.
-
-pg_rewind spares the files from the record of the last common checkpoint on (parsexlog.c of 17). Recovery begins before
-that record, where the checkpoint began, and the source may have removed those files long ago. So each has a second name
-for as long as the rewind lasts, and what is missing afterwards is put back. Functions here block on the disk.
+pg_rewind keeps WAL from the record of the last common checkpoint onward (parsexlog.c in PostgreSQL 17). Recovery starts
+earlier, at that checkpoint's redo point, and the source may have removed those segments long ago. They are therefore
+hard-linked during the rewind, and missing ones are put back afterwards. The functions that do so block on the disk.
 """
 
 from __future__ import annotations

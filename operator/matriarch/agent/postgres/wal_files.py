@@ -140,7 +140,7 @@ def around(pg_wal: Path, wanted: str, before: int) -> list[Path]:
 
 
 def without_gap(pg_wal: Path, end: WalPosition, replayed: int) -> WalPosition:
-    """`end`, or where replay stands if it can't get there: a timeline's first segment never came (decide/ha/fork.py)."""
+    """Return `end`, or the replay position if a timeline's first segment never arrived (decide/ha/fork.py)."""
     names = [name for name in os.listdir(pg_wal) if len(name) == 24]  # noqa: PTH208 - names are all that is wanted
     for switch in reversed(line_of(pg_wal, end.timeline)):
         if switch.lsn < replayed:

@@ -1,12 +1,11 @@
-"""Where the holder leads clients: to itself, and readers also to the replicas that may serve them.
+"""Decide which instances the Services send clients to: the primary, and for reads also the replicas that can serve
+them.
 
-`destinations.py` and `cascaded_replicas.py` know those; `routing.py` writes the Services' slices.
+A replica serves reads once it streams and accepts clients. It accepts them shortly after it starts streaming, and later
+if it was the primary before (`decide/instance/routing.py`), so the primary asks each replica when its stream begins. A
+replica reports on its own when PostgreSQL stops accepting connections, because its stream may continue.
 
-Whom the Services for reading lead to: replicas that stream and let clients in.
-
-A replica's door opens a moment after it streams, and later where it led before (`decide/instance/routing.py`), so each
-is asked when its stream begins. Afterwards it says by itself when PostgreSQL takes no connections any more, for its
-stream may go on.
+`cascaded_replicas.py` tracks replicas that stream through a relay, and `routing.py` writes the EndpointSlices.
 """
 
 from __future__ import annotations

@@ -142,7 +142,7 @@ class Follower:
         return True
 
     async def _not_ready(self, lease: LeaseState, me: Member, holder: Member) -> float:
-        """Some need the holder's WAL to take connections at all, so nobody waits for that (`postgres/unasked.py`)."""
+        """Some need the holder's WAL to take connections at all, so nobody waits for that (`postgres/waldump.py`)."""
         instance = self._instance
         instance.state, instance.reason = "starting", "not consistent yet"
         address = instance.addresses.get(holder.instance)

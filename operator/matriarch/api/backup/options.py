@@ -1,9 +1,4 @@
-"""The limit of what a backup or a restore reads and writes, as its resource has it.
-
-Logical backups of many objects, as Backups and BackupSchedules ask for them.
-
-Incremental physical backups, as Backups and BackupSchedules ask for them.
-"""
+"""Fields and rules that several kinds share: the rate limit, directory format and incremental backups."""
 
 from __future__ import annotations
 

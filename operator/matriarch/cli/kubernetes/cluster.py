@@ -1,8 +1,6 @@
-"""The commands that speak to Kubernetes: they read status and write resources, and nothing else.
+"""The commands that work through Kubernetes. They only read status and write resources.
 
-What a cluster's health is has been decided by the controller; here its conditions are only shown.
-
-`matriarch restart`: new Pods for all instances, as an update makes them.
+The controller decides whether a cluster is healthy; these commands show its conditions.
 """
 
 from __future__ import annotations

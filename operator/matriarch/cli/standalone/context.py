@@ -1,8 +1,7 @@
-"""Backups with nothing but a store, a key and a database: no Kubernetes; and what all such commands share.
+"""What the commands without Kubernetes share: the store, the key, the server and the cluster's prefix. Also takes
+backups.
 
-What reads a store is elsewhere (`stored`, `loading`): its imports would add to the time of each backup.
-
-Which cluster's backups a store's address leads to.
+Reading a store is in `listing.py` and `logical_restore.py`, because their imports would slow down every backup.
 """
 
 from __future__ import annotations

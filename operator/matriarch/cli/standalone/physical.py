@@ -17,7 +17,7 @@ from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import Archive, Target
 from matriarch.engines.postgresql.basebackup import backup as engine
 from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
-from matriarch.engines.postgresql.recovery import restore as filling
+from matriarch.engines.postgresql.recovery import restore as physical_restore
 from matriarch.engines.postgresql.recovery.plan import ends_early
 from matriarch.engines.postgresql.server import Server
 from matriarch.engines.postgresql.wal_archive import main as archive
@@ -94,13 +94,13 @@ def restore(
             archived = read_archive(place, keys)
             body = _newest_good(place, keys, target, archived, accept_suspect) if backup_id == "latest" else None
             # Where none is good, the newest says why, or it is taken for what was accepted of it.
-            body = body or filling.find(place, backup_id, keys, allow_unencrypted).body
+            body = body or physical_restore.find(place, backup_id, keys, allow_unencrypted).body
             # By its own name from here on: meanwhile another one may have become the newest.
             way = look_for(archived, body, target, torn=True)
             if target.kind == "latest" and (early := ends_early(way, base_of(body))):
                 note(early)
             timeline, wanted = way.timeline, body.name
-        request = filling.PhysicalRestoreRequest(
+        request = physical_restore.PhysicalRestoreRequest(
             store=place,
             keys=keys,
             backup=wanted,
@@ -116,7 +116,7 @@ def restore(
             tracker=tracker,
             stop=stop,
         )
-        return filling.restore(request)
+        return physical_restore.restore(request)
 
     opened = terminal.run(in_thread(fill), line=lambda: line(tracker), stop=stop.set)
     if as_json:

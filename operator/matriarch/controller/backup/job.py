@@ -11,7 +11,7 @@ from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template
 from matriarch.decide.backup.chain import MAX_INCREMENTS
-from matriarch.jobs import spec as jobspec
+from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.job import PGDATA, JobTemplate, logical_memory
@@ -31,12 +31,12 @@ def backup_job(
     # Before data is replaced: a standby may not have replayed all that was acknowledged.
     all_of_it = primary and RESTORE in (metadata.get("annotations") or {})
     write, read = f"{around.name}-rw", f"{around.name}-ro"
-    prefer: jobspec.Prefer = "primary-only" if all_of_it else "primary" if primary else "standby"
-    server = jobspec.ServerSpec(hosts=(write,) if primary else (read, write), prefer=prefer)
+    prefer: job_spec.Prefer = "primary-only" if all_of_it else "primary" if primary else "standby"
+    server = job_spec.ServerSpec(hosts=(write,) if primary else (read, write), prefer=prefer)
     if member is not None:
         host = names.member_host(around.name, around.namespace, member)
-        server = jobspec.ServerSpec(hosts=(host,), prefer="primary-only" if all_of_it else "any")
-    task = jobspec.BackupTask(
+        server = job_spec.ServerSpec(hosts=(host,), prefer="primary-only" if all_of_it else "any")
+    task = job_spec.BackupTask(
         name=status["backupName"],
         method=backup["spec"].get("method") or "logical",
         pgdata=None if member is None else PGDATA,

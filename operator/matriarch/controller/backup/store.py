@@ -13,7 +13,7 @@ from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.jobs import Need, lacking
 from matriarch.kube.client import Kube, Object
-from matriarch.repository import spec as storespec
+from matriarch.repository import spec as repository_spec
 from matriarch.repository.crypto.keys import Kek, PublicKey
 from matriarch.resources import names
 from matriarch.resources.job import LOCAL_PATH
@@ -74,17 +74,17 @@ def claim_name(place: StoreLocation) -> str:
     return local.claim_name or f"{place.cluster}-store-{place.store.name}"
 
 
-def spec(place: StoreLocation) -> storespec.StoreSpec:
+def spec(place: StoreLocation) -> repository_spec.StoreSpec:
     """What a Job is told."""
     return _whole(place).below(place.folder)
 
 
-def _whole(place: StoreLocation) -> storespec.StoreSpec:
+def _whole(place: StoreLocation) -> repository_spec.StoreSpec:
     """The store with the folders of all its clusters."""
     if place.store.s3 is not None:
         s3 = place.store.s3
-        return storespec.StoreSpec(
-            s3=storespec.S3Store(
+        return repository_spec.StoreSpec(
+            s3=repository_spec.S3Store(
                 bucket=s3.bucket,
                 prefix=s3.prefix or "",
                 region=s3.region or S3_REGION,
@@ -95,15 +95,15 @@ def _whole(place: StoreLocation) -> storespec.StoreSpec:
             )
         )
     if (gcs := place.store.gcs) is not None:
-        return storespec.StoreSpec(
-            gcs=storespec.GcsStore(
+        return repository_spec.StoreSpec(
+            gcs=repository_spec.GcsStore(
                 bucket=gcs.bucket,
                 prefix=gcs.prefix or "",
                 project=gcs.project_id,
                 endpoint=gcs.endpoint,
             )
         )
-    return storespec.StoreSpec(local=storespec.LocalStore(path=LOCAL_PATH))
+    return repository_spec.StoreSpec(local=repository_spec.LocalStore(path=LOCAL_PATH))
 
 
 def _prefix(of_store: str | None, folder: str) -> str:
@@ -124,11 +124,13 @@ def key_names(place: StoreLocation) -> tuple[str, ...]:
     return (KEY_FILE,) if place.key is not None else ()
 
 
-def _lock(s3: S3Store) -> storespec.ObjectLock | None:
+def _lock(s3: S3Store) -> repository_spec.ObjectLock | None:
     asked = s3.object_lock
     if asked is None:
         return None
-    return storespec.ObjectLock(mode="GOVERNANCE" if asked.mode == "Governance" else "COMPLIANCE", days=asked.days)
+    return repository_spec.ObjectLock(
+        mode="GOVERNANCE" if asked.mode == "Governance" else "COMPLIANCE", days=asked.days
+    )
 
 
 def lock_advice(store: BackupStore, days: int, what: str) -> str:

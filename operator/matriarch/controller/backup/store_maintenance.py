@@ -28,8 +28,8 @@ from matriarch.decide.backup.health import newest
 from matriarch.decide.backup.store_maintenance import LastRun, MaintenanceFacts, due
 from matriarch.decide.conditions import Condition
 from matriarch.decide.jobs import Phase
-from matriarch.jobs import spec as jobspec
-from matriarch.repository import spec as storespec
+from matriarch.jobs import spec as job_spec
+from matriarch.repository import spec as repository_spec
 from matriarch.resources.job import job_name
 
 AT_MOST = 500
@@ -151,7 +151,7 @@ async def _start(
     run = int(entry.get("run") or 0) + 1
     wanted = around.defaults.wal_archive if around.defaults is not None else None
     archives = _archives_to(around, store) and wanted is not None
-    task = jobspec.MaintenanceTask(
+    task = job_spec.MaintenanceTask(
         # The first look at a place: what the status names may lie in the one of before.
         expected=expected(entry, here, _newest_stored(around) if archives and entry.get("lookedAt") else None),
         wal=archives,
@@ -171,7 +171,7 @@ async def _start(
     return entry
 
 
-def remembered(around: BackupContext, place: StoreLocation) -> storespec.ExpectedStore:
+def remembered(around: BackupContext, place: StoreLocation) -> repository_spec.ExpectedStore:
     """What a store is to have, for another Job that deletes from it."""
     entry, where = _entry(around, place), backup_store.address(place)
     here = [b for b in _complete(around) if _where(b) == where]
@@ -193,16 +193,16 @@ def window_of(around: BackupContext, place: StoreLocation) -> int | None:
     return wanted.window_days if wanted is not None and (had or beside_archive(around, place)) else None
 
 
-def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | None) -> storespec.ExpectedStore:
+def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | None) -> repository_spec.ExpectedStore:
     """What the store is to have: the newest that was seen of it, and every backup whose record says so."""
     head = None
     if entry.get("manifestSha256"):
-        head = storespec.KnownManifest(
+        head = repository_spec.KnownManifest(
             id=entry.get("newestBackup") or "", sha256=entry["manifestSha256"], sequence=entry.get("sequence") or 0
         )
     accepted = parse_time(entry.get("accepted"))
     records = [
-        storespec.KnownManifest(id=b.status.id, sha256=b.status.manifest_sha256)
+        repository_spec.KnownManifest(id=b.status.id, sha256=b.status.manifest_sha256)
         for b in here
         if b.status.id
         and b.status.manifest_sha256
@@ -210,7 +210,7 @@ def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | Non
     ]
     # The archiver's word counts where it is newer than the last look: names sort by timeline, then by LSN.
     segments = [s for s in (entry.get("newestSegment"), stored if accepted is None else None) if s and len(s) == 24]
-    return storespec.ExpectedStore(
+    return repository_spec.ExpectedStore(
         head=head,
         wal=max(segments, default=None),
         backups=tuple(records[-AT_MOST:]),

@@ -1,14 +1,12 @@
-"""An image with which no Pod was ready yet is tried by one cluster alone.
+"""Roll an operator upgrade out to the clusters, a few at a time.
 
-After an upgrade all clusters are out of date at once. A tag that is mistyped, or was never pushed, would end a Pod of
-each of them before anybody sees it. A cluster with a replica begins, for a single instance would be away until somebody
-corrects the tag. What is known here is the process's own: whoever takes over looks anew.
+After an upgrade every cluster is out of date at once. An image with which no Pod has become ready yet is tried by one
+cluster first, or a mistyped tag would take down a Pod of each. That cluster has a replica, because a single instance
+would stay down until the tag is corrected. This state is in memory only; a new leader tries the image again.
 
-Which clusters an upgrade of the operator updates now (`decide/cluster/upgrade.py` says who has to wait for them).
-
-Each one's status says since when it is at it, so that a process that takes over knows them before it begins another.
-Who waits looks every few seconds, and the first that looks gets a place that became free. None is passed over for ever:
-every cluster needs one turn.
+`decide/cluster/upgrade.py` decides which clusters wait. A cluster's status records when its update began, so a new
+leader knows the running updates before it starts another. Waiting clusters poll every few seconds and the first one
+gets a free slot. None starves, because each needs only one turn.
 """
 
 from __future__ import annotations

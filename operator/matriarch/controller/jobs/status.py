@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from matriarch.decide.jobs import JobFacts, JobState, Result
-from matriarch.jobs import result as jobresult
+from matriarch.jobs import result as job_result
 from matriarch.kube.client import Object
 from matriarch.resources.job import CONTAINER
 
@@ -36,7 +36,7 @@ class JobStatus:
     suspended: bool = False
     stuck: tuple[Object, ...] = ()
     """Pods that wait for a kubelet to end them, and none does."""
-    report: jobresult.Result | None = None
+    report: job_result.Result | None = None
 
     @property
     def active(self) -> bool:
@@ -60,7 +60,7 @@ class JobStatus:
 ABSENT = JobStatus(job=None)
 
 
-def _least(made: jobresult.BackupResult) -> int:
+def _least(made: job_result.BackupResult) -> int:
     """Of a physical backup its files. Of a logical one a quarter of what is known: restored databases have no bloat,
     long rows are compressed and the text is not, and a file system may compress too. Only what is hopeless is refused
     by it; the Job notices the rest."""
@@ -136,10 +136,10 @@ def _end(pod: Object) -> Object:
     return {}
 
 
-def _report(pod: Object) -> jobresult.Result | None:
+def _report(pod: Object) -> job_result.Result | None:
     text = _end(pod).get("message") or ""
     try:
-        return jobresult.Result.from_json(text) if text else None
+        return job_result.Result.from_json(text) if text else None
     except ValueError as error:  # not the engine's word: the runtime's, such as `failed to start container`
         log.info("pod %s left no result: %s", pod["metadata"]["name"], error)
         return None

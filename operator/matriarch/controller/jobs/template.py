@@ -13,10 +13,10 @@ from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.restore import credentials
-from matriarch.jobs import spec as jobspec
+from matriarch.jobs import spec as job_spec
 from matriarch.jobs.kinds import JobKind, kind_of
 from matriarch.kube.client import Object
-from matriarch.repository import spec as storespec
+from matriarch.repository import spec as repository_spec
 from matriarch.resources import names
 from matriarch.resources.job import JobTemplate, deadline
 from matriarch.resources.store_secrets import key_files
@@ -30,8 +30,8 @@ def job_template(
     *,
     name: str,
     owner: Object,
-    source: storespec.ClusterIdentity | None = None,
-    server: jobspec.ServerSpec | None = None,
+    source: repository_spec.ClusterIdentity | None = None,
+    server: job_spec.ServerSpec | None = None,
     max_rate: str | None = None,
     version: str | None = None,
     account: str | None = None,
@@ -45,7 +45,7 @@ def job_template(
     kind, cluster = kind_of(payload), around.cluster
     assert (place is None) == (kind.store is None), "the store does not fit the kind of Job"
     member: dict[str, Any] = {kind.task: payload}
-    spec = jobspec.JobSpec(
+    spec = job_spec.JobSpec(
         task=kind.task,
         cluster=source or identity(around),
         store=store.spec(place) if place else None,
@@ -86,9 +86,9 @@ def job_template(
     )
 
 
-def _report_target(owner: Object) -> jobspec.ProgressTarget:
+def _report_target(owner: Object) -> job_spec.ProgressTarget:
     metadata = owner["metadata"]
-    return jobspec.ProgressTarget(
+    return job_spec.ProgressTarget(
         kind=owner["kind"], namespace=metadata["namespace"], name=metadata["name"], uid=metadata["uid"]
     )
 
@@ -107,10 +107,10 @@ def memory_limit(needed: str, settings: BackupSettings | None) -> str:
     return max(needed, asked or needed, key=quantity)
 
 
-def identity(around: BackupContext) -> storespec.ClusterIdentity:
+def identity(around: BackupContext) -> repository_spec.ClusterIdentity:
     """Whose backups these are."""
     cluster = around.cluster
-    return storespec.ClusterIdentity(
+    return repository_spec.ClusterIdentity(
         namespace=around.namespace,
         name=around.name,
         uid=cluster.metadata.uid if cluster else "",

@@ -25,29 +25,29 @@ from matriarch.decide.restore.facts import ClientAccess, HoldFacts
 from matriarch.decide.restore.pitr import Target
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.jobs import result
-from matriarch.jobs import spec as jobspec
+from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Object
-from matriarch.repository import spec as storespec
+from matriarch.repository import spec as repository_spec
 from matriarch.resources import names
 from matriarch.resources.job import MEMBER_PATH, JobTemplate
 
 ANSWER = 3.0  # seconds that an agent has to say how much room there is
 
 
-def moment(restore: Restore) -> jobspec.RecoveryTarget:
+def moment(restore: Restore) -> job_spec.RecoveryTarget:
     """How far the backup is to be replayed."""
     wanted = restore.spec.recovery_target
     if wanted is None:
-        return jobspec.RecoveryTarget()
+        return job_spec.RecoveryTarget()
     if wanted.to is not None:
-        return jobspec.RecoveryTarget(kind=wanted.to)
+        return job_spec.RecoveryTarget(kind=wanted.to)
     if wanted.time is not None:
-        return jobspec.RecoveryTarget(kind="time", value=wanted.time)
+        return job_spec.RecoveryTarget(kind="time", value=wanted.time)
     if wanted.lsn is not None:
-        return jobspec.RecoveryTarget(kind="lsn", value=wanted.lsn)
+        return job_spec.RecoveryTarget(kind="lsn", value=wanted.lsn)
     if wanted.xid is not None:
-        return jobspec.RecoveryTarget(kind="xid", value=wanted.xid)
-    return jobspec.RecoveryTarget(kind="name", value=wanted.name or "")
+        return job_spec.RecoveryTarget(kind="xid", value=wanted.xid)
+    return job_spec.RecoveryTarget(kind="name", value=wanted.name or "")
 
 
 def wrong_moment(restore: Restore) -> Verdict | None:
@@ -199,7 +199,7 @@ def check_job(
 ) -> JobTemplate:
     """Says whether the backup is there and leads to the moment."""
     assert source.place is not None
-    verify = jobspec.VerifyTask(
+    verify = job_spec.VerifyTask(
         backup=source.backup,
         method="physical",
         allow_unencrypted=source.place.key is None,
@@ -225,7 +225,7 @@ async def recover_job(
     if lease is None:
         raise Refused(f"The Lease {around.name} is gone.", reason="TargetDeleted")
     checked = status.checked or CheckedBackup()
-    task = jobspec.RecoverTask(
+    task = job_spec.RecoverTask(
         backup=status.backup_name or source.backup,
         restore_id=restore.metadata.uid,
         volume=MEMBER_PATH,
@@ -251,9 +251,9 @@ async def recover_job(
     )
 
 
-def _replaced(cluster: DatabaseCluster) -> storespec.ClusterIdentity:
+def _replaced(cluster: DatabaseCluster) -> repository_spec.ClusterIdentity:
     metadata = cluster.metadata
-    return storespec.ClusterIdentity(
+    return repository_spec.ClusterIdentity(
         namespace=metadata.namespace,
         name=metadata.name,
         uid=metadata.uid,
@@ -261,9 +261,9 @@ def _replaced(cluster: DatabaseCluster) -> storespec.ClusterIdentity:
     )
 
 
-def _written(restore: Restore) -> jobspec.WalPoint | None:
+def _written(restore: Restore) -> job_spec.WalPoint | None:
     known = restore.status.source_wal
-    return jobspec.WalPoint(timeline=known.timeline, lsn=known.lsn) if known is not None else None
+    return job_spec.WalPoint(timeline=known.timeline, lsn=known.lsn) if known is not None else None
 
 
 def _image(restore: Restore, source: RestoreSourceState) -> str | None:

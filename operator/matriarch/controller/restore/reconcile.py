@@ -25,7 +25,7 @@ from matriarch.controller.restore.status import restore_status
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.facts import Mode, RestorePlan, Step
 from matriarch.decide.restore.plan import plan_restore
-from matriarch.jobs import spec as jobspec
+from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.job import JobTemplate, job_name
@@ -182,7 +182,7 @@ def _verify_job(
     env: Env, found: Object, restore: Restore, around: BackupContext, source: RestoreSourceState, name: str
 ) -> JobTemplate:
     assert source.place is not None
-    verify = jobspec.VerifyTask(backup=source.backup, method="logical", allow_unencrypted=source.place.key is None)
+    verify = job_spec.VerifyTask(backup=source.backup, method="logical", allow_unencrypted=source.place.key is None)
     return verification.check_job(env, found, restore, around, source, name, verify)
 
 
@@ -193,7 +193,7 @@ def _restore_job(
     assert source.identity is not None
     status = restore.status
     checked = status.checked or CheckedBackup()
-    task = jobspec.RestoreTask(
+    task = job_spec.RestoreTask(
         backup=status.backup_name or source.backup,
         mode="in-place" if mode is Mode.IN_PLACE else "new",
         restore_id=restore.metadata.uid,
@@ -208,7 +208,7 @@ def _restore_job(
         name=name,
         owner=found,
         source=source.identity,
-        server=jobspec.ServerSpec(hosts=(f"{around.name}-rw",), user="postgres", prefer="primary"),
+        server=job_spec.ServerSpec(hosts=(f"{around.name}-rw",), user="postgres", prefer="primary"),
         max_rate=restore.spec.max_rate,
     )
 

@@ -21,7 +21,7 @@ from matriarch.decide.restore.facts import Step, StepState
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.postgres.lsn import parse_lsn
-from matriarch.repository import spec as storespec
+from matriarch.repository import spec as repository_spec
 from matriarch.resources.job import job_name
 
 _FOLDER = re.compile(r"(?:(?P<namespace>[^/]+)/)?(?P<cluster>[^/]+?)-(?P<system>\d{10,20})")
@@ -42,7 +42,7 @@ class RestoreSourceState:
     """Major version of PostgreSQL, where it is known."""
     cluster: DatabaseCluster | None = None
     """The backed-up cluster, if it still exists."""
-    identity: storespec.ClusterIdentity | None = None
+    identity: repository_spec.ClusterIdentity | None = None
     physical: bool = False
     size: int = 0
     """Bytes of its files, where that is known."""
@@ -71,7 +71,7 @@ async def source_of(restore: Restore, env: Env) -> RestoreSourceState:
         ),
         backup=store.backup_id or "latest",
         physical=store.method == "physical" or (store.method is None and restore.spec.recovery_target is not None),
-        identity=storespec.ClusterIdentity(
+        identity=repository_spec.ClusterIdentity(
             namespace=(match["namespace"] if match else None) or namespace,
             name=match["cluster"] if match else restore.spec.target.cluster,
             uid="",
@@ -239,7 +239,7 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
         manifest_sha256=status.manifest_sha256,
         version=major(status.postgres_version),
         cluster=source,
-        identity=storespec.ClusterIdentity(
+        identity=repository_spec.ClusterIdentity(
             namespace=namespace,
             name=backup.spec.cluster,
             uid=cluster["metadata"]["uid"] if cluster is not None else "",

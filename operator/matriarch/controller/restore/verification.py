@@ -9,7 +9,7 @@ from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template, memory_limit
 from matriarch.controller.restore.source import RestoreSourceState
-from matriarch.jobs import spec as jobspec
+from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.job import JobTemplate
@@ -22,7 +22,7 @@ def check_job(
     around: BackupContext,
     source: RestoreSourceState,
     name: str,
-    verify: jobspec.VerifyTask,
+    verify: job_spec.VerifyTask,
 ) -> JobTemplate:
     """Reads and changes nothing. A new cluster has no account yet: that of the backed-up one may write the progress."""
     assert source.place is not None

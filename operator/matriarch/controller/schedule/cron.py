@@ -1,11 +1,10 @@
-"""Reads a cron line in its time zone: the last time at or before now, and the next.
+"""Evaluate a cron expression in its time zone: the last time at or before now, and the next.
 
-The only place that knows the cron library. Five fields, as in `crontab(5)`, or one of @hourly, @daily, @weekly,
-@monthly, @yearly. Daylight saving is as in Debian's cron: a time that the clocks skip fires right after the gap,
-one that they repeat fires once, lines with `*` in minutes or hours go on by real time.
+This is the only module that uses the cron library. It accepts five fields, as in `crontab(5)`, or @hourly, @daily,
+@weekly, @monthly and @yearly. Daylight saving works as in Debian's cron: a skipped time fires right after the gap, a
+repeated time fires once, and expressions with `*` in minutes or hours follow real time.
 
-From when on the times of a schedule count: what was due by another cron line, or while it was suspended, was not
-missed and is not made up for. Pure.
+Times that were due under a previous expression, or while the schedule was suspended, do not count as missed.
 """
 
 from __future__ import annotations

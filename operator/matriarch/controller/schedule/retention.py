@@ -25,10 +25,10 @@ from matriarch.controller.jobs.template import job_template
 from matriarch.decide.backup.schedule import RetentionRun
 from matriarch.decide.jobs import JobState
 from matriarch.decide.restore.retention_hold import DRILL_FAILED
-from matriarch.jobs import spec as jobspec
+from matriarch.jobs import spec as job_spec
 from matriarch.jobs.result import Result
 from matriarch.kube.client import Object
-from matriarch.repository import spec as storespec
+from matriarch.repository import spec as repository_spec
 from matriarch.resources.job import CONTAINER, job_name
 
 
@@ -89,7 +89,7 @@ def _is_outdated(job: Object, schedule: BackupSchedule, around: BackupContext, a
     if place is None or around.choosing:  # without a place, that Backup was deleted: a newer one has the next turn
         return True
     variables = next(c["env"] for c in job["spec"]["template"]["spec"]["containers"] if c["name"] == CONTAINER)
-    given = json.loads(next(v["value"] for v in variables if v["name"] == jobspec.ENVIRONMENT))["retain"]
+    given = json.loads(next(v["value"] for v in variables if v["name"] == job_spec.ENVIRONMENT))["retain"]
     wanted = encode(_rules(schedule, around, place, doubt))
     return any(given.get(key) != value for key, value in wanted.items() if key not in ("asked", "expected"))
 
@@ -130,9 +130,11 @@ async def start(
     return ""
 
 
-def _rules(schedule: BackupSchedule, around: BackupContext, place: StoreLocation, doubt: str) -> storespec.Retention:
+def _rules(
+    schedule: BackupSchedule, around: BackupContext, place: StoreLocation, doubt: str
+) -> repository_spec.Retention:
     rules = defaults.retention(schedule.spec)
-    return storespec.Retention(
+    return repository_spec.Retention(
         days=rules.days,
         count=rules.count,
         daily=rules.daily,

@@ -1,10 +1,8 @@
-"""Whether what goes to the stores is encrypted, each with which key, and whether a lost key would be the end. Pure.
+"""Report which key encrypts each store, and whether the keys of existing backups are still available. Pure.
 
-Whether the keys of live backups are still there. Pure.
-
-A Secret that is deleted takes nothing away at once: the next backup waits, and the old ones are noise from then on. One
-whose content is replaced does not even stop the next backup. So it is said while somebody may still have a copy. Which
-key opens what only the store knows: after a rotation another one opens the same backups.
+Deleting a key's Secret has no immediate effect: the next backup waits, and the old ones can no longer be decrypted.
+Replacing its content does not even stop the next backup. Both are therefore reported while the user may still have a
+copy of the key. Only the store knows which key opens a backup, because after a rotation another key does.
 """
 
 from __future__ import annotations

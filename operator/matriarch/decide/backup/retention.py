@@ -1,13 +1,11 @@
-"""Which backups stay.
+"""Decide which backups to keep, and when the others are deleted. Pure.
 
-Retention computes what to keep and why; what is deleted is merely the rest. So a rule that is forgotten, misread or
-empty can only ever keep too much. Pure: the caller gathers the facts from manifests and carries out the plan.
+Retention computes what to keep and why, and the rest expires. A forgotten, misread or empty rule can therefore only
+keep too much.
 
-When a backup that no rule keeps any more really goes: it is announced first, and waits.
-
-The wait is what a mistyped rule is noticed in. Meanwhile the backup is whole, and a rule that keeps it again, or a pin,
-takes the announcement back. Pure: the caller reads the announcements and carries out the plan in the order of Expiry's
-fields, so that whatever dies in between has deleted nothing that was not announced for long enough.
+An expiring backup is announced first and deleted after a grace period, in which a mistyped rule can be noticed. Until
+then the backup is intact, and a rule that keeps it again, or a pin, withdraws the announcement. The caller applies an
+Expiry in the order of its fields, so a crash in between deletes nothing that was not announced for long enough.
 """
 
 from __future__ import annotations

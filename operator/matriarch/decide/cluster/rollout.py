@@ -193,7 +193,7 @@ def _next(
     if kept and holder not in due:
         message = (
             f"{', '.join(i.name for i in kept)} to be restarted; waiting until nobody needs what its volume alone has. "
-            f"Where that is what a Restore in place replaced, say so by the annotation {terminating_pvcs.FORGET_REPLACED}."
+            f"If an in-place Restore replaced that data, set the annotation {terminating_pvcs.FORGET_REPLACED}."
         )
         return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
     if holder is not None and {i.name for i in mine} <= {holder.name, *facts.wish.nonvoting}:

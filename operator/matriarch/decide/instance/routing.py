@@ -1,31 +1,26 @@
-"""How late kube-proxy is, for everybody who decides by it. All in nanoseconds.
+"""Decisions that depend on how late kube-proxy applies changes. Pure; all times are in nanoseconds.
 
-It applies a first change of an EndpointSlice at once and a second one, of whichever slice, up to ROUND later (its
---iptables-min-sync-period). A pair of changes therefore takes two rounds, and what comes after it waits for a third.
+kube-proxy applies a first EndpointSlice change at once, and a second one, of any slice, up to ROUND later (its
+--iptables-min-sync-period). Two changes therefore take two rounds, and a third change waits for another.
 
-How long the pod of a former primary stays once it has handed over and nothing of PostgreSQL is left in it.
+**How long a former primary's Pod stays after a switchover.** The Pod's address disappears with it. Until kube-proxy
+updates the write Service, a client that connects would get no reply, and TCP retries only after a second (RFC 6298,
+2.1), twice as long as the failover. While the Pod exists its kernel refuses at once, and the client's next attempt
+reaches the new primary.
 
-With the pod goes its address. Until kube-proxy leads the write Service elsewhere, whoever connects there gets no answer
-at all, and TCP asks again after a second (RFC 6298, 2.1): twice the length of the failover itself. While the pod is
-there its kernel refuses at once, and the client tries again and meets the successor. Pure.
+**Whether a standby accepts clients.** Reads on the primary must neither see writes that are undone later nor miss
+acknowledged ones. A standby could break that in two ways:
 
-Whether a standby lets clients in.
+- A former primary also holds writes that it never acknowledged. As a standby it replays and shows them until it
+  follows its successor or is rewound.
+- kube-proxy keeps sending clients of the write Service to the former primary: for a second normally, and until its
+  watch reconnects after an outage of the API server or the node. They would read from a replica without knowing.
 
-Reads of the primary must not see what is undone later, nor miss what was acknowledged, and two ways lead past that:
+So a standby accepts no clients before it follows the primary, nor while the write Service may still point to it.
 
-- A server that led holds, after its last start, also what it never acknowledged. Started as a standby it replays all of
-  it, and shows it, until it follows its successor or is rewound.
-- kube-proxy goes on leading clients of the write Service to where the primary was: for a second when all is well, and
-  until its watch is back when the API server or its node was away. They would read at a replica and not know.
-
-So nobody gets in before the server follows the primary, nor while the write Service may still lead here. Pure.
-
-When an instance that is back joins those that the Service -r leads to.
-
-kube-proxy applies a first change at once and holds a second one back for up to a second, in which a move of the write
-Service would wait too. A replica that is back changes both -ro and -r: two rounds, and two seconds in which a failover
-takes up to a second longer. Failures come in flocks, so those are bad seconds to lose. -ro, which may have nobody else,
-is changed at once; -r, which leads to the primary in any case, gains later. What it loses it loses at once. Pure.
+**When a returning replica joins the -r Service.** It changes both -ro and -r, which takes two rounds, and a failover
+during those would be up to a second slower. Failures tend to come together, so -ro, which may have no other endpoint,
+changes at once, and -r, which always has the primary, gains the replica later. Removals are immediate.
 """
 
 from __future__ import annotations

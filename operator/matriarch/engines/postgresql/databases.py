@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import asyncpg
 
-from matriarch.common.error_text import safe_error_text as said
+from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.logical.fingerprint import quote
@@ -243,7 +243,7 @@ async def _analyze_each(session: Session, database: str, names: Sequence[str]) -
             await session.execute(f"ANALYZE {name}")
         except asyncpg.PostgresError as error:  # a connection that is gone fails the next one in another way
             failed.append(name)
-            why = why or said(error)
+            why = why or safe_error_text(error)
     if not failed:
         return None
     return (

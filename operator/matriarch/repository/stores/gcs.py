@@ -1,14 +1,12 @@
-"""A bucket of Google Cloud Storage as a store.
+"""The store for Google Cloud Storage, including resumable uploads.
 
-The client library does the requests, and tries each of them once: how long a store may be away, and that SIGTERM ends
-the waiting, are decided here and not in its retries. Two rules as for S3: a conditional write whose answer was lost is
-settled by looking, never by trying harder; a read goes on where it broke, on the very same generation of the object.
+The client library attempts each request once. Retries happen here, so that this module controls how long an outage may
+last and SIGTERM ends the wait. When the response to a conditional write is lost, the object is read to learn the
+outcome. A broken read resumes on the same generation of the object.
 
-One big object on its way into Google Cloud Storage: a resumable upload, by the protocol's own words.
-
-Parts go one after the other, each from an immutable buffer, one on its way while the next one fills. After any failure
-the store is asked how much it has; nothing is assumed, and nothing is sent twice that it has. What is not finished is
-never seen. The whole object's CRC-32C goes with its last part, and is compared with what the store computed.
+An upload sends one part from an immutable buffer while the next one fills. After any failure it asks the store how many
+bytes arrived and resumes there. An unfinished upload is never visible. The object's CRC-32C is sent with the last part
+and compared with the one that the store computed.
 """
 
 from __future__ import annotations
@@ -22,7 +20,7 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 from urllib.parse import quote
 
 from matriarch.common.cancellation import StopFlag
@@ -46,9 +44,6 @@ from matriarch.repository.stores.gcs_protocol import (
 )
 from matriarch.repository.stores.retry import with_retries
 
-if TYPE_CHECKING:
-    pass
-
 T = TypeVar("T")
 
 OUTAGE = 180.0  # seconds a store may be away in the middle of the work before it fails
@@ -60,7 +55,7 @@ _PAGE = 1000  # entries of a list in one answer
 
 
 class Gcs:
-    """See store.Store."""
+    """See base.Store."""
 
     def __init__(
         self,
@@ -330,7 +325,7 @@ _MARK = "upload"  # of the metadata of an object that was sent in parts: whose i
 
 
 class ResumableUpload:
-    """See store.Upload. A small object goes as one conditional request."""
+    """See base.Upload. A small object goes as one conditional request."""
 
     def __init__(self, store: Gcs, key: str, part: int | None = None) -> None:
         self._store, self._key = store, key

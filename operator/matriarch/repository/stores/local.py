@@ -27,7 +27,7 @@ _NO_LINKS = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.EMLINK}
 
 
 class LocalDirectory:
-    """See store.Store. Files are made 0600, folders 0700: backups in the clear hold everybody's data."""
+    """See base.Store. Files are made 0600, folders 0700: backups in the clear hold everybody's data."""
 
     def __init__(self, spec: LocalStore) -> None:
         self._root = Path(spec.path)

@@ -1,12 +1,8 @@
-"""An S3 bucket as a store, for AWS and for everything that speaks its protocol.
+"""The store for AWS S3 and S3-compatible servers, including multipart uploads.
 
-Three rules that other tools paid for: a request is only repeated from an immutable buffer whose digest was fixed
-before the first try (Content-MD5, which every implementation checks); a conditional request whose answer was lost is
-settled by looking, never by trying harder; the outcome of CompleteMultipartUpload is what HEAD says.
-
-One big object on its way into an S3 bucket: in parts, of which there are never too many, nor too much in memory.
-
-The three rules of s3.py hold here too.
+Three rules make retries safe. A request is repeated only from an immutable buffer whose Content-MD5 was computed before
+the first attempt. When the response to a conditional request is lost, the object is read to learn the outcome. The
+outcome of CompleteMultipartUpload is whatever HEAD then reports.
 """
 
 from __future__ import annotations
@@ -56,7 +52,7 @@ _PIECE = 1 << 20
 
 
 class S3:
-    """See store.Store."""
+    """See base.Store."""
 
     def __init__(
         self,
@@ -383,7 +379,7 @@ class MultipartUpload:
         self._pool = ThreadPoolExecutor(max_workers=IN_FLIGHT, thread_name_prefix="upload")
 
     def _target(self) -> dict[str, Any]:
-        return {"Bucket": self._store._bucket, "Key": self._store._prefix + self._key}  # noqa: SLF001 - its other half
+        return {"Bucket": self._store._bucket, "Key": self._store._prefix + self._key}  # noqa: SLF001 - a part of the store
 
     def write(self, data: bytes) -> None:
         left = memoryview(data)
@@ -400,11 +396,11 @@ class MultipartUpload:
 
     def _send(self) -> None:
         """The buffer itself and no copy. Returns when there is room for the next one."""
-        call = self._store._call  # noqa: SLF001 - its other half
+        call = self._store._call  # noqa: SLF001 - a part of the store
         client = self._store.client
         if self._id is None:
             # A repeated request may leave an upload without parts behind: the sweeper takes those.
-            kept = self._store._retention(self._key)  # noqa: SLF001 - its other half
+            kept = self._store._retention(self._key)  # noqa: SLF001 - a part of the store
             mark = {_MARK: self._token}
             self._id = str(
                 call(
@@ -469,7 +465,7 @@ class MultipartUpload:
                     raise ObjectExists(self._key) from None
                 raise
 
-        self._store._call(once)  # noqa: SLF001 - its other half
+        self._store._call(once)  # noqa: SLF001 - a part of the store
         self._id = None  # nothing is left to abort
 
     def _is_there(self) -> bool:

@@ -48,7 +48,7 @@ def written(version: str, modified: datetime) -> datetime:
 
 
 class AsOf:
-    """See store.Store; of an S3 bucket, at a moment."""
+    """See base.Store; of an S3 bucket, at a moment."""
 
     def __init__(self, bucket: S3, moment: str) -> None:
         """`moment`: RFC 3339, with its zone. Raises Refused (BadSpec)."""

@@ -241,7 +241,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 async def test_a_voter_that_may_lack_the_beginning_of_the_timeline_is_asked_for_no_commit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """C has flushed what comes after the fork's segment and can replay nothing behind the fork (`decide/ha/fork.py`)."""
+    """C has flushed what comes after the fork's segment and cannot replay past the fork (`decide/ha/fork.py`)."""
     stage = Stage(QUORUM, asynchronous=False)
     await stage.begin()
     fork, flushed = SEGMENT_SIZE - 100, SEGMENT_SIZE + 100

@@ -34,7 +34,9 @@ def look(**changes: Any) -> AutoArchiveFacts:
         pytest.param(MAIN, look(), MAIN, id="nothing to store yet"),
         pytest.param(MAIN, look(failing=True), AutoArchiveState(store="main", failing_since=NOW), id="on trial"),
         pytest.param(
-            AutoArchiveState(store="main", failing_since=LONG_AGO), look(stored=True), AutoArchiveState(store="main", proven=True),
+            AutoArchiveState(store="main", failing_since=LONG_AGO),
+            look(stored=True),
+            AutoArchiveState(store="main", proven=True),
             id="late, but it works",
         ),
         pytest.param(AutoArchiveState(store="main", failing_since=LONG_AGO), look(), MAIN, id="it fails no more"),
@@ -45,32 +47,45 @@ def look(**changes: Any) -> AutoArchiveFacts:
             id="it never worked",
         ),
         pytest.param(
-            MAIN, look(failing=True, pressure=True, problem="No answer."),
+            MAIN,
+            look(failing=True, pressure=True, problem="No answer."),
             AutoArchiveState(store="main", failing_since=NOW, gave_up=NOW, why="No answer."),
             id="a volume fills with what it can't store",
         ),
         pytest.param(
-            AutoArchiveState(store="main", gave_up=BEFORE), look(backup=LONG_AGO), AutoArchiveState(store="main", gave_up=BEFORE),
+            AutoArchiveState(store="main", gave_up=BEFORE),
+            look(backup=LONG_AGO),
+            AutoArchiveState(store="main", gave_up=BEFORE),
             id="the same backup does not try it again",
         ),
-        pytest.param(AutoArchiveState(store="main", gave_up=LONG_AGO), look(backup=BEFORE), NEW, id="the next one does"),
         pytest.param(
-            AutoArchiveState(store="far", proven=True), look(backup=BEFORE), AutoArchiveState(store="far", proven=True),
+            AutoArchiveState(store="main", gave_up=LONG_AGO), look(backup=BEFORE), NEW, id="the next one does"
+        ),
+        pytest.param(
+            AutoArchiveState(store="far", proven=True),
+            look(backup=BEFORE),
+            AutoArchiveState(store="far", proven=True),
             id="another store was put in front",
         ),
         pytest.param(
-            AutoArchiveState(store="gone", proven=True), look(failing=True), AutoArchiveState(store="gone", proven=True),
+            AutoArchiveState(store="gone", proven=True),
+            look(failing=True),
+            AutoArchiveState(store="gone", proven=True),
             id="its store was taken away, perhaps for a minute",
         ),
         pytest.param(
-            AutoArchiveState(store="gone", proven=True), look(stored=True), AutoArchiveState(store="main", proven=True),
+            AutoArchiveState(store="gone", proven=True),
+            look(stored=True),
+            AutoArchiveState(store="main", proven=True),
             id="and it works in another one",
         ),
         pytest.param(AutoArchiveState(store="gone"), look(), None, id="before it ever worked"),
         pytest.param(AutoArchiveState(store="gone"), look(backup=BEFORE), NEW, id="and there is a new one"),
-        pytest.param(AutoArchiveState(store="main", proven=True), look(buckets=(), default=None), None, id="switched off"),
+        pytest.param(
+            AutoArchiveState(store="main", proven=True), look(buckets=(), default=None), None, id="switched off"
+        ),
     ],
-)  # fmt: skip
+)
 def test_what_is_remembered(
     begun: AutoArchiveState | None, seen: AutoArchiveFacts, after: AutoArchiveState | None
 ) -> None:

@@ -42,16 +42,34 @@ def facts(**given: Any) -> ObjectiveFacts:
         pytest.param({"rpo": 30}, "False", "RpoMissed", id="less than an archive can do"),
         pytest.param({"rpo": None, "archive": False, "covered_until": None}, "True", "Met", id="only an RTO"),
         pytest.param({"drills": ()}, "Unknown", "NotDrilled", id="nothing measured"),
-        pytest.param({"drills": (DrillMeasurement(schedule="n", finished=NOW, passed=False),)}, "False", "DrillFailed",
-                     id="the only drill failed"),
+        pytest.param(
+            {"drills": (DrillMeasurement(schedule="n", finished=NOW, passed=False),)},
+            "False",
+            "DrillFailed",
+            id="the only drill failed",
+        ),
         pytest.param({"rto": 60}, "False", "RtoMissed", id="too slow"),
-        pytest.param({"rto": 60, "rpo": None, "drills": (GOOD, DrillMeasurement(
-            schedule="files", finished=NOW - timedelta(days=1), passed=True, rto=20.0))}, "True", "Met",
-            id="another schedule's backups come back faster"),
-        pytest.param({"drills": (DrillMeasurement(schedule="n", finished=NOW, passed=True, rto=1.0, rpo=4000.0),)}, "False",
-                     "RpoMissed", id="old data came back"),
+        pytest.param(
+            {
+                "rto": 60,
+                "rpo": None,
+                "drills": (
+                    GOOD,
+                    DrillMeasurement(schedule="files", finished=NOW - timedelta(days=1), passed=True, rto=20.0),
+                ),
+            },
+            "True",
+            "Met",
+            id="another schedule's backups come back faster",
+        ),
+        pytest.param(
+            {"drills": (DrillMeasurement(schedule="n", finished=NOW, passed=True, rto=1.0, rpo=4000.0),)},
+            "False",
+            "RpoMissed",
+            id="old data came back",
+        ),
     ],
-)  # fmt: skip
+)
 def test_the_verdict(given: dict[str, Any], status: str, reason: str) -> None:
     found = comply(facts(**given))
     assert (found.status, found.reason) == (status, reason)

@@ -55,18 +55,40 @@ def xid(number: int) -> Target:
         pytest.param(xid(800), (A, B, C), WHOLE, BaseChoice(A), id="the first after the oldest"),
         pytest.param(xid(799), (A, B, C), WHOLE, BaseChoice(A, guessed=True), id="it may have been committed later"),
         pytest.param(xid(850), (A, B, C), HOLE, BaseChoice(A), id="WAL that is missing behind it is not needed"),
-        pytest.param(xid(999), (OLD_A, OLD_B, C), WHOLE, BaseChoice(OLD_A, guessed=True), id="made before they said it"),
+        pytest.param(
+            xid(999), (OLD_A, OLD_B, C), WHOLE, BaseChoice(OLD_A, guessed=True), id="made before they said it"
+        ),
         pytest.param(xid(1001), (OLD_A, OLD_B, C), WHOLE, BaseChoice(C), id="only the newest says it"),
         pytest.param(xid(960), (A, B, C, ON_2), SWITCHED, BaseChoice(ON_2), id="the number was used on both timelines"),
         pytest.param(xid(1001), (A, B, C), SWITCHED, BaseChoice(B), id="the newest was given up"),
-        pytest.param(xid(20), (replace(A, next_xid=WRAP - 9), replace(B, next_xid=WRAP + 9), replace(C,
-                     next_xid=WRAP + 30)), WHOLE, BaseChoice(replace(B, next_xid=WRAP + 9)), id="32 bits of it"),
-        pytest.param(xid(WRAP + 20), (replace(A, next_xid=WRAP - 9), replace(C, next_xid=WRAP + 30)), WHOLE,
-                     BaseChoice(replace(A, next_xid=WRAP - 9)), id="all of it"),
-        pytest.param(xid(20), (replace(A, next_xid=WRAP - 99), replace(C, next_xid=WRAP - 9)), WHOLE,
-                     BaseChoice(replace(C, next_xid=WRAP - 9)), id="they began again after the newest"),
-        pytest.param(xid(WRAP - 50), (replace(A, next_xid=WRAP - 99), replace(C, next_xid=WRAP + 9)), WHOLE,
-                     BaseChoice(replace(A, next_xid=WRAP - 99)), id="they began again since"),
+        pytest.param(
+            xid(20),
+            (replace(A, next_xid=WRAP - 9), replace(B, next_xid=WRAP + 9), replace(C, next_xid=WRAP + 30)),
+            WHOLE,
+            BaseChoice(replace(B, next_xid=WRAP + 9)),
+            id="32 bits of it",
+        ),
+        pytest.param(
+            xid(WRAP + 20),
+            (replace(A, next_xid=WRAP - 9), replace(C, next_xid=WRAP + 30)),
+            WHOLE,
+            BaseChoice(replace(A, next_xid=WRAP - 9)),
+            id="all of it",
+        ),
+        pytest.param(
+            xid(20),
+            (replace(A, next_xid=WRAP - 99), replace(C, next_xid=WRAP - 9)),
+            WHOLE,
+            BaseChoice(replace(C, next_xid=WRAP - 9)),
+            id="they began again after the newest",
+        ),
+        pytest.param(
+            xid(WRAP - 50),
+            (replace(A, next_xid=WRAP - 99), replace(C, next_xid=WRAP + 9)),
+            WHOLE,
+            BaseChoice(replace(A, next_xid=WRAP - 99)),
+            id="they began again since",
+        ),
         pytest.param(xid(WRAP - 50), (A, C), WHOLE, BaseChoice(C), id="far ahead, and not before the first of all"),
         pytest.param(NAME, (A, B, C), WHOLE, BaseChoice(A, guessed=True), id="a name can be anywhere"),
         pytest.param(NAME, (A, B, C), NOT_YET, BaseChoice(A, guessed=True), id="the newest WAL is on its way"),
@@ -80,7 +102,7 @@ def xid(number: int) -> Target:
         pytest.param(Target("latest"), (A, B, C), WHOLE, BaseChoice(C), id="other targets: the newest before them"),
         pytest.param(Target("lsn", "0/6000000"), (A, B, C), WHOLE, BaseChoice(B), id="an LSN"),
     ],
-)  # fmt: skip
+)
 def test_the_backup_for_a_target(
     target: Target, bases: tuple[BaseBackup, ...], found: Archive, chosen: BaseChoice | None
 ) -> None:

@@ -247,12 +247,14 @@ def explained() -> Iterator[None]:
         yield
     except asyncpg.InsufficientPrivilegeError as error:
         raise Refused(
-            f"A physical backup needs a superuser of the server, or the rights of matriarch_backup: {safe_error_text(error)}",
+            f"A physical backup needs a superuser of the server, or the rights of matriarch_backup: "
+            f"{safe_error_text(error)}",
             reason=Reason.PERMISSION_DENIED,
         ) from error
     except asyncpg.ConfigurationLimitExceededError as error:
         raise Refused(
-            f"The server has no replication slot left for the backup ({safe_error_text(error)}); raise max_replication_slots.",
+            f"The server has no replication slot left for the backup ({safe_error_text(error)}); "
+            "raise max_replication_slots.",
             reason=Reason.BAD_SPEC,
         ) from error
     except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:

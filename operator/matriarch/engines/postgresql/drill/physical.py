@@ -17,7 +17,7 @@ from pathlib import Path
 import asyncpg
 
 from matriarch.common.cancellation import StopFlag, in_thread
-from matriarch.common.error_text import safe_error_text as said
+from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
@@ -205,7 +205,9 @@ async def _look(place: TemporaryServer) -> Replayed:
             "(SELECT timeline_id FROM pg_catalog.pg_control_checkpoint()) AS timeline"
         )
     except (asyncpg.PostgresError, OSError) as error:
-        raise Corrupt(f"The throwaway instance cannot be asked: {said(error)}", reason=Reason.RESTORE_FAILED) from error
+        raise Corrupt(
+            f"The throwaway instance cannot be asked: {safe_error_text(error)}", reason=Reason.RESTORE_FAILED
+        ) from error
     finally:
         await session.close(timeout=5)
     return Replayed(newest=row["newest"], end=parse_lsn(row["lsn"] or "0/0"), timeline=row["timeline"])

@@ -36,7 +36,6 @@ from matriarch.repository.pipeline import Packer
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import PART_OF_MANY, ObjectExists, Store, beginning, clock_warnings
 
-RENEW = 60.0  # seconds between renewals of the marker
 _HEADER = 1 << 20  # bytes: more than an object's header
 
 

@@ -18,7 +18,7 @@ from typing import TypeVar
 import asyncpg
 
 from matriarch.common.cancellation import StopFlag, in_thread
-from matriarch.common.error_text import safe_error_text as said
+from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
@@ -91,9 +91,17 @@ async def _add_roles(session: Session, packer: Packer, made: set[int], warn: Cal
 
 
 async def _dump(
-    server: Server, session: Session, facts: ServerFacts, name: str, label: str, packer: Packer, tracker: ProgressTracker, stop: StopFlag,
-    parts: Parts | None, warn: Callable[[str], None],
-) -> Database:  # fmt: skip
+    server: Server,
+    session: Session,
+    facts: ServerFacts,
+    name: str,
+    label: str,
+    packer: Packer,
+    tracker: ProgressTracker,
+    stop: StopFlag,
+    parts: Parts | None,
+    warn: Callable[[str], None],
+) -> Database:
     if facts.version_number >= 170000:
         await session.execute("SET LOCAL transaction_timeout = 0")
     snapshot = await session.fetchval("SELECT pg_catalog.pg_export_snapshot()")
@@ -261,10 +269,15 @@ def explained() -> Iterator[None]:
         yield
     except asyncpg.InsufficientPrivilegeError as error:
         raise Refused(
-            f"The role may not read all of the database: {said(error)}. It needs pg_read_all_data and BYPASSRLS.",
+            f"The role may not read all of the database: {safe_error_text(error)}. "
+            "It needs pg_read_all_data and BYPASSRLS.",
             reason=Reason.PERMISSION_DENIED,
         ) from error
     except asyncpg.DataCorruptedError as error:
-        raise Corrupt(f"PostgreSQL found damaged data: {said(error)}", reason=Reason.OBJECT_CORRUPT) from error
+        raise Corrupt(
+            f"PostgreSQL found damaged data: {safe_error_text(error)}", reason=Reason.OBJECT_CORRUPT
+        ) from error
     except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
-        raise Unavailable(f"The server broke off what was read: {said(error)}", reason=Reason.SOURCE_CHANGED) from error
+        raise Unavailable(
+            f"The server broke off what was read: {safe_error_text(error)}", reason=Reason.SOURCE_CHANGED
+        ) from error

@@ -1,12 +1,11 @@
-"""One database by several sessions at a time, all in the snapshot of the dump.
+"""Dump one database with several sessions that share one snapshot.
 
-    pg_dump --section=pre-data --section=data     into the backup's SQL, without the rows of big tables
-    COPY … TO STDOUT        `jobs` at a time      each table, or stretch of one, into an object of its own
+    pg_dump --section=pre-data --section=data     into the backup's SQL, without the rows of large tables
+    COPY … TO STDOUT        `jobs` at a time      each table, or range of its pages, into its own object
     pg_dump --section=post-data --format=custom   an archive, for pg_restore to build indexes in parallel
 
-As in dumptext all of them begin at once, so that none waits for a lock behind somebody who waits for one of theirs.
-
-How a big table is cut, so that several sessions have an equal share of it.
+As in `sql_dump.py`, all sessions start at once. Otherwise one could queue for a lock behind a client that is waiting
+for a lock held by another of them.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from dataclasses import replace
 import asyncpg
 
 from matriarch.common.cancellation import StopFlag
-from matriarch.common.error_text import safe_error_text as said
+from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
@@ -112,7 +112,7 @@ _PASSING = ("08", "53", "57", "58", "55")
 
 
 def _explain(error: Exception) -> MatriarchError:
-    text = said(error)
+    text = safe_error_text(error)
     state = getattr(error, "sqlstate", None)
     if state is None or state[:2] in _PASSING:
         return Unavailable(f"The target failed during the restore: {text}", reason=Reason.TARGET_UNAVAILABLE)

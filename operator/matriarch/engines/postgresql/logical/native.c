@@ -1,6 +1,6 @@
 /*
- * The inner loops of backups: the sums over rows (rowsum.py) and the checksums of pages (physical/pages.py), which numpy
- * does where this was not compiled, 4 to 7 times slower; and the rows of a COPY (copyout.py).
+ * The inner loops of backups: the sums over rows (row_checksum.py) and the checksums of pages (page_checksums.py), which numpy
+ * does where this was not compiled, 4 to 7 times slower; and the rows of a COPY (copy_reader.py).
  *
  *     cc -O2 -shared -fPIC -o PREFIX/lib/matriarch/native-SHA.so native.c
  *

@@ -1,9 +1,7 @@
-"""A file that a restore fills: its name until all is on the disk, and the place of one piece in it.
+"""Write the files of a physical restore, under temporary names until they are on disk.
 
-Has the kernel begin to write a file out while the next ones are still read from the store.
-
-Otherwise all of a restore's bytes wait in memory for the sync at its end, and the disk stands still until then. This is
-speed alone: whether all is on the disk is what fsync says, at the end. Without Linux's call it does nothing.
+The kernel is asked to start writing each file back while the next ones are downloaded. Otherwise the disk would idle
+until the final sync. This only affects speed and only works on Linux; durability comes from the fsync at the end.
 """
 
 from __future__ import annotations

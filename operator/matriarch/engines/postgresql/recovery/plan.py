@@ -15,7 +15,7 @@ from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import LATEST, Archive, Route, Target, Written, expected_end, route
 from matriarch.decide.restore.recovery_window import BaseBackup
 from matriarch.decide.verdict import Verdict
-from matriarch.engines.postgresql.recovery import restore as filling
+from matriarch.engines.postgresql.recovery import restore as physical_restore
 from matriarch.engines.postgresql.recovery import unpacking
 from matriarch.engines.postgresql.subprocesses import tool_version
 from matriarch.engines.postgresql.wal_archive.listing import read_listing
@@ -87,7 +87,7 @@ def find_way(
         archive = read_archive(store, keys) if moment.kind != "backup" else None
         found, choice = newest_for(store, keys, target, archive or Archive(histories={}, segments={}))
         name = found.body.file
-    opened = filling.find(store, name, keys, allow_unencrypted)
+    opened = physical_restore.find(store, name, keys, allow_unencrypted)
     if manifest_sha256 is not None and opened.manifest.sha256 != manifest_sha256:
         raise Corrupt(
             f"The manifest of {opened.body.name} is not the one that was written when the backup was made; the store "

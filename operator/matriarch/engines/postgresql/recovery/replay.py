@@ -26,7 +26,7 @@ from pathlib import Path
 
 import asyncpg
 
-from matriarch.common.error_text import safe_error_text as said
+from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
@@ -251,7 +251,7 @@ async def _look_and_disable(run: Path, own: bool) -> tuple[datetime | None, str]
                 await session.close(timeout=5)
     except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, TimeoutError) as error:
         raise Unavailable(
-            f"The recovered copy does not answer: {said(error)}", reason=Reason.TARGET_UNAVAILABLE
+            f"The recovered copy does not answer: {safe_error_text(error)}", reason=Reason.TARGET_UNAVAILABLE
         ) from None
     assert found is None or isinstance(found, datetime)
     return found, disabled

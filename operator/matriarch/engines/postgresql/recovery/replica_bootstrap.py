@@ -20,7 +20,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.decide.restore.pitr import LATEST
-from matriarch.engines.postgresql.recovery import restore as filling
+from matriarch.engines.postgresql.recovery import restore as physical_restore
 from matriarch.engines.postgresql.recovery.plan import find_way
 from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
 from matriarch.engines.postgresql.wal_archive.wal_repository import system_of
@@ -46,8 +46,8 @@ def copy(config: ArchiveConfig, system: str, directory: Path, tracker: ProgressT
             " replica.source.archive"
         )
     way = find_way(store, "latest", keys, RecoveryTarget(kind="latest"), allow_unencrypted=not keys, pause=stop.sleep)
-    filling.restore(
-        filling.PhysicalRestoreRequest(
+    physical_restore.restore(
+        physical_restore.PhysicalRestoreRequest(
             store=store,
             keys=keys,
             backup=way.opened.body.file,

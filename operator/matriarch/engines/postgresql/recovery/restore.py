@@ -25,8 +25,7 @@ from matriarch.common.workers import work
 from matriarch.decide.restore.pitr import LATEST, Target
 from matriarch.engines.postgresql.basebackup.exclude import CONTROL
 from matriarch.engines.postgresql.basebackup.file_map import FileMap
-from matriarch.engines.postgresql.recovery import file_writer, reuse, settings
-from matriarch.engines.postgresql.recovery import standalone as alone
+from matriarch.engines.postgresql.recovery import file_writer, reuse, settings, standalone
 from matriarch.engines.postgresql.recovery.merge import SourcePack
 from matriarch.engines.postgresql.recovery.unpacking import merged, read_packs
 from matriarch.repository.crypto.keys import Kek
@@ -159,9 +158,9 @@ def _fill(request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[
     _settle(root, contents)
     how = (request.target, request.restore_command, request.timeline)
     with (root / _AUTO_CONF).open("a", encoding="utf-8") as conf:
-        conf.write(alone.settings(settings.wanted(*how)) if request.alone else settings.settings(*how))
+        conf.write(standalone.settings(settings.wanted(*how)) if request.alone else settings.settings(*how))
     if request.alone:
-        alone.let_in(root)
+        standalone.let_in(root)
     (root / "recovery.signal").touch(mode=0o600)
     _sync(root, contents, request.stop)
     (root / (CONTROL + file_writer.UNFINISHED)).rename(root / CONTROL)

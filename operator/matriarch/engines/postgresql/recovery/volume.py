@@ -30,7 +30,7 @@ from matriarch.common.jsonclass import decode, encode
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import LATEST
-from matriarch.engines.postgresql.recovery import restore as filling
+from matriarch.engines.postgresql.recovery import restore as physical_restore
 from matriarch.engines.postgresql.recovery import system_identifier
 from matriarch.engines.postgresql.recovery.plan import RecoveryPlan, find_way
 from matriarch.engines.postgresql.recovery.replay import NotReached, Replayed, replay, restore_command, serving_wal
@@ -162,8 +162,8 @@ def _begin_anew(new: Path) -> None:
 def _lay_down(request: RecoveryRequest, way: RecoveryPlan, new: Path) -> None:
     command = restore_command(_socket(request)) if way.route is not None else None
     timeline = way.route.timeline if way.route is not None else None
-    filling.restore(
-        filling.PhysicalRestoreRequest(
+    physical_restore.restore(
+        physical_restore.PhysicalRestoreRequest(
             store=request.store,
             keys=request.keys,
             backup=way.opened.body.file,
