@@ -58,7 +58,7 @@ def test_when(change: dict[str, Any], wanted: bool) -> None:
 @given(
     st.builds(
         LastRun,
-        started=st.datetimes(NOW.replace(tzinfo=None), timezones=st.just(UTC)).filter(lambda t: t.year < 2030),
+        started=st.integers(0, 4 * 365 * 86400).map(lambda seconds: NOW + timedelta(seconds=seconds)),
         finished=st.none() | st.just(NOW),
         again=st.none(),
         failures=st.integers(0, 10**6),
