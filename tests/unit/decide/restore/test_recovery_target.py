@@ -140,7 +140,7 @@ def test_the_newest_without_later_wal_is_said_to_be_the_backup_s_end(
     physical = SimpleNamespace(timeline=1, stop_lsn="0/3000148")
     origin = SimpleNamespace(system_identifier="7")
     body = SimpleNamespace(id="b", physical=physical, finished="2026-03-01T02:00:00.000Z", suspect=False, origin=origin)
-    monkeypatch.setattr(recovery_plan.filling, "find", lambda *_: SimpleNamespace(body=body))
+    monkeypatch.setattr(recovery_plan.physical_restore, "find", lambda *_: SimpleNamespace(body=body))
     monkeypatch.setattr(recovery_plan.unpacking, "merged", lambda *_: None)
     monkeypatch.setattr(recovery_plan, "_same_version", lambda _: None)
     there = Archive(histories={}, segments={(1, number): NOW for number in archived})
