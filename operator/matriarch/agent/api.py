@@ -1,6 +1,6 @@
-"""The agent's API: mutual TLS on 7443 for the controller and the peers, plain HTTP on 7080 for probes.
+"""The agent's HTTP API: mutual TLS on port 7443 for the controller and peers, plain HTTP on 7080 for probes.
 
-A caller is who its certificate says: an instance of this cluster, or the controller.
+The client certificate identifies the caller as an instance of this cluster or as the controller.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ Handler = Callable[[web.Request, dict[str, Any]], Awaitable[dict[str, Any]]]
 
 
 class Api:
-    """The calls; what they start goes on in the loop, named by an asyncio event or a field of the instance."""
+    """The request handlers. Longer work continues in the background, triggered by an event or a field of `Instance`."""
 
     def __init__(
         self,
@@ -120,7 +120,7 @@ class Api:
             return
         raise Forbidden(f"{name or 'a caller without a certificate'} may not call this", status=403)
 
-    # --- calls ------------------------------------------------------------------------------------------------
+    # --- handlers -----------------------------------------------------------------------------------------------
 
     async def status(self, request: web.Request, _: dict[str, Any]) -> dict[str, Any]:
         found = await instance_status(self._instance)
@@ -146,7 +146,7 @@ class Api:
         return {}
 
     async def join(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:
-        """A slot before the clone, so that no WAL is recycled meanwhile."""
+        """Create the member's replication slot before it clones, so that no WAL is recycled during the clone."""
         instance = self._instance
         member = Member(*body["member"])
         if not instance.feeds:
@@ -187,19 +187,22 @@ class Api:
             )
         if instance.busy or instance.server_role in ("stopped", "starting"):
             raise Refused(f"{instance.env.instance} is {instance.busy or instance.server_role}", reason="Busy")
-        if not instance.restarts:  # else it is on its way: whoever looks at everything each second asks again
+        if not instance.restarts:  # otherwise a restart is in progress and the caller's next poll repeated the request
             self._restart()
         return {}
 
     async def segment(self, _: web.Request, __: dict[str, Any]) -> dict[str, Any]:
-        """For a restore to a moment ago: whatever was committed before `at` lies before `lsn`, and will be archived at
-        once instead of within archive_timeout."""
+        """Switch to a new WAL segment, for a point-in-time recovery to a very recent target.
+
+        Every transaction committed before `at` precedes `lsn`. That WAL is archived immediately instead of within
+        `archive_timeout`.
+        """
         instance = self._instance
         if not instance.is_holder:
             raise Refused(f"{instance.env.instance} is not the primary", reason="NotPrimary")
         if not instance.archive or instance.archive.get("error"):
             raise Refused(f"{instance.env.instance} does not archive its WAL now", reason="NotArchiving")
-        at, status = time.time(), await instance.look()  # the clock first: it is that of the commits
+        at, status = time.time(), await instance.look()  # read the clock first; commit timestamps use the same one
         if status is None or status.in_recovery:
             raise Unavailable(f"{instance.env.instance} does not take writes yet")
         return {"at": at, "timeline": status.timeline, "lsn": format_lsn(await instance.server.end_segment())}
@@ -212,6 +215,6 @@ class Api:
 
 
 def _caller(request: web.Request) -> str:
-    """Who its certificate says it is; empty without one."""
+    """Return the common name of the caller's certificate, or an empty string if there is none."""
     transport = request.transport
     return common_name(transport.get_extra_info("peercert") if transport is not None else None)

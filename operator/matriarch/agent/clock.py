@@ -1,7 +1,7 @@
-"""The one clock that leases and deadlines are counted on.
+"""The clock that measures all leases and deadlines.
 
-CLOCK_BOOTTIME goes on while the machine sleeps and is never set, so a machine that slept comes back with its leases
-run out. Its instants mean nothing on another machine.
+CLOCK_BOOTTIME keeps counting while the machine is suspended and is never set, so a machine that resumes finds its
+leases expired. Its timestamps cannot be compared between machines.
 """
 
 from __future__ import annotations
@@ -13,5 +13,5 @@ SECOND = 1_000_000_000
 
 
 def boottime() -> int:
-    """Nanoseconds since this machine booted, sleep included."""
+    """Return the nanoseconds since this machine booted, including time spent suspended."""
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME)

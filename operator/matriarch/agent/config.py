@@ -1,4 +1,4 @@
-"""What an agent is told: its environment, and the cluster's configuration (`cluster.json`)."""
+"""The agent's inputs: its environment variables and the cluster's configuration (`cluster.json`)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ CONFIG_KEY = "cluster.json"
 
 @dataclass(frozen=True, slots=True)
 class Environment:
-    """This pod, from its environment variables."""
+    """The identity of this Pod, read from its environment variables."""
 
     cluster: str
     namespace: str
@@ -28,11 +28,11 @@ class Environment:
     pod_uid: str
     node: str
     claim_uid: str
-    source_secret: str = ""  # that is mounted here, of the server that this cluster follows or is to follow
+    source_secret: str = ""  # the mounted Secret for the server that this cluster follows or will follow
 
     @classmethod
     def read(cls, environ: Mapping[str, str] | None = None) -> Environment:
-        """Raises Refused with the name of the variable that is missing."""
+        """Read the environment. Raises Refused with the name of a missing variable."""
         env = os.environ if environ is None else environ
 
         def need(name: str) -> str:
@@ -56,7 +56,7 @@ class Environment:
         return f"{self.cluster}-members"
 
     def hostname(self, instance: str) -> str:
-        """The name in the certificate of `instance`."""
+        """Return the DNS name in the certificate of `instance`."""
         return f"{instance}.{self.members_service}.{self.namespace}.svc"
 
     @property
@@ -72,7 +72,7 @@ class Environment:
 
 @dataclass(frozen=True, slots=True)
 class ArchiveSettings:
-    """Where finished WAL is stored, by this cluster or by the one that it follows."""
+    """The location of a WAL archive, written either by this cluster or by the cluster that it follows."""
 
     bucket: str
     prefix: str
@@ -80,15 +80,15 @@ class ArchiveSettings:
     endpoint: str | None
     path_style: bool | None
     keys: tuple[str, ...]
-    max_rate: int | None  # bytes a second
-    lock: tuple[str, int] | None = None  # mode of S3's object lock, days
+    max_rate: int | None  # bytes per second
+    lock: tuple[str, int] | None = None  # S3 Object Lock mode, and retention in days
     kind: Literal["s3", "gcs"] = "s3"
-    project: str | None = None  # of a gcs store
-    name: str = ""  # what the spec calls it
+    project: str | None = None  # GCS only
+    name: str = ""  # the store's name in the spec
 
     @classmethod
     def parse(cls, doc: Mapping[str, Any] | None) -> ArchiveSettings | None:
-        """Raises KeyError, TypeError or ValueError."""
+        """Parse the settings. Raises KeyError, TypeError or ValueError if they are invalid."""
         if doc is None:
             return None
         return cls(
@@ -108,21 +108,21 @@ class ArchiveSettings:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaConfig:
-    """What this cluster follows or could follow, and whether it should. `host` is empty for an archive alone."""
+    """The source of a replica cluster, and whether to follow it. `host` is empty if the source is only an archive."""
 
     enabled: bool
     host: str
     port: int = 5432
     user: str = SOURCE_ROLE
     ssl_mode: str = "verify-full"
-    secret: str = ""  # the name of the one that opens `host`
+    secret: str = ""  # name of the Secret with the credentials for `host`
     token: str = ""
     forced: bool = False
     archive: ArchiveSettings | None = None
 
     @property
     def name(self) -> str:
-        """For people."""
+        """The source's name, for messages."""
         return self.host or (f"the archive {self.archive.prefix}" if self.archive is not None else "nothing")
 
     @property
@@ -130,13 +130,14 @@ class ReplicaConfig:
         return promotion.PromotionRequest(self.enabled, self.token, self.forced)
 
     def upstream(self, env: Environment) -> Upstream:
-        """The source as this instance reaches it."""
+        """Return the parameters with which this instance connects to the source."""
         return Upstream(
             instance="the source",
             address="",
             hostname=self.host,
             slot="",
-            # No member's name, or a source whose cluster is called like this one would take it for a stray voter.
+            # This must not look like a member's name. A source cluster with the same name as this one would mistake it
+            # for a stray voter.
             application_name=f"replica {env.namespace}/{env.instance}"[:63],
             role=self.user,
             port=self.port,
@@ -146,7 +147,7 @@ class ReplicaConfig:
 
     @classmethod
     def parse(cls, doc: Mapping[str, Any] | None) -> ReplicaConfig | None:
-        """Raises KeyError, TypeError or ValueError."""
+        """Parse the configuration. Raises KeyError, TypeError or ValueError if it is invalid."""
         if doc is None:
             return None
         return cls(
@@ -164,31 +165,31 @@ class ReplicaConfig:
 
 @dataclass(frozen=True, slots=True)
 class ClusterConfig:
-    """The effective wishes of the spec; defaults were computed by the controller."""
+    """The effective spec. The controller has already applied the defaults."""
 
     generation: int
     instances: tuple[str, ...]
     number: int
     required: bool
     priorities: Mapping[str, int] = field(default_factory=dict)
-    delays: Mapping[str, int] = field(default_factory=dict)  # instance → seconds that its replay stays behind
-    cascading: Mapping[str, str] = field(default_factory=dict)  # instance → its relay; empty: any voter
+    delays: Mapping[str, int] = field(default_factory=dict)  # instance → replay delay in seconds
+    cascading: Mapping[str, str] = field(default_factory=dict)  # instance → its relay, or empty for any voter
     strict_reads: bool = True
     parameters: Mapping[str, str] = field(default_factory=dict)
     preload: tuple[str, ...] = ()
     database: str = "app"
     owner: str = "app"
     superuser_access: bool = False
-    uid: str = ""  # of the DatabaseCluster
-    asynchronous: bool = False  # sync.mode async
+    uid: str = ""  # UID of the DatabaseCluster
+    asynchronous: bool = False  # sync.mode is async
     pooler_pause: float | None = None
-    """Seconds that a switchover waits for poolers to pause; None: there are none."""
+    """Seconds that a switchover waits for the poolers to pause, or None if there are no poolers."""
     replica: ReplicaConfig | None = None
     archive: ArchiveSettings | None = None
     archive_ready: bool = False
-    """PostgreSQL is started so that archiving can begin, and nothing is archived yet."""
-    closed_by: str = ""  # uid of the Restore in place for which clients are refused
-    forget: tuple[str, ...] = ()  # Restores in place whose replaced data nobody needs any more, by uid
+    """Start PostgreSQL so that archiving can be turned on later, but archive nothing yet."""
+    closed_by: str = ""  # UID of the in-place Restore for which clients are refused
+    forget: tuple[str, ...] = ()  # UIDs of in-place Restores whose replaced data may be deleted
 
     @property
     def wish(self) -> DesiredQuorum:
@@ -196,12 +197,12 @@ class ClusterConfig:
 
     @property
     def nonvoting(self) -> tuple[str, ...]:
-        """Replicas that are never primary."""
+        """The replicas that are never promoted: delayed and cascading ones."""
         return (*self.delays, *self.cascading)
 
     @classmethod
     def parse(cls, doc: Mapping[str, Any]) -> ClusterConfig:
-        """Raises ValueError when something that is needed is missing or of the wrong kind."""
+        """Parse the configuration. Raises ValueError if a required field is missing or has the wrong type."""
         try:
             sync = doc["sync"]
             return cls(
@@ -232,7 +233,7 @@ class ClusterConfig:
 
     @classmethod
     def from_manifest(cls, manifest: Mapping[str, Any]) -> tuple[ClusterConfig, dict[str, Any]]:
-        """The configuration in a ConfigMap, parsed and as it stands."""
+        """Return the configuration in a ConfigMap, both parsed and as the raw document."""
         doc = json.loads((manifest.get("data") or {}).get(CONFIG_KEY) or "null")
         if not isinstance(doc, dict):
             raise ValueError(f"ConfigMap {manifest['metadata']['name']} has no {CONFIG_KEY}")

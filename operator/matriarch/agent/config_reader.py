@@ -1,9 +1,9 @@
-"""The cluster's configuration as the API server has it: what a watch tells, and what a winner asks for.
+"""Take the cluster's configuration from the API server, by a watch or by a direct read during promotion.
 
-A watch may be dead for a minute before anybody notices. A member that was silent while a Restore in place had clients
-sent away, and is elected then, would let them in: what they write is replaced a moment later. So whoever is promoted
-asks once, beside its promotion, and its door waits for the answer. That keeps nobody out for longer: an API server that
-does not answer can't lead clients here either.
+A dead watch can go unnoticed for a minute. A member that missed an in-place Restore shutting clients out, and is then
+elected, would accept writes that the Restore replaces a moment later. A member therefore reads the configuration once
+in parallel with its promotion, and the connection gate waits for the response. This adds no downtime: while the API
+server is unavailable, clients cannot be routed here either.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from matriarch.common.errors import MatriarchError
 
 log = logging.getLogger(__name__)
 
-AGAIN = 0.1  # s
+AGAIN = 0.1  # seconds between retries
 
 
 def take(instance: Instance, manifest: Mapping[str, Any]) -> None:
-    """Go by the ConfigMap `manifest` from here on. What can't be read leaves the last good one in force."""
+    """Adopt the configuration in the ConfigMap `manifest`. If it is invalid, keep the last valid one."""
     try:
         config, doc = ClusterConfig.from_manifest(manifest)
     except ValueError as e:
@@ -40,7 +40,7 @@ def take(instance: Instance, manifest: Mapping[str, Any]) -> None:
 
 
 async def ask(instance: Instance) -> None:
-    """Until there is an answer, or another leads."""
+    """Read the configuration, and retry until the API server responds or this instance loses the Lease."""
     env = instance.env
     while instance.is_holder:
         before = instance.config_version
@@ -50,7 +50,7 @@ async def ask(instance: Instance) -> None:
             log.info("the configuration is not known yet: %s", e)
             await asyncio.sleep(AGAIN)
             continue
-        # What the watch told meanwhile may be newer than the answer.
+        # If the watch delivered a version in the meantime, that one may be newer than this response.
         if found is not None and instance.config_version == before:
             take(instance, found)
         return

@@ -1,7 +1,7 @@
-"""Lines on stderr from processes that must never wait.
+"""Non-blocking logging to stderr, for processes that must never wait.
 
-A container's stderr is a pipe to a log file on the node's disk. When that disk hangs the pipe fills, and a plain
-print would hold up the deadline that is to end the database. Here a line that finds no room is lost and counted.
+A container's stderr is a pipe to a log file on the node's disk. If that disk hangs, the pipe fills, and a blocking
+write would delay the fencing deadline. A line that does not fit into the pipe is therefore dropped and counted.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ import sys
 
 
 class Console:
-    """Writes `name: text` lines to stderr, each in one piece of at most a page, or not at all."""
+    """Write `name: text` lines to stderr. Each line is at most one page long and is written whole or not at all."""
 
     def __init__(self, name: str) -> None:
         self._prefix = f"{name}: "
         self._lost = 0
         try:
-            # a description of our own: O_NONBLOCK on the inherited one would hit postgres's log lines too
+            # Open a separate file description. O_NONBLOCK on the inherited one would also affect PostgreSQL's logging.
             self._descriptor = os.open("/proc/self/fd/2", os.O_WRONLY | os.O_NONBLOCK | os.O_APPEND | os.O_CLOEXEC)
         except OSError:
             self._descriptor = 2
@@ -29,7 +29,7 @@ class Console:
     def say(self, text: str) -> None:
         line = f"{self._prefix}{text}" + (f" ({self._lost} lines were lost before this one)" if self._lost else "")
         raw = line.replace("\n", " ").encode("utf-8", "replace")[:4000] + b"\n"
-        # where our own description could not be had, room for a page is the next best thing
+        # If no separate description could be opened, polling for a page of free space is the best fallback.
         ready = bool(self._room.poll(0))
         sent = False
         if ready:
@@ -39,11 +39,11 @@ class Console:
 
     @property
     def lost(self) -> int:
-        """Lines lost since the last one that was written."""
+        """The number of lines dropped since the last successful write."""
         return self._lost
 
 
 def refuse(name: str, text: str) -> None:
-    """The last words of a process that does not start; it may wait for stderr."""
+    """Print why a process cannot start. This write may block."""
     sys.stderr.write(f"{name}: {text}\n")
     sys.stderr.flush()

@@ -1,4 +1,4 @@
-"""What an agent does on its own account, told as Events of the DatabaseCluster: `kubectl describe` shows them."""
+"""Report the agent's own actions as Events of the DatabaseCluster, which `kubectl describe` shows."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ log = logging.getLogger(__name__)
 
 
 class EventReporter:
-    """Never fails its caller, and never waits longer than the API's own time limit."""
+    """Record Events. The methods never raise, and wait no longer than the API client's timeout."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self._recorder = Recorder(instance.kube, "matriarch-agent", instance=instance.env.node)
 
     async def tell(self, reason: str, message: str) -> None:
-        """Something that is well."""
+        """Record a Normal Event."""
         if (about := self._about()) is not None:
             await self._recorder.record(about, reason, message, kind="Normal")
 
     async def warn(self, reason: str, message: str) -> None:
-        """Something that is not."""
+        """Record a Warning Event."""
         if (about := self._about()) is not None:
             await self._recorder.record(about, reason, message, kind="Warning")
 

@@ -1,7 +1,8 @@
-"""What this agent knows and holds: one object that its parts share.
+"""The agent's state: one object that all of its components share.
 
-Everything that changes PostgreSQL's role, the promise or the Lease happens under `control`, one at a time. The long
-works (initdb, clone, rewind) run outside it and are named in `busy`: meanwhile this member neither votes nor leads.
+Every change to PostgreSQL's role, the promise or the Lease is serialized by the `control` lock. Long operations
+(initdb, clone, rewind) run outside the lock and are named in `busy`. During them this member neither votes nor acts as
+primary.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ ServerRole = Literal["stopped", "starting", "primary", "standby"]
 
 @dataclass(slots=True)
 class Instance:
-    """See the module. `server_role` is what the agent last started or found; `status` the newest look at it."""
+    """The shared state. `server_role` is the role last started or observed, and `status` is the latest poll result."""
 
     env: Environment
     files: MemberFiles
@@ -55,11 +56,11 @@ class Instance:
     routing: Routing
     peers: Peers
     config: ClusterConfig | None = None
-    config_fresh: bool = False  # read from the API server by this process, not from the copy on the volume
-    config_version: str = ""  # resourceVersion of the newest one that was read
-    config_asked: asyncio.Task[None] | None = None  # winner: no client gets in before this has its answer
+    config_fresh: bool = False  # this process read it from the API server, not from the copy on the volume
+    config_version: str = ""  # resourceVersion of the newest configuration read
+    config_asked: asyncio.Task[None] | None = None  # after a promotion, the gate stays closed until this read ends
     addresses: dict[str, str] = field(default_factory=dict)
-    poolers: dict[str, tuple[str, ...]] = field(default_factory=dict)  # slice of the pooler for writes → its Pods
+    poolers: dict[str, tuple[str, ...]] = field(default_factory=dict)  # write pooler's EndpointSlice → Pod addresses
     me: Member | None = None
     promised: int = 0
     fenced: int = 0
@@ -67,66 +68,62 @@ class Instance:
     server_role: ServerRole = "stopped"
     status: ServerStatus | None = None
     system_identifier: str = ""
-    state: str = "starting"  # for people, as InstanceStatus names it
+    state: str = "starting"  # as reported in InstanceStatus
     reason: str = ""
     busy: str = ""
-    noted: NotedRole = "none"  # the role in the last line of the log of transitions
-    notes: int = 0  # how many lines that log got from this process
-    starts_primary: bool = False  # what the server was last started as
-    restarts: bool = False  # a checkpoint before a restart that was asked for
-    stopping: int = 0  # above 0: an end of postgres is wanted, and the loop keeps away
+    noted: NotedRole = "none"  # the role in the last line of the transition log
+    notes: int = 0  # lines that this process has written to the transition log
+    starts_primary: bool = False  # whether the server was last started or promoted as primary
+    restarts: bool = False  # the checkpoint before a requested restart is running
+    stopping: int = 0  # above 0 while PostgreSQL is being stopped on purpose; the loop then does nothing
     terminating: bool = False
     door: Literal["open", "closed"] = "closed"
     door_reason: str = ""
-    closed_by: str = ""  # uid of the Restore in place for which the server refuses clients, once none is left
-    confirmed: tuple[Member, ...] = ()  # holder: voters that flushed past the promotion record
+    closed_by: str = ""  # UID of the in-place Restore that shuts clients out; set once all sessions have ended
+    confirmed: tuple[Member, ...] = ()  # primary: voters that flushed past the promotion record
     switchover: dict[str, str] = field(default_factory=dict)
-    site: dict[str, Any] = field(default_factory=dict)  # designated primary: the source and a promotion, for the status
-    courtesy_until: int = 0  # a promise to another candidate: it gets this long (boot-time ns) to use it
-    vouching: Guard | None = None  # what keeps the fence away during a change of the voters or of the mode
-    served: int = field(default_factory=boottime)  # when PostgreSQL last ran as it should
-    clock_jumped: bool = False  # the Lease was not read since this machine's clock jumped
-    refusal: str = ""  # why nobody is elected now, as this member saw it last
-    follows_line: bool = False  # standby: since its start it was seen to follow a primary
-    clients_expected_until: int = 0  # heir: clients are kept at the door (boot-time ns)
-    holder_ends: int = 0  # heir: the epoch whose holder said that its Pod ends
-    ran_with: str | None = (
-        None  # PostgreSQL's settings, once it took connections with them (`agent/volume/last_good_config.py`)
-    )
-    summarizes: bool = True  # PostgreSQL's WAL summarizer may run
-    applied: tuple[object, ...] | None = None  # what PostgreSQL's settings were last made from
-    space: Space = field(default_factory=Space)  # the volume, as last seen
-    read_only: bool = False  # the volume, after errors of the disk, and PostgreSQL does not run
-    ends: list[tuple[int, bool]] = field(default_factory=list)  # when PostgreSQL ended unasked, and whether it led
-    illness: dict[str, Any] | None = None  # what the replica doctor says, for the status
-    starved_since: datetime | None = (
-        None  # standby: it gets no WAL although the holder serves (`decide/instance/replication_stall.py`)
-    )
-    kept_data: tuple[str, ...] = ()  # uids of the Restores whose replaced data is still on this volume
-    archive: dict[str, Any] | None = None  # what the archiver said last, for the status; None: nothing is archived
-    permits: dict[str, int] = field(default_factory=dict)  # holder: who may be cloned anew now, until when
-    armed: bool = False  # the heartbeat moves the deadline
-    guarded: bool = False  # and the supervisor ends everything past it
-    outdated: str = ""  # holder: why it must not lead on the data here (`decide/ha/stale_volume.py`)
-    mute: bool = False  # a fence that could not be carried out: no beats, so that the voters elect
+    site: dict[str, Any] = field(default_factory=dict)  # source and promotion status of a replica cluster
+    courtesy_until: int = 0  # a candidate that got this member's promise has until then to use it (boot-time ns)
+    vouching: Guard | None = None  # the fencing rule in force while the voters or the mode change
+    served: int = field(default_factory=boottime)  # when PostgreSQL last ran normally
+    clock_jumped: bool = False  # the clock jumped, and the Lease has not been read since
+    refusal: str = ""  # the latest reason why no election is possible
+    follows_line: bool = False  # standby: has followed a primary since it started
+    clients_expected_until: int = 0  # switchover target: clients are held at the gate until then (boot-time ns)
+    holder_ends: int = 0  # switchover target: the epoch whose primary reported that its Pod is terminating
+    ran_with: str | None = None  # settings that PostgreSQL accepted connections with (`volume/last_good_config.py`)
+    summarizes: bool = True  # whether PostgreSQL's WAL summarizer may run
+    applied: tuple[object, ...] | None = None  # the inputs from which PostgreSQL's settings were last generated
+    space: Space = field(default_factory=Space)  # the volume's usage at the last poll
+    read_only: bool = False  # the volume is read-only after disk errors, and PostgreSQL is not running
+    ends: list[tuple[int, bool]] = field(default_factory=list)  # crashes of PostgreSQL: (time, was primary)
+    illness: dict[str, Any] | None = None  # the current diagnosis of replica repair, for the status
+    starved_since: datetime | None = None  # standby: no WAL since then (`decide/instance/replication_stall.py`)
+    kept_data: tuple[str, ...] = ()  # UIDs of the Restores whose replaced data is still on this volume
+    archive: dict[str, Any] | None = None  # the archiver's latest status, or None if nothing is archived
+    permits: dict[str, int] = field(default_factory=dict)  # primary: replica → expiry of its permit to re-clone
+    armed: bool = False  # the heartbeat process computes and extends the fencing deadline
+    guarded: bool = False  # the supervisor enforces that deadline
+    outdated: str = ""  # why the Lease holder must not be primary with this data (`decide/ha/stale_volume.py`)
+    mute: bool = False  # fencing failed, so heartbeats are withheld to let the voters start an election
     warnings: dict[str, str] = field(default_factory=dict)
-    stuck: str = ""  # holder: why nothing is committed, where another primary would not help or cannot be elected
-    asked_to_stand: tuple[int, Member] | None = None  # at this epoch of the Lease, by this member
-    lowered: tuple[str, ...] = ()  # holder: whose commits do not wait for replicas, for the status
-    advice: tuple[str, ...] = ()  # holder: what was made and may not be meant, for the status
-    ageing: tuple[str, ...] = ()  # holder: databases that want a vacuum or new indexes, for the status
-    frozen_since: int = 0  # standby: PostgreSQL takes no connections (`decide/instance/frozen.py`; boot-time ns)
-    frozen: dict[str, int] = field(default_factory=dict)  # holder: replicas that said so of themselves, and when
-    following: tuple[Member, str] | None = None  # the holder, and the address that its WAL is streamed from
-    relayed: dict[str, int] = field(default_factory=dict)  # holder: cascading replicas, and the LSN that each has
+    stuck: str = ""  # primary: why commits fail, if a failover would not help or is impossible
+    asked_to_stand: tuple[int, Member] | None = None  # (Lease epoch, the member asked to run for election)
+    lowered: tuple[str, ...] = ()  # primary: status warnings about commits that do not wait for replicas
+    advice: tuple[str, ...] = ()  # primary: status warnings about objects that were possibly created by mistake
+    ageing: tuple[str, ...] = ()  # primary: status warnings about databases that need a vacuum or a reindex
+    frozen_since: int = 0  # standby: accepts no connections since then (boot-time ns; `decide/instance/frozen.py`)
+    frozen: dict[str, int] = field(default_factory=dict)  # primary: replica → when it reported being frozen
+    following: tuple[Member, str] | None = None  # the Lease holder, and the address that its WAL is streamed from
+    relayed: dict[str, int] = field(default_factory=dict)  # primary: cascading replica → its LSN
     control: asyncio.Lock = field(default_factory=asyncio.Lock)
-    applying: asyncio.Lock = field(default_factory=asyncio.Lock)  # PostgreSQL's settings, one writer at a time
+    applying: asyncio.Lock = field(default_factory=asyncio.Lock)  # serializes writes of PostgreSQL's settings
     wake: asyncio.Event = field(default_factory=asyncio.Event)
-    _beats_due: tuple[bool, object, int] | None = None  # as a voter or not, by which epoch and holder, since when
+    _beats_due: tuple[bool, object, int] | None = None  # (heartbeats expected, (epoch, holder), since when)
     _sequence: int = 0
     _sent: HeartbeatState | None = None
 
-    # --- what others know of the Lease ------------------------------------------------------------------------
+    # --- state derived from the Lease and the heartbeats --------------------------------------------------------
 
     @property
     def lease(self) -> LeaseState | None:
@@ -138,12 +135,15 @@ class Instance:
 
     @property
     def api_away(self) -> bool:
-        """Whether the API server does not answer, as far as this instance knows: then nobody is elected."""
+        """Whether the API server is unavailable, as far as this instance knows. No election is possible then."""
         return self.kube.is_away or self.leases.away
 
     @property
     def gives_way(self) -> bool:
-        """Whether others may be elected, if this instance leads: PostgreSQL did not come up for long, or must not."""
+        """Whether this instance, if it holds the Lease, lets another one be elected.
+
+        It does so when PostgreSQL has failed to start for too long, or must not start because the volume is stale.
+        """
         lease = self.lease
         if self.outdated and self.is_holder:
             return True
@@ -151,19 +151,22 @@ class Instance:
 
     @property
     def lets_in(self) -> bool:
-        """Whether clients get into the server that runs, be it a primary or a standby."""
+        """Whether the running server, primary or standby, accepts clients."""
         runs = self.server_role in ("primary", "standby") and not self.frozen_since
         return runs and self.applied is not None and self.applied[1] == "open"
 
     def is_frozen(self, replica: str) -> bool:
-        """Holder: whether PostgreSQL of `replica` takes no connections, as its agent said a moment ago."""
+        """On the primary, return whether `replica` recently reported that PostgreSQL accepts no connections."""
         told = self.frozen.get(replica)
         return told is not None and boottime() - told < BELIEVED_FOR
 
     @property
     def others(self) -> list[str]:
-        """The other instances that WAL is kept for here. One that leaves stays until another has everything: it may be
-        the only one that is there, and must be able to follow."""
+        """The other instances for which WAL is retained here.
+
+        An instance that is being removed stays in the list until another one has all data. It may be the only replica
+        available, so it must be able to follow.
+        """
         lease = self.lease
         named = [m.instance for m in (*lease.voters, lease.holder) if m is not None] if lease is not None else []
         leaving = lease.leaving if lease is not None else ()
@@ -172,7 +175,7 @@ class Instance:
 
     @property
     def feeds(self) -> bool:
-        """Whether the others copy and stream from here: a primary, or the designated primary of a replica cluster."""
+        """Whether the other instances clone and stream from this one: it is the primary or a designated primary."""
         if not self.is_holder or self.lease is None:
             return False
         return self.server_role == ("standby" if self.lease.mode == "follow" else "primary")
@@ -182,7 +185,7 @@ class Instance:
         return self.heartbeat.view
 
     def peer(self, instance: str) -> PeerView | None:
-        """What the heartbeat saw of `instance`."""
+        """Return what the heartbeat process knows about `instance`."""
         return next((p for p in self.view.peers if p.instance == instance), None)
 
     @property
@@ -191,43 +194,52 @@ class Instance:
 
     @property
     def epoch_heard(self) -> int:
-        """The highest epoch that a peer spoke of: whoever knows of less must read the Lease, and not act on it (L7)."""
+        """The highest epoch that any peer has reported.
+
+        An instance that knows a lower epoch must read the Lease again and not act on the one it has (L7).
+        """
         return max((p.epoch for p in self.view.peers), default=0)
 
     @property
     def delay(self) -> int:
-        """Seconds that replay stays behind here on purpose; 0 for none."""
+        """This replica's configured replay delay in seconds, or 0."""
         return self.config.delays.get(self.env.instance, 0) if self.config is not None else 0
 
     @property
     def cascades(self) -> bool:
-        """Whether this replica streams from another one, where it can."""
+        """Whether this replica is configured to stream from another replica when possible."""
         return self.config is not None and self.env.instance in self.config.cascading
 
     @property
     def copies_slots(self) -> bool:
-        """Whether this replica keeps copies of logical slots. One that is to cascade or be late does as long as it may
-        be elected: the primary lets go of a voter first."""
+        """Whether this replica keeps copies of logical slots.
+
+        A replica that is changed to cascading or delayed keeps them while it can still be elected, that is, until the
+        primary has removed it from the voters.
+        """
         return not self.never_leads or (self.lease is not None and self.me in self.lease.voters)
 
     @property
     def gives_feedback(self) -> bool:
-        """Whether the primary keeps the old rows that are needed here. For a replica that is late those are all of its
-        delay, so it does only as long as copies of slots need them."""
+        """Whether this replica sends hot standby feedback, which makes the primary retain old row versions.
+
+        A delayed replica would retain them for its whole delay, so it sends feedback only while its copies of logical
+        slots need it.
+        """
         return not self.delay or self.copies_slots
 
     @property
     def never_leads(self) -> bool:
-        """Whether this replica is delayed or cascades."""
+        """Whether this replica is delayed or cascading, and is therefore never promoted."""
         return self.config is not None and self.env.instance in self.config.nonvoting
 
     def nudge(self) -> None:
-        """Let the loop look again now."""
+        """Wake the main loop now."""
         self.wake.set()
 
     @contextlib.contextmanager
     def wanted_stop(self) -> Iterator[None]:
-        """While this lasts, an end of postgres is no crash, and the loop starts nothing. May be nested."""
+        """Mark an exit of PostgreSQL as intentional, and keep the loop from starting anything. May be nested."""
         self.stopping += 1
         try:
             yield
@@ -237,7 +249,7 @@ class Instance:
     # --- voting -----------------------------------------------------------------------------------------------
 
     def sight(self) -> LeaderLiveness:
-        """What this member sees of the Lease's holder."""
+        """Return this member's view of whether the Lease holder is alive."""
         lease, view = self.lease, self.view
         assert lease is not None
         holder = lease.holder
@@ -246,7 +258,7 @@ class Instance:
         now = boottime()
         due = lease.mode == "quorum" and self.me in lease.voters
         if self._beats_due is None or self._beats_due[:2] != (due, (lease.epoch, holder)):
-            # Where nothing was seen before, the heartbeat's own start says since when it listens.
+            # On the first call, the start time of the heartbeat process shows how long it has been listening.
             self._beats_due = (due, (lease.epoch, holder), 0 if self._beats_due is None else now)
         return LeaderLiveness(
             now=now,
@@ -258,17 +270,17 @@ class Instance:
         )
 
     def voter(self) -> Voter | None:
-        """This member as a voter, or None while it knows too little to be one."""
+        """Return this member's state as a voter, or None while its identity or the Lease is unknown."""
         if self.me is None or self.lease is None:
             return None
         seen = self.leases.renewal_seen
         if self.lease.mode == "async":
-            # After an outage of the API server the holder, which it ended, comes first: it lost nothing.
+            # An API server outage fences the primary. Afterwards it gets the first chance, as it has lost no data.
             seen = max(seen, self.leases.watched_since)
         return Voter(self.me, self.lease, self.promised, self.sight(), self.unable(), renewal_seen=seen)
 
     def unable(self) -> str:
-        """Why this member can't vote now; empty when it can."""
+        """Return why this member cannot vote now, or an empty string if it can."""
         if self.busy:
             return f"{self.env.instance} is {self.busy}"
         if self.server_role != "standby":
@@ -280,11 +292,13 @@ class Instance:
         return ""
 
     def not_by_a_copy(self, lease: LeaseState) -> str:
-        """Why nothing that is here may be thrown away now, to copy or rewind it from another; empty when it may.
+        """Return why the local data must not be rewound or re-cloned now, or an empty string if it may be.
 
-        `lease`: by which that was decided. It may have been read, or have changed, while PostgreSQL was asked.
-        The volume's copy of the Lease may be of a time before this member led, and what it acknowledged then is
-        nowhere else where it led alone.
+        `lease` is the state on which the decision was based. The Lease may have been read for the first time, or have
+        changed, while PostgreSQL was being queried.
+
+        The copy of the Lease on the volume may predate this member's time as primary. If it ran without replicas, the
+        commits that it acknowledged then exist nowhere else.
         """
         if not self.leases.fresh:
             return "the Lease was not read yet; by the copy on the volume nothing is rewound or copied anew"
@@ -295,19 +309,19 @@ class Instance:
         return ""
 
     async def look(self, *, timeout: float = 1.0) -> ServerStatus | None:
-        """A fresh look at PostgreSQL; None when it does not answer."""
+        """Poll PostgreSQL and record the result. Return None if it does not respond."""
         status = await self.server.status(timeout=timeout)
         if status is not None:
             self.status = status
             self.system_identifier = status.system_identifier
-            before_promotion = status.in_recovery and self.server.leads  # asked before it, and answered after it
+            before_promotion = status.in_recovery and self.server.leads  # the query raced with the promotion
             if self.server_role in ("starting", "primary", "standby") and not before_promotion:
                 self.server_role = "standby" if status.in_recovery else "primary"
         return status
 
     async def position(self) -> WalPosition:
-        """Where this member's WAL ends, for elections. Raises Unavailable."""
-        with self.wanted_stop():  # a dead branch may have to go, which restarts the standby
+        """Return the end of this member's WAL, for elections. Raises Unavailable."""
+        with self.wanted_stop():  # removing an abandoned timeline restarts the standby
             return await self.server.vote_position()
 
     # --- heartbeat --------------------------------------------------------------------------------------------
@@ -317,18 +331,19 @@ class Instance:
         if lease is None or self.me is None:
             return "none"
         if self.is_holder:
-            # Voters that hear beats never elect. Nothing is ended: a long recovery would begin anew each time.
+            # Voters never elect while they receive heartbeats, so giving way only stops those. PostgreSQL keeps
+            # running, or a long recovery would start over each time.
             return "holder" if self.fenced < lease.epoch and not self.mute and not self.gives_way else "none"
         return "voter" if self.me in lease.voters else "none"
 
     async def sync_beats(self) -> int:
-        """Tell the heartbeat what counts now; the sequence to wait for."""
+        """Send the current state to the heartbeat process, and return the sequence number to wait for."""
         lease, me = self.lease, self.me
         if me is None or lease is None:
-            return self._sequence + 1  # nobody yet: neither beats nor answers, and nothing that could be in force
+            return self._sequence + 1  # not a member yet: no heartbeats, no replies and no state to be in force
         known = self.leases.fresh and (self.status is not None or self.gives_way)
         if self._sent is None and self.server_role != "stopped" and not known:
-            # The agent restarted beside a PostgreSQL that runs: the heartbeat goes on with what it was told before.
+            # The agent restarted while PostgreSQL kept running. The heartbeat process keeps its previous state.
             return self._sequence + 1
         role = self._beat_role()
         guard = self.vouching or guard_of(lease)
@@ -358,7 +373,7 @@ class Instance:
         return self._sequence
 
     async def arm(self, *, timeout: float = 1.0) -> None:
-        """The fencing deadline counts from here on. Raises Unavailable when it can't be made to."""
+        """Start enforcing the fencing deadline. Raises Unavailable if that is not possible."""
         self.armed = True
         sequence = await self.sync_beats()
         if not await self.heartbeat.in_force(sequence, timeout):
@@ -372,19 +387,19 @@ class Instance:
         self.guarded = True
 
     async def disarm(self) -> None:
-        """Nothing that could acknowledge or read runs: no deadline counts."""
+        """Stop enforcing the fencing deadline, once no server that needs fencing can acknowledge or serve reads."""
         self.armed = self.guarded = False
         await self.sync_beats()
         await self.supervisor.disarm()
 
     def heard_since(self, start: int) -> int:
-        """How many voters were heard after the instant `start`; where the Lease names none, how many others."""
+        """Count the voters heard from after `start`. If the Lease names no voters, count all peers."""
         voters = {v.instance for v in self.lease.voters} if self.lease is not None else set()
         heard = [p.instance for p in self.view.peers if p.heard is not None and p.heard > start]
         return sum(not voters or name in voters for name in heard)
 
     def answering(self, within: int) -> int:
-        """Holder's side: how many voters answered a beat that was sent within the last `within` ns."""
+        """On the primary, count the voters that answered a heartbeat sent within the last `within` ns."""
         lease = self.lease
         if lease is None:
             return 0
@@ -394,5 +409,5 @@ class Instance:
 
 
 def _same(a: HeartbeatState, b: HeartbeatState) -> bool:
-    """Equal but for the sequence and the LSN, which changes all the time and goes along with the next change."""
+    """Compare two states, ignoring the sequence and the ever-changing LSN, which is sent with the next change."""
     return replace(a, sequence=b.sequence, flush_lsn=b.flush_lsn) == b

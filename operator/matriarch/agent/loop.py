@@ -1,4 +1,4 @@
-"""The agent's loop: local facts, one decision, one act, again."""
+"""The agent's main loop: gather local facts, decide on one step, carry it out, and repeat."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ MAX_PAUSE = 10.0
 
 
 def _in_step(pause: float) -> float:
-    """A pause of several turns ends with the others'; what is asked for sooner is not put off."""
+    """Align a pause of two or more ticks with the shared ticks. Leave a shorter pause unchanged."""
     return until_turn(asyncio.get_running_loop().time(), round(pause / TURN)) if pause >= 2 * TURN else pause
 
 
 class Loop:
-    """What it remembers between two looks, and the acts that are nobody else's."""
+    """The main loop, its state between iterations, and the steps that belong to no other component."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
@@ -50,16 +50,16 @@ class Loop:
         self.holder = Holder(instance)
         self._failures = 0
         self._timeline = 0
-        self._control: ControlData | None = None  # of the server that is stopped
+        self._control: ControlData | None = None  # control data of the stopped server
         self._last = ""
 
     @property
     def source_archive(self) -> SourceArchive:
-        """To be kept running beside this."""
+        """The reader of the source's WAL archive, which must be run as a separate task."""
         return self._source.archive
 
     async def run(self) -> None:
-        """Until cancelled. Every failure is logged, waited for a little longer each time, and looked at anew."""
+        """Run until cancelled. Log each failure and retry with exponential back-off."""
         instance = self._instance
         while True:
             instance.wake.clear()
@@ -79,7 +79,7 @@ class Loop:
             except TimeoutError:
                 pass
             else:
-                await asyncio.sleep(0.02 if self._failures else 0)  # a nudge never turns a failure into a spin
+                await asyncio.sleep(0.02 if self._failures else 0)  # wake-ups must not turn a failure into a busy loop
 
     def _pause_after(self, what: str) -> float:
         self._failures += 1
@@ -112,7 +112,7 @@ class Loop:
             instance.state = "waiting" if instance.state != "fenced" else "fenced"
             instance.reason = step.why
             return float((step.again_in or SECOND // 2) / SECOND)
-        acts: dict[str, Callable[[], Awaitable[float]]] = {  # every kind of Step but `wait`
+        acts: dict[str, Callable[[], Awaitable[float]]] = {  # every kind of Step except `wait`
             "initialize": self._initialize,
             "record-bootstrap": self._record_bootstrap,
             "clone": self._clone,
@@ -177,7 +177,10 @@ class Loop:
         )
 
     async def _see_outdated(self, data: role.Data) -> None:
-        """As a standby, too: the snapshot may be from before this instance was promoted."""
+        """Check whether the Lease holder's volume is stale.
+
+        The check also covers a standby, because a restored snapshot may predate this instance's promotion.
+        """
         instance, lease = self._instance, self._instance.lease
         found, role_now = "", instance.server_role
         rests = role_now in ("stopped", "standby") and data in ("primary", "standby")
@@ -185,14 +188,14 @@ class Loop:
             control = self._control if role_now == "stopped" else await instance.server.control_data()
             assert control is not None
             timeline = max(control.timeline, control.minimum_recovery_timeline)
-            # WAL before the last checkpoint may be gone in order.
+            # WAL before the last checkpoint may have been removed normally.
             past = lease.wal is None or lease.wal.lsn <= control.checkpoint
             reaches = past or (lease.wal is not None and await instance.server.reaches(lease.wal.lsn))
             found = stale_volume.why(stale_volume.VolumeFacts(lease, timeline, reaches))
         if found != instance.outdated:
             instance.outdated = found
             log.warning("%s", found or "the volume's age does not matter any more")
-            await instance.sync_beats()  # so that the voters elect
+            await instance.sync_beats()  # stop the heartbeats, so that the voters start an election
 
     async def _filled_by(self) -> str:
         lease = self._instance.lease
@@ -207,7 +210,7 @@ class Loop:
             control = await instance.server.control_data()
         except Corrupt as e:
             if lease is not None and lease.replacing:
-                return "broken"  # it is to be replaced, or may have been for that very reason
+                return "broken"  # a Restore replaces the data, possibly because of this corruption
             if not self._follower.doctor.unreadable(e):
                 raise
             return "broken"
@@ -217,7 +220,7 @@ class Loop:
         self._timeline, self._control = max(control.timeline, control.minimum_recovery_timeline), control
         return await instance.server.kind()
 
-    # --- a new cluster, a new member --------------------------------------------------------------------------
+    # --- creating a cluster or a member -------------------------------------------------------------------------
 
     async def _initialize(self) -> float:
         instance = self._instance
@@ -245,10 +248,10 @@ class Loop:
         return 0.0
 
     async def _halt(self) -> float:
-        """For a Restore in place. What was acknowledged is on this volume, and stays there."""
+        """Stop PostgreSQL for an in-place Restore. All acknowledged commits remain on this volume."""
         instance = self._instance
         if instance.is_holder and instance.lease is not None:
-            # Refused at once is better than swallowed by the address of a Pod that is gone.
+            # Empty the Services. An immediate refusal is better than a timeout on the address of a deleted Pod.
             with contextlib.suppress(MatriarchError, OSError):
                 await instance.routing.write(instance.lease.epoch, {"rw": [], "ro": [], "r": []}, timeout=1.0)
         async with instance.control:
@@ -258,6 +261,7 @@ class Loop:
         return 0.0
 
     async def _exchange(self) -> float:
+        """Replace the data directory with the data that an in-place Restore prepared, as a new incarnation."""
         instance = self._instance
         lease = instance.lease
         assert lease is not None
@@ -289,7 +293,7 @@ class Loop:
         await take_place(self._instance)
         return 0.0
 
-    # --- standing by ------------------------------------------------------------------------------------------
+    # --- running as a standby -----------------------------------------------------------------------------------
 
     async def _start_standby(self) -> float:
         instance = self._instance
@@ -305,13 +309,13 @@ class Loop:
             line = lease.lineage if lease.promoting is None else ()
             instance.follows_line = upstream is not None
             await apply_anew(instance, NOBODY, door=door_of_standby(instance))
-            # Without upstream some never take connections: `follow` then attaches them.
+            # Some standbys never accept connections without an upstream. The `follow` step attaches those.
             wait = START_WAIT if upstream is not None else ORPHAN_WAIT
             try:
                 await instance.server.start_standby(upstream, line=line, timeout=wait)
                 instance.server_role = "standby"
                 note(instance, "start-standby")
-            finally:  # it streams before it takes connections, and that may be long before
+            finally:  # a standby can start streaming long before it accepts connections
                 if upstream is not None and lease.holder is not None and instance.server.postmaster() is not None:
                     instance.following = self._source.key if source else (lease.holder, upstream.address)
                     note(instance, "attach-source" if source else "attach")

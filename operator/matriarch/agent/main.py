@@ -1,4 +1,4 @@
-"""The agent's process: `python -m matriarch.agent.main`, started and restarted by the supervisor."""
+"""The agent process, `python -m matriarch.agent.main`. The supervisor starts and restarts it."""
 
 from __future__ import annotations
 
@@ -53,11 +53,11 @@ from matriarch.kube.client import Kube
 log = logging.getLogger("matriarch.agent")
 
 TLS_BUFFER = 32 * 1024
-"""Bytes that each TLS connection keeps for what it reads. asyncio's own 256 KiB were 2 to 6 MiB of this process."""
+"""Read buffer per TLS connection, in bytes. With asyncio's default of 256 KiB, the buffers took 2 to 6 MiB."""
 
 
 async def _kept(instance: Instance) -> tuple[str, ...]:
-    """What Restores in place replaced and is still here. Not known is as good as something."""
+    """Return the in-place Restores whose replaced data is still here. On an error, assume that some data is."""
     try:
         return await instance.server.kept()
     except (MatriarchError, OSError) as e:
@@ -66,7 +66,7 @@ async def _kept(instance: Instance) -> tuple[str, ...]:
 
 
 class Agent:
-    """Wires the parts and runs their tasks."""
+    """Connect the agent's components and run their tasks."""
 
     def __init__(self, instance: Instance, tls: Tls) -> None:
         self.instance = instance
@@ -93,9 +93,10 @@ class Agent:
         self.instance.nudge()
 
     async def run(self) -> None:
-        """Until the supervisor wants the pod to end."""
+        """Run until the supervisor requests termination of the Pod."""
         instance = self.instance
-        instance.kept_data = await _kept(instance)  # before anybody can ask: who keeps nothing may be deleted
+        # Load this before the API starts, because an instance without kept data may be deleted.
+        instance.kept_data = await _kept(instance)
         await self.api.start()
         loop = asyncio.create_task(self.loop.run())
         archiving = ArchiverProcess(instance)
@@ -127,7 +128,7 @@ class Agent:
             loop.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await loop
-            others = shutdown.heirs(instance)  # now: of the successor's Lease this instance is no holder
+            others = shutdown.heirs(instance)  # count now, before the successor's Lease replaces this one
             with contextlib.suppress(MatriarchError):
                 await shutdown.step_down(instance)
             await shutdown.see_clients_off(instance, others)
@@ -139,7 +140,7 @@ class Agent:
             await instance.kube.close()
 
     async def _events(self) -> None:
-        """What PID 1 reports. Returns when the pod is to end."""
+        """Handle events from the supervisor. Return when the Pod must terminate."""
         while True:
             event = await self.instance.supervisor.events.get()
             match event:
@@ -155,7 +156,7 @@ class Agent:
                     self.instance.nudge()
 
     async def _guard(self) -> None:
-        """Ends a deposed PostgreSQL at once, whatever the loop waits for."""
+        """Kill a deposed primary immediately, even while the main loop is waiting for something else."""
         instance = self.instance
         while True:
             await instance.leases.changed.wait()
@@ -172,7 +173,7 @@ class Agent:
             instance.nudge()
 
     async def _candidacy(self) -> None:
-        """Look for a lost holder at every beat, and when one is overdue."""
+        """Check for a failed primary on each heartbeat view and when one is overdue, and run an election if needed."""
         instance, failures, wait = self.instance, 0, TURN
         while True:
             await instance.heartbeat.next_view(wait)
@@ -180,11 +181,11 @@ class Agent:
             answer = candidate.should_start_election(instance, others_answering=1)
             wait = candidate.next_look(answer, leads=instance.is_holder)
             if instance.is_holder and instance.lease and instance.answering(MISSED) < len(instance.lease.voters):
-                instance.nudge()  # its stream may have ended
+                instance.nudge()  # a voter missed a heartbeat, so its stream may have ended
             if instance.terminating or not answer.yes:
                 instance.refusal, instance.asked_to_stand = candidate.refusal(instance, answer), None
                 failures = 0
-                if not instance.refusal:  # the holder is heard
+                if not instance.refusal:  # heartbeats from the primary are arriving
                     instance.warnings.pop("heartbeats", None)
                 continue
             pause = 0.0
@@ -206,7 +207,7 @@ class Agent:
                 instance.refusal, pause = str(e), 0.2
             failures += 1
             pause = min(max(pause, 0.02) + 0.02 * failures, 2.0)
-            await asyncio.sleep(min(pause, 0.4))  # a request does not make two candidates out of one
+            await asyncio.sleep(min(pause, 0.4))  # ignore election requests at first, to avoid two rival candidates
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(max(pause - 0.4, 0)):
                     await self.elect_now.wait()
@@ -232,9 +233,9 @@ class Agent:
             log.warning("switchover to %s: %s", heir.instance, e)
 
     async def _restart(self) -> None:
-        """A clean stop; the loop starts it again by its own rules."""
+        """Stop PostgreSQL cleanly. The main loop then starts it again by its usual rules."""
         instance = self.instance
-        if instance.server_role == "primary":  # most of the last checkpoint's work, while clients still get in
+        if instance.server_role == "primary":  # do most of the shutdown checkpoint while clients can still connect
             instance.restarts = True
             with contextlib.suppress(MatriarchError):
                 await instance.server.checkpoint(timeout=demotion.CHECKPOINT_WAIT)
@@ -254,7 +255,7 @@ class Agent:
 
 
 async def connect(env: Environment) -> tuple[Instance, Tls]:
-    """Everything that the agent stands on. Raises MatriarchError when the pod lacks something."""
+    """Build the agent's state and connect its clients. Raises MatriarchError if the Pod lacks a prerequisite."""
     reserve = Ballast()
     postgres_files.RESERVE = reserve
     files = await asyncio.to_thread(MemberFiles, reserve=reserve)
@@ -282,7 +283,7 @@ async def connect(env: Environment) -> tuple[Instance, Tls]:
     instance.promised = await asyncio.to_thread(files.promise)
     instance.fenced = await asyncio.to_thread(files.fenced)
     _recall(instance)
-    if server.postmaster() is not None:  # the agent restarted, PostgreSQL did not
+    if server.postmaster() is not None:  # the agent restarted while PostgreSQL kept running
         instance.server_role = "starting"
         instance.armed = instance.guarded = (await supervisor.state()).armed
         await instance.look(timeout=2.0)
@@ -294,13 +295,13 @@ async def connect(env: Environment) -> tuple[Instance, Tls]:
 
 
 async def forget_deadline(supervisor: SupervisorClient) -> None:
-    """PostgreSQL ended with the agent before this one: the deadline of then would end its recovery."""
+    """Disarm a deadline left by a previous agent whose PostgreSQL has exited. It would kill the coming recovery."""
     if (await supervisor.state()).armed and await supervisor.end_others():
         await supervisor.disarm()
 
 
 async def _holds_data(server: Server) -> bool:
-    """Also data that cannot be read: what becomes of it is decided later, with what the Lease says."""
+    """Return whether the volume holds data, even unreadable data. Its fate is decided later, based on the Lease."""
     try:
         return await server.control_data() is not None
     except Corrupt as e:
@@ -309,7 +310,7 @@ async def _holds_data(server: Server) -> bool:
 
 
 def _recall(instance: Instance) -> None:
-    """The copies on the volume, until the API server has answered."""
+    """Load the copies of the Lease and the configuration from the volume, for use until the API server responds."""
     kept = instance.files.lease()
     if kept is not None:
         with contextlib.suppress(ValueError, KeyError):
@@ -333,8 +334,11 @@ async def amain() -> int:
 
 
 async def _to_its_end() -> None:
-    """Everything was ended in order when `amain` returns. asyncio.run would cancel what is left and wait for it, and
-    that of Python 3.11 waits for ever for a program of which it cancels the start."""
+    """Run `amain` and exit without asyncio's clean-up.
+
+    Everything has been shut down when `amain` returns. `asyncio.run` would cancel the remaining tasks and wait for
+    them, and in Python 3.11 it hangs if it cancels the start of a subprocess.
+    """
     status = await amain()
     logging.shutdown()
     sys.stderr.flush()
@@ -343,7 +347,8 @@ async def _to_its_end() -> None:
 
 def main() -> None:
     if os.environ.get("SSL_CERT_FILE") == os.devnull:
-        del os.environ["SSL_CERT_FILE"]  # the supervisor's, for the imports of this process: the archive's needs them
+        # The supervisor set this only for our imports; the archiver needs the public CAs.
+        del os.environ["SSL_CERT_FILE"]
     logging.basicConfig(
         level=os.environ.get("MATRIARCH_LOG_LEVEL", "INFO"),
         format="%(asctime)s %(levelname)s %(name)s: %(message)s",

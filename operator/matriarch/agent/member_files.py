@@ -30,7 +30,10 @@ FIRST_PAUSE, LONGEST_PAUSE = 1.0, 30.0  # seconds
 
 
 class BackgroundFileWriter:
-    """`write` replaces the copy and is durable when it returns. It is called by one thread, with the newest alone."""
+    """Write the newest version of a file in a background thread, and retry on failure.
+
+    `write` must replace the file durably. Only one thread calls it, and superseded versions are skipped.
+    """
 
     def __init__(self, what: str, write: Callable[[dict[str, Any]], None]) -> None:
         self._what, self._write = what, write
@@ -39,7 +42,7 @@ class BackgroundFileWriter:
         self._thread: threading.Thread | None = None
 
     def keep(self, content: dict[str, Any]) -> None:
-        """Returns at once."""
+        """Schedule `content` to be written, and return immediately."""
         with self._changed:
             self._wanted = content
             self._changed.notify()
@@ -82,14 +85,14 @@ SETTINGS = "settings.json"
 
 @dataclass(frozen=True, slots=True)
 class Incarnation:
-    """One life of a volume: made when it was initialised, cloned or restored. `claim_uid`: the PVC's UID."""
+    """The identity of a volume's data, renewed by each initdb, clone or restore. `claim_uid` is the PVC's UID."""
 
     id: str
     claim_uid: str
 
 
 class MemberFiles:
-    """The member's files in `folder`, which is made when it is absent (its parent must exist)."""
+    """The member's files in `folder`. The directory is created if it is missing, but its parent must exist."""
 
     def __init__(self, folder: Path = FOLDER, reserve: Ballast | None = None) -> None:
         self.folder = folder
@@ -103,23 +106,23 @@ class MemberFiles:
             _fsync_folder(folder.parent)
 
     def promise(self) -> int:
-        """The highest epoch promised; 0 for none."""
+        """Return the highest epoch promised, or 0."""
         return self._read_epoch(PROMISE)
 
     def write_promise(self, epoch: int) -> None:
-        """Durable when it returns. The same epoch again is fine; a lower one is Refused."""
+        """Record a promise durably. Repeating an epoch is allowed, and a lower epoch raises Refused."""
         self._write_epoch(PROMISE, epoch, "promised")
 
     def fenced(self) -> int:
-        """The highest epoch in which this member said "fenced"; 0 for none."""
+        """Return the highest epoch in which this member fenced itself, or 0."""
         return self._read_epoch(FENCED)
 
     def write_fenced(self, epoch: int) -> None:
-        """Durable when it returns. The same epoch again is fine; a lower one is Refused."""
+        """Record a fence durably. Repeating an epoch is allowed, and a lower epoch raises Refused."""
         self._write_epoch(FENCED, epoch, "fenced")
 
     def incarnation(self) -> Incarnation | None:
-        """The volume's incarnation as written, whatever claim it was written for; None before the first."""
+        """Return the stored incarnation, whichever PVC it was written for, or None if there is none."""
         content = self._read(INCARNATION)
         if content is None:
             return None
@@ -129,9 +132,9 @@ class MemberFiles:
         raise self._corrupt(INCARNATION, 'it is not {"id", "claim_uid"}')
 
     def ensure_incarnation(self, claim_uid: str) -> Incarnation:
-        """This volume's incarnation; a new one when there is none or it was written for another claim.
+        """Return this volume's incarnation. Create a new one if there is none or it was written for another PVC.
 
-        A volume made from a snapshot carries the id of its source: only the claim's UID tells them apart.
+        A volume created from a snapshot carries the ID of its source, so only the PVC's UID tells the two apart.
         """
         known = self.incarnation()
         if known is not None and known.claim_uid == claim_uid:
@@ -139,56 +142,57 @@ class MemberFiles:
         return self.renew_incarnation(claim_uid)
 
     def renew_incarnation(self, claim_uid: str) -> Incarnation:
-        """A new life, durable when it returns: called before a volume's data is wiped, cloned or restored."""
+        """Create a new incarnation durably. Call this before the volume's data is wiped, cloned or restored."""
         if not claim_uid:
             raise Refused("The claim's UID is empty, so a copied volume would go unnoticed: set MATRIARCH_CLAIM_UID.")
-        # 48 bits: short, because application_name holds 63 characters of instance-incarnation
+        # Only 48 bits, because "instance-incarnation" must fit the 63 characters of application_name.
         made = Incarnation(secrets.token_hex(6), claim_uid)
         self._write(INCARNATION, {"id": made.id, "claim_uid": made.claim_uid})
         return made
 
     def lease(self) -> dict[str, Any] | None:
-        """The newest Lease seen, as it was written; None before the first."""
+        """Return the stored copy of the newest Lease seen, or None if there is none."""
         return self._read(LEASE)
 
     def keep_lease(self, lease: dict[str, Any]) -> None:
-        """Written soon, by a thread of its own. Which Lease is newer is the caller's to decide."""
+        """Store a copy of the Lease in the background. The caller must ensure that it is the newest."""
         self._lease_copy.keep(lease)
 
     def keep_config(self, config: dict[str, Any]) -> None:
-        """The same."""
+        """Store a copy of the configuration in the background."""
         self._config_copy.keep(config)
 
     def keep_settings(self, settings: dict[str, Any]) -> None:
-        """The same."""
+        """Store PostgreSQL's last working settings in the background."""
         self._settings_copy.keep(settings)
 
     def write_lease(self, lease: dict[str, Any]) -> None:
-        """Which Lease is newer is the caller's to decide. No disk is touched when nothing changed."""
+        """Write the copy of the Lease if it has changed. The caller must ensure that it is the newest."""
         self._write_changed(LEASE, lease)
 
     def config(self) -> dict[str, Any] | None:
-        """The newest ClusterConfig seen; None before the first."""
+        """Return the stored copy of the newest ClusterConfig seen, or None if there is none."""
         return self._read(CONFIG)
 
     def write_config(self, config: dict[str, Any]) -> None:
-        """No disk is touched when nothing changed."""
+        """Write the copy of the configuration if it has changed."""
         self._write_changed(CONFIG, config)
 
     def doctor(self) -> dict[str, Any] | None:
-        """What the replica doctor has tried; None for nothing, also where it cannot be read: no promise is in it."""
+        """Return the history of replica repairs, or None. An unreadable file counts as missing: it holds no promise."""
         try:
             return self._read(DOCTOR)
         except Corrupt:
             return None
 
     def write_doctor(self, case: dict[str, Any]) -> None:
-        """Durable when it returns, so that a restart does not begin anew with what did not help."""
+        """Write the repair history durably, so that a restarted agent does not repeat repairs that did not help."""
         self._write_changed(DOCTOR, case)
 
     def settings(self) -> dict[str, Any] | None:
-        """What PostgreSQL last took connections with (`agent/volume/last_good_config.py`); None for nothing, as with
-        the doctor's.
+        """Return the settings with which PostgreSQL last accepted connections, or None if missing or unreadable.
+
+        See `agent/volume/last_good_config.py`.
         """
         try:
             return self._read(SETTINGS)
@@ -196,7 +200,7 @@ class MemberFiles:
             return None
 
     def write_settings(self, settings: dict[str, Any]) -> None:
-        """No disk is touched when nothing changed."""
+        """Write PostgreSQL's last working settings if they have changed."""
         self._write_changed(SETTINGS, settings)
 
     def _read_epoch(self, name: str) -> int:
@@ -209,7 +213,7 @@ class MemberFiles:
         raise self._corrupt(name, 'it is not {"epoch"} with a whole number')
 
     def _write_epoch(self, name: str, epoch: int, word: str) -> None:
-        # One at a time: a write that its caller gave up on goes on in its thread, and must not replace a later one.
+        # Serialize the writes. One whose caller timed out continues in its thread, and must not overwrite a later one.
         with self._epochs:
             known = self._read_epoch(name)
             if epoch < known:
@@ -234,7 +238,7 @@ class MemberFiles:
         try:
             same = self._read(name) == content
         except Corrupt:
-            same = False  # a copy of what the API server has: replacing it loses nothing
+            same = False  # the file is only a copy of what the API server has, so replacing it loses nothing
         if not same:
             self._write(name, content)
 

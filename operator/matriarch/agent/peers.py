@@ -1,4 +1,4 @@
-"""Calls to the agents of the other instances. Each has a time limit; a peer that does not answer is Unavailable."""
+"""Calls to the agents of other instances. Each has a timeout, and raises Unavailable if the peer does not reply."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ PORT = 7443
 
 
 class Peers:
-    """`address` gives an instance's IP or None; `hostname` the name in its certificate."""
+    """The HTTP client. `address` maps an instance to its IP or None, and `hostname` to the name in its certificate."""
 
     def __init__(self, tls: Tls, *, address: Callable[[str], str | None], hostname: Callable[[str], str]) -> None:
         self.tls = tls
@@ -24,11 +24,11 @@ class Peers:
         self._session: aiohttp.ClientSession | None = None
 
     async def get(self, instance: str, path: str, *, timeout: float = 1.0) -> dict[str, Any]:
-        """Raises Unavailable, or Refused with the peer's own sentence."""
+        """Send a GET request. Raises Unavailable, or Refused with the peer's error message."""
         return await self._call("GET", instance, path, None, timeout)
 
     async def post(self, instance: str, path: str, body: Mapping[str, Any], *, timeout: float = 1.0) -> dict[str, Any]:
-        """Raises Unavailable, or Refused with the peer's own sentence."""
+        """Send a POST request. Raises Unavailable, or Refused with the peer's error message."""
         return await self._call("POST", instance, path, body, timeout)
 
     async def close(self) -> None:

@@ -1,7 +1,7 @@
-"""The kubelet's questions: plain HTTP, answered without a framework.
+"""A minimal HTTP server for the kubelet's probes.
 
-One comes every second for as long as the Pod lives, on a connection of its own. The kernel tells of a connection once
-its request is there (TCP_DEFER_ACCEPT), so that each costs one waking of this process and a few lines.
+A probe arrives every second for the life of the Pod, each on a new connection. With TCP_DEFER_ACCEPT the kernel reports
+a connection only after its request has arrived, so a probe costs one wake-up and very little code.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ import socket
 from collections.abc import Callable, Mapping
 
 PORT = 7080
-_MOST = 4096  # bytes of a request; the kubelet's has about 120
+_MOST = 4096  # maximum request size in bytes; the kubelet sends about 120
 
 Answer = Callable[[], tuple[bool, str]]
-"""Whether all is well, and a word for people."""
+"""A check that returns whether the probe succeeds, and a message."""
 
 
 class Probes:
-    """Answers `GET path` by what `answers` has for that path: 200 or 503. OSError when the port is taken."""
+    """Answer `GET path` with 200 or 503, according to `answers[path]`. Raises OSError if the port is in use."""
 
     def __init__(self, answers: Mapping[str, Answer], port: int) -> None:
         self._answers = answers
@@ -35,7 +35,7 @@ class Probes:
         self._listener.close()
 
     def _serve(self) -> None:
-        with contextlib.suppress(OSError):  # it is gone again, or says nothing
+        with contextlib.suppress(OSError):  # the client has disconnected or sent nothing
             connection, _ = self._listener.accept()
             with connection:
                 connection.settimeout(0)

@@ -1,4 +1,4 @@
-"""What PostgreSQL runs with: the cluster's configuration, and the limits of this container."""
+"""Derive PostgreSQL's settings from the cluster's configuration and the container's limits, and apply them."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ STORE_AWAY = 60.0  # seconds
 
 
 def server_settings(instance: Instance, names: str, *, door: Door) -> ServerSettings:
-    """The settings for the next start or reload. `names`: synchronous_standby_names at a start."""
+    """Return the settings for the next start or reload. `names` is the `synchronous_standby_names` for a start."""
     config = instance.config
     assert config is not None
     preload, missing = split_by_presence(config.preload, _libraries(instance.server.paths.bin.parent / "lib"))
@@ -51,13 +51,13 @@ def server_settings(instance: Instance, names: str, *, door: Door) -> ServerSett
 
 
 async def apply_config(instance: Instance, names: str, *, door: Door) -> None:
-    """Bring PostgreSQL to the configuration and the door as they are now. Raises Unavailable."""
+    """Apply the current configuration and the state of the connection gate to PostgreSQL. Raises Unavailable."""
     async with instance.applying:
         await _apply(instance, names, door)
 
 
 async def apply_anew(instance: Instance, names: str, *, door: Door) -> None:
-    """The same before a start, whatever was applied until then."""
+    """Apply the configuration before a start, regardless of what was applied earlier."""
     instance.applied = None
     await apply_config(instance, names, door=door)
 
@@ -76,8 +76,8 @@ async def _apply(instance: Instance, names: str, door: Door) -> None:
     if instance.applied == wanted and not instance.server.held_up:
         return
     only_the_door = instance.applied in [(config, other, *here) for other in get_args(Door) if other != door]
-    instance.applied = None  # what fails below is done again
-    if only_the_door:  # nobody may wait for the rest of it
+    instance.applied = None  # so that a failure below is retried
+    if only_the_door:  # fast path: clients must not wait for a full reconfiguration
         await instance.server.set_door(door)
     else:
         await instance.server.configure(server_settings(instance, names, door=door))
@@ -88,7 +88,7 @@ async def _apply(instance: Instance, names: str, door: Door) -> None:
 
 
 async def _send_clients_away(instance: Instance) -> None:
-    """From a standby as far as they go: who reads there writes nothing, and a standby has other things to do."""
+    """Terminate all client sessions. This is best effort on a standby, which takes no writes and has other work."""
     try:
         await instance.server.send_clients_away()
     except Unavailable as e:
@@ -98,12 +98,15 @@ async def _send_clients_away(instance: Instance) -> None:
 
 
 def _switches(instance: Instance) -> bool:
-    """Not while nothing can be stored, nor while nobody may write: an idle server alone would fill 30 GiB a day with
-    segments that have to stay."""
+    """Return whether PostgreSQL should switch WAL segments on `archive_timeout`.
+
+    It should not while archiving fails or writes are stopped. Even an idle server would then accumulate 30 GiB of
+    segments a day that cannot be removed.
+    """
     if instance.space.writes_stopped:
         return False
     said = instance.archive or {}
-    failing = said.get("failing_since") if said.get("pending") else None  # an error is kept until a file is stored
+    failing = said.get("failing_since") if said.get("pending") else None  # an error stays set until a file is stored
     return failing is None or time.time() - float(failing) < STORE_AWAY
 
 
@@ -123,7 +126,7 @@ def _without(missing: tuple[str, ...]) -> str:
 
 
 def _memory_limit() -> int:
-    """Bytes that the container may use; 0 when there is no limit (cgroup v1 says so by a huge number)."""
+    """Return the container's memory limit in bytes, or 0 if there is none (cgroup v1 reports a huge number then)."""
     for path in LIMITS:
         with contextlib.suppress(OSError, ValueError):
             limit = int(Path(path).read_text())

@@ -1,4 +1,4 @@
-"""What an agent tells the controller and its peers about itself: InstanceStatus of `docs/architecture.md`."""
+"""The status that an agent reports to the controller and its peers: InstanceStatus in `docs/architecture.md`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from matriarch.postgres.lsn import format_lsn
 
 
 async def instance_status(instance: Instance) -> dict[str, Any]:
-    """A fresh look, within about a second."""
+    """Poll PostgreSQL and return the current status, within about a second."""
     status = await instance.look() if instance.server_role in ("primary", "standby") else None
     senders: list[WalSender] = []
     if status is not None:
@@ -92,10 +92,10 @@ async def instance_status(instance: Instance) -> dict[str, Any]:
 
 
 def is_ready(instance: Instance) -> bool:
-    """Whether this instance serves: a primary whose door is open, or a standby that is consistent and follows.
+    """Return whether this instance serves: a primary with an open gate, or a consistent standby that follows.
 
-    Not one that has got no WAL for a minute although the primary serves, nor one that takes no connections: a drain
-    must not count on it. While there is no primary to stream from, standbys stay ready.
+    A standby is not ready if it accepts no connections, or has received no WAL for a minute although the primary
+    serves, because a node drain must not rely on it. Standbys stay ready while there is no primary to stream from.
     """
     if instance.terminating or instance.busy or instance.status is None:
         return False
@@ -107,10 +107,10 @@ def is_ready(instance: Instance) -> bool:
 
 
 def is_counted(instance: Instance) -> bool:
-    """Whether a drain may count on this instance, as the PodDisruptionBudget does on every ready Pod.
+    """Return whether a node drain may rely on this instance, as the PodDisruptionBudget does on every ready Pod.
 
-    A replica that does not vote yet lacks commits and can't take over: if the last one that has them all were stopped,
-    nobody could lead.
+    A replica that is not a voter yet lacks commits and cannot take over. If the last instance with all commits were
+    stopped, none could become primary.
     """
     lease, config = instance.lease, instance.config
     if lease is None or config is None or instance.is_holder or instance.never_leads:
@@ -124,7 +124,7 @@ def _starved_since(instance: Instance) -> str | None:
 
 
 def _upstream(instance: Instance, host: str) -> str:
-    """The member that WAL comes from, by PostgreSQL's own word; empty for the source of a replica cluster."""
+    """Return the member that PostgreSQL reports as its WAL source. Empty for the source of a replica cluster."""
     names = instance.config.instances if instance.config is not None and not instance.is_holder else ()
     return next((i for i in names if host == instance.env.hostname(i)), "")
 
@@ -143,7 +143,7 @@ def _stream(sender: WalSender, lsn: int) -> dict[str, Any] | None:
 
 
 def _disk(instance: Instance) -> dict[str, Any]:
-    """As last seen: a look would wait for a disk that hangs."""
+    """Return the disk usage from the last poll. A fresh poll would block on a hung disk."""
     space = instance.space
     return {
         "total_bytes": space.total_bytes,
@@ -156,7 +156,7 @@ def _disk(instance: Instance) -> dict[str, Any]:
 
 
 async def _logical(instance: Instance) -> list[str]:
-    """Logical slots that would go on here after a promotion."""
+    """Return the logical slots that would be usable here after a promotion."""
     try:
         return sorted(s.name for s in await instance.server.logical_slots() if s.whole)
     except MatriarchError:

@@ -1,19 +1,20 @@
-"""The turns that all periodic looks of an agent share: ten a second, at the same instants.
+"""Shared ticks for the agent's periodic tasks, ten per second.
 
-Each task with a timer of its own would wake the process by itself, and waking is most of what an idle agent costs.
+A task with its own timer would wake the process separately, and wake-ups are most of an idle agent's CPU cost.
 """
 
 from __future__ import annotations
 
 import asyncio
 
-TURN = 0.1  # s
+TURN = 0.1  # seconds per tick
 
 
 def until_turn(now: float, turns: int = 1) -> float:
-    """Seconds from `now` to an instant that every caller shares: the next whole multiple of `turns` turns.
+    """Return the seconds from `now` to the next whole multiple of `turns` ticks, which is the same for all callers.
 
-    One that is nearer than a tenth of a turn is passed over: timers may fire a moment early, and would fire twice.
+    A multiple less than a tenth of a tick away is skipped, because a timer may fire slightly early and would then fire
+    twice.
     """
     every = turns * TURN
     left = every - now % every
@@ -21,10 +22,10 @@ def until_turn(now: float, turns: int = 1) -> float:
 
 
 async def next_turn(turns: int = 1) -> None:
-    """Sleep until the next shared instant, about `turns` turns away at most."""
+    """Sleep until the next shared tick, which is at most about `turns` ticks away."""
     await asyncio.sleep(until_turn(asyncio.get_running_loop().time(), turns))
 
 
 async def rest(seconds: float) -> None:
-    """Sleep for about so long, to an instant that others share."""
+    """Sleep for up to about `seconds`, and wake on a shared tick."""
     await next_turn(max(round(seconds / TURN), 1))

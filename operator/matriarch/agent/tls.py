@@ -1,7 +1,7 @@
 """Mutual TLS with the cluster's own CA, for the agent's API and its calls to peers.
 
-The files are a mounted Secret that the controller renews: both contexts look at them again before they are used, so
-that no restart is ever needed for a new certificate.
+The files come from a mounted Secret that the controller renews. The agent reloads both contexts when the files change,
+so a new certificate never needs a restart.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ FOLDER = Path("/etc/matriarch/tls")
 
 
 class Tls:
-    """Server and client contexts that follow the files in `folder`: `tls.crt`, `tls.key`, `ca.crt`."""
+    """Server and client contexts that are loaded from `tls.crt`, `tls.key` and `ca.crt` in `folder`."""
 
     def __init__(self, folder: Path = FOLDER) -> None:
         self.folder = folder
@@ -24,7 +24,7 @@ class Tls:
         self.refresh()
 
     def refresh(self) -> bool:
-        """Load the files if they changed; whether they did. Raises OSError or ssl.SSLError when they can't be read."""
+        """Reload changed files, and return whether any changed. Raises OSError or ssl.SSLError if unreadable."""
         files = [self.folder / name for name in ("tls.crt", "tls.key", "ca.crt")]
         stamp = tuple(f.stat().st_mtime_ns for f in files)
         if stamp == self._stamp:
@@ -43,7 +43,7 @@ def _context(purpose: ssl.Purpose) -> ssl.SSLContext:
 
 
 def common_name(certificate: dict[str, object] | None) -> str:
-    """The subject's CN of a peer certificate as `ssl` gives it; empty when there is none."""
+    """Return the subject CN of a peer certificate in the format of `ssl`, or an empty string if there is none."""
     subject = (certificate or {}).get("subject") or ()
     for rdn in subject:  # type: ignore[attr-defined]  # ssl types it as object; it is a tuple of tuples of pairs
         for key, value in rdn:

@@ -1,4 +1,4 @@
-"""What the agent hears from the API server: the Lease, the configuration, where its peers are."""
+"""Watch the API server for the Lease, the configuration and the addresses of peers."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 
 
 async def watch_lease(instance: Instance) -> None:
-    """Every change of the Lease, as it happens. Ends only by cancellation."""
+    """Process every change of the Lease, until cancelled."""
     env = instance.env
     async for kind, obj in instance.kube.watch("Lease", env.namespace, name=env.cluster):
         if kind == "DELETED":
@@ -33,7 +33,7 @@ async def watch_lease(instance: Instance) -> None:
 
 
 async def watch_config(instance: Instance) -> None:
-    """Every change of the configuration."""
+    """Process every change of the configuration."""
     env = instance.env
     async for kind, obj in instance.kube.watch("ConfigMap", env.namespace, name=f"{env.cluster}-config"):
         if kind != "DELETED":
@@ -41,7 +41,7 @@ async def watch_config(instance: Instance) -> None:
 
 
 async def watch_slices(instance: Instance) -> None:
-    """Addresses of the members, and the Services' slices."""
+    """Track the addresses of members and poolers, and the EndpointSlices of the Services."""
     env = instance.env
     deleted: set[str] = set()
     async for kind, obj in instance.kube.watch(
@@ -49,7 +49,8 @@ async def watch_slices(instance: Instance) -> None:
     ):
         name = obj["metadata"]["name"]
         (deleted.add if kind == "DELETED" else deleted.discard)(name)
-        # That of a member comes back, and meanwhile the member is where it was: a stream from nowhere would be cut.
+        # A member's deleted slice is recreated, and its address stays valid. Keep the address, or its stream would be
+        # terminated as coming from an unknown host.
         members = instance.config.instances if instance.config is not None else ()
         for gone in deleted.difference(members):
             deleted.remove(gone)
@@ -74,10 +75,11 @@ async def watch_slices(instance: Instance) -> None:
 
 
 async def read_lease_sometimes(instance: Instance, *, every: float = 5.0, away: float = 1.0) -> None:
-    """A watch may stall; and a peer that beats at a higher epoch says that the Lease moved.
+    """Read the Lease periodically in case the watch stalls, and whenever a peer reports a higher epoch.
 
-    `away`: seconds until the next read after one that failed. While the API server counts as away, a primary that
-    crashes recovers where it is, however long that takes: an election is only tried where it can be written down.
+    `away` is the delay in seconds after a failed read. It is short because a primary that crashes while the API server
+    counts as unavailable recovers in place, however long that takes. An election is attempted only if its result can be
+    written to the Lease.
     """
     told = 0
     while True:
@@ -85,7 +87,7 @@ async def read_lease_sometimes(instance: Instance, *, every: float = 5.0, away: 
         while (left := due - boottime()) > 0:
             await instance.heartbeat.next_view(left / SECOND, when=partial(_reads_now, instance, told, due))
             if _is_behind(instance, told):
-                await next_turn(2)  # mostly the watch tells of it first, and a read now would be in the way of clients
+                await next_turn(2)  # the watch usually delivers it first, and a read now would slow clients down
                 if _is_behind(instance, told):
                     break
         told = max((p.epoch for p in instance.view.peers), default=0)
@@ -99,7 +101,7 @@ async def read_lease_sometimes(instance: Instance, *, every: float = 5.0, away: 
 
 
 def _reads_now(instance: Instance, told: int, due: int) -> bool:
-    """Also when it is time by the boot-time clock: timers stand still while the machine sleeps."""
+    """Return whether a read is due. The boot-time clock is checked too, because timers stop during a suspend."""
     return boottime() >= due or _is_behind(instance, told)
 
 
@@ -109,7 +111,7 @@ def _is_behind(instance: Instance, told: int) -> bool:
 
 
 async def restarting(name: str, work: Callable[[], asyncio.Future[None]], *, longest: float = 5.0) -> None:
-    """Run `work` again whenever it ends, after a pause (s) that doubles up to `longest` while it ends at once."""
+    """Restart `work` whenever it ends. The pause doubles, up to `longest` seconds, while it keeps ending early."""
     pause = 0.1
     while True:
         begun = boottime()

@@ -1,4 +1,4 @@
-"""What voters said in a pre-vote or a promise, and what a candidate makes of it."""
+"""Voters' responses to a pre-vote or a promise request, and how a candidate evaluates them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from matriarch.postgres.timeline import WalPosition
 
 @dataclass(frozen=True, slots=True)
 class Ballot:
-    """What one voter said. Durations are this machine's, counted from when the answer came."""
+    """One voter's response. Durations are relative to when the response arrived on this machine."""
 
     member: Member
     yes: bool
@@ -25,16 +25,17 @@ class Ballot:
     promised: int
     evidence: Evidence
     position: WalPosition
-    replayed: int  # LSN; 0: it did not say, as agents of before
-    epoch: int  # of the Lease that it knows
-    last_sign: int | None  # boot-time instant here, not before the voter's own
+    replayed: int  # LSN, or 0 if not reported, as by older agents
+    epoch: int  # epoch of the Lease that the voter knows
+    last_sign: int | None  # its last heartbeat from the primary, in local boot time; never earlier than the real one
 
 
 def ballot_of(doc: dict[str, Any], member: Member) -> Ballot:
+    """Parse the response of `member` to a pre-vote or a promise request."""
     age = doc.get("sign_age")
     told = doc.get("member")
     who = Member(*told) if told else member
-    yes = bool(doc.get("yes")) and who == member  # another incarnation is somebody else
+    yes = bool(doc.get("yes")) and who == member  # another incarnation is a different voter
     return Ballot(
         member=member,
         yes=yes,
@@ -52,17 +53,18 @@ def ballot_of(doc: dict[str, Any], member: Member) -> Ballot:
 def winner_of(
     instance: Instance, positions: Mapping[Member, WalPosition], replayed: Mapping[Member, int] | None = None
 ) -> Member:
+    """Return the best member by WAL position, then replay progress, then priority (I4)."""
     return best(positions, dict(instance.config.priorities) if instance.config else {}, replayed)
 
 
 def near_enough(lease: LeaseState, ballots: Sequence[Ballot]) -> tuple[list[Ballot], dict[Member, str]]:
-    """Those that may be elected by what they hold, and what is said of the others: mode async gives up only so much."""
+    """Return the eligible ballots, and why the others are not: mode `async` limits the loss of WAL."""
     found = {b.member: shortfall(lease, b.position) for b in ballots}
     return [b for b in ballots if not found[b.member]], {m: why for m, why in found.items() if why}
 
 
 def too_few(instance: Instance, lease: LeaseState, ballots: Sequence[Ballot], lacking: dict[Member, str]) -> str:
-    """Why this is no quorum, with what each voter said and when the silent ones were last seen."""
+    """Explain why there is no quorum, with each voter's response and when the silent voters were last heard from."""
     said, now = {b.member: b for b in ballots}, boottime()
     replies = []
     for m in lease.voters:
@@ -77,7 +79,11 @@ def too_few(instance: Instance, lease: LeaseState, ballots: Sequence[Ballot], la
 
 
 def more_to_come(lease: LeaseState, yes: Sequence[Ballot], ballots: Sequence[Ballot]) -> Ballot | None:
-    """Mode async: who saw the last renewal a little later, and would have a part of what this election gives up."""
+    """In mode `async`, return a voter that is worth waiting for, if any.
+
+    Such a voter saw the last renewal slightly later, so it cannot vote yet, and it has WAL that this election would
+    lose.
+    """
     if lease.mode != "async":
         return None
     most = max(b.position for b in yes)

@@ -1,7 +1,7 @@
-"""A candidate's side: from suspicion to the swap of the Lease.
+"""The candidate's side of an election, from suspecting the primary to the compare-and-swap of the Lease.
 
-All of it may be broken off at any point and begun again by anybody: promises are idempotent, need no owner, and the
-swap alone decides. Sources: `docs/protocol.md`, steps 1 to 6.
+An election can be aborted at any point and restarted by any voter. Promises are idempotent and not tied to a candidate,
+and only the swap decides the outcome. See `docs/protocol.md`, steps 1 to 6.
 """
 
 from __future__ import annotations
@@ -43,23 +43,23 @@ log = logging.getLogger(__name__)
 PREVOTE_WAIT = 0.4
 PROMISE_WAIT = 4.0
 HEIR_FIRST = 1_500_000_000
-"""Others leave the heir of a switchover this long (ns), and the holder a moment to reclaim, before they stand."""
+"""Nanoseconds that voters wait before an election, so that a switchover target can take over or the primary reclaim."""
 SOON = 0.05
-"""Seconds until a holder that is final for this member is so for the others too."""
-BACK_OFF = 0.15  # s, times the rank, doubled with each failed attempt up to 2 s
+"""Seconds within which the other voters also learn that the primary is fenced or gone."""
+BACK_OFF = 0.15  # seconds; base delay between election attempts
 
 
 @dataclass(frozen=True, slots=True)
 class ElectionResult:
-    """The Lease names this member: what the door needs to know of the predecessor."""
+    """The result of winning the Lease: what the connection gate needs to know about the previous primary."""
 
     epoch: int
     door_not_before: int
-    ended: Member | None = None  # the predecessor, where it is known to be away: its Pod ends, or it was lost
+    ended: Member | None = None  # the previous primary, if it is known to be terminating or lost
 
 
-class ElectionDeferred(MatriarchError):  # noqa: N818 - reads as the outcome it is
-    """This attempt ended; `wait` (s) is how long the next one should wait at least."""
+class ElectionDeferred(MatriarchError):  # noqa: N818 - named for the outcome
+    """This election attempt has ended. `wait` is the minimum delay in seconds before the next one."""
 
     def __init__(self, message: str, wait: float) -> None:
         super().__init__(message)
@@ -67,7 +67,7 @@ class ElectionDeferred(MatriarchError):  # noqa: N818 - reads as the outcome it 
 
 
 def should_start_election(instance: Instance, others_answering: int = 0) -> VoteResponse:
-    """Whether this member has reason to stand now. Cheap: called at every beat."""
+    """Return whether this member should start an election now. This runs on every heartbeat and must stay cheap."""
     voter = instance.voter()
     if voter is None or voter.me not in voter.lease.voters or voter.lease.mode == "alone":
         return VoteResponse(yes=False, why="not a voter")
@@ -83,13 +83,16 @@ def should_start_election(instance: Instance, others_answering: int = 0) -> Vote
 
 
 def next_look(answer: VoteResponse, *, leads: bool) -> float:
-    """Seconds until the next look at the latest. Each view of the heartbeat brings one, so this is for a heartbeat that
-    hangs, and for reasons that pass with time. Who leads has nothing to look for."""
+    """Return the maximum delay in seconds until the next election check.
+
+    Every heartbeat view triggers a check, so this delay matters only if the heartbeat process hangs or an obstacle
+    expires with time. The primary has nothing to check.
+    """
     return 5 * TURN if leads else min(max((answer.wait or 0) / 1e9, TURN), 5 * TURN)
 
 
 def refusal(instance: Instance, answer: VoteResponse) -> str:
-    """Why this member does not stand although the holder is not heard; empty when there is no reason to stand."""
+    """Return why this member starts no election although the primary is not heard. Empty if no election is needed."""
     lease = instance.lease
     if answer.yes or lease is None or lease.holder is None or instance.is_holder or lease.mode in ("alone", "follow"):
         return ""
@@ -97,17 +100,17 @@ def refusal(instance: Instance, answer: VoteResponse) -> str:
 
 
 async def run_election(instance: Instance) -> ElectionResult | None:
-    """One attempt. None: another, better voter was asked to go on.
+    """Make one election attempt. Return None if the promises were handed over to a better voter.
 
     Raises:
-        NotNow: no quorum, or the attempt was overtaken.
-        Unavailable: the API server or PostgreSQL does not answer.
+        ElectionDeferred: there is no quorum, or another attempt overtook this one.
+        Unavailable: the API server or PostgreSQL does not respond.
     """
     known, early = _enough(instance), None
     reading = asyncio.create_task(_read(instance))
     try:
         if known is not None:
-            # Questions without effect go out meanwhile: the reading takes time in which clients wait.
+            # Pre-votes have no side effects, so send them during the read. Clients are waiting.
             early = await _asked(instance, known.state)
             if plain((await reading).state) != plain(known.state):
                 raise ElectionDeferred("the Lease is another by now", 0.02)
@@ -118,7 +121,7 @@ async def run_election(instance: Instance) -> ElectionResult | None:
         reading.cancelled() or reading.exception()
     lease = base.state
     if early is None or sum(b.yes for b in early[1]) < lease.election_quorum:
-        early = await _asked(instance, lease)  # where some said no: they may have heard of it a little later
+        early = await _asked(instance, lease)  # ask again: voters that refused may have noticed the failure later
     epoch, ballots = early
     newest = max(instance.epoch_heard, *(b.epoch for b in ballots))
     if newest > lease.epoch:
@@ -152,14 +155,17 @@ async def run_election(instance: Instance) -> ElectionResult | None:
 
 
 async def _replays_first(instance: Instance) -> str:
-    """Why this member does not lead yet although it may be the best, by the pre-vote's look; empty when it may."""
+    """Return why this member must not be promoted yet, even if it is the best candidate, or an empty string.
+
+    The check uses the status that was polled for the pre-vote.
+    """
     if instance.frozen_since:
         return f"PostgreSQL of {instance.env.instance} takes no connections, and could not be promoted"
     status = instance.status
     left = to_replay(status.position, status.replayed_lsn) if status is not None else 0
     if left <= LONG_REPLAY:
         return ""
-    with contextlib.suppress(Unavailable):  # a promise would end them, too (L10): one of them may hold the replay up
+    with contextlib.suppress(Unavailable):  # a query may block replay; a promise would end the sessions too (L10)
         await instance.server.end_client_sessions()
     return f"{instance.env.instance} has {left >> 20} MiB of WAL to replay before it can lead"
 
@@ -167,12 +173,15 @@ async def _replays_first(instance: Instance) -> str:
 async def _elect(
     instance: Instance, base: LeaseRead, epoch: int, replayed: Mapping[Member, int]
 ) -> ElectionResult | None:
-    """Promises, the choice, and the swap or the hand-over. `replayed`: of the voters to ask, as they said before."""
+    """Collect promises, choose the winner, and then swap the Lease or hand over to the winner.
+
+    `replayed` maps the voters to ask to the replay LSN that each reported in the pre-vote.
+    """
     lease = base.state
     assert instance.me is not None
     others = [m for m in replayed if m != instance.me]
-    # The own promise comes last, so that half an election never costs a live holder a good standby (L2). From one that
-    # is final nobody streams: then all promise at once.
+    # This member promises last, so that an aborted election never takes a healthy standby from a live primary (L2). No
+    # standby streams from a primary that is fenced or gone, so in that case all voters promise at once.
     early = asyncio.create_task(_own_promise(instance, epoch)) if _is_final(instance, lease) else None
     try:
         answers = await asyncio.gather(*(_promise_of(instance, m, epoch) for m in others))
@@ -184,7 +193,7 @@ async def _elect(
         own = await (early or _own_promise(instance, epoch))
     finally:
         if early is not None:
-            # A promise that is begun is kept to its end, for what comes next needs the same lock.
+            # Let a promise that has started finish, because the next step needs the same lock.
             await asyncio.wait({early})
             early.cancelled() or early.exception()
     ballots, lacking = near_enough(lease, [*promised, own])
@@ -202,9 +211,11 @@ async def _elect(
 
 
 def _idle(instance: Instance, lease: LeaseState, favourite: Member, positions: Mapping[Member, WalPosition]) -> bool:
-    """Whether a favourite that holds no more than this member was asked to stand, and does nothing: the API server may
-    be out of its reach. One that asked for a promise has read the Lease, and is given its time. Should it take over
-    late, one of the two swaps is void."""
+    """Return whether the favourite was asked to run and has not, and this member has exactly the same WAL.
+
+    The favourite may be unable to reach the API server. If it has requested a promise, it has read the Lease, and it is
+    given time to finish. If it takes over late, one of the two swaps fails.
+    """
     at_work = boottime() < instance.courtesy_until + int(PROMISE_WAIT * 1e9)
     same = positions[favourite] == positions.get(instance.me) if instance.me is not None else False
     return same and not at_work and instance.asked_to_stand == (lease.epoch, favourite)
@@ -221,7 +232,11 @@ async def _own_promise(instance: Instance, epoch: int) -> Ballot:
 async def take(
     instance: Instance, base: LeaseRead, epoch: int, *, position: WalPosition, others: int, last_sign: int
 ) -> ElectionResult:
-    """The swap. `others`: how many voters beside this one promised. `last_sign`: boot-time instant here."""
+    """Take the Lease by compare-and-swap.
+
+    `others` is the number of other voters that promised. `last_sign` is when any voter that promised last heard the old
+    primary, in local boot time.
+    """
     lease, me, config = base.state, instance.me, instance.config
     assert me is not None
     few = config is not None and not config.required and others < lease.k
@@ -236,7 +251,7 @@ async def take(
         except LeaseChanged as e:
             raise ElectionDeferred(str(e), _jitter()) from None
     log.info("epoch %d is held by this instance (%s)", epoch, evidence)
-    # In mode async the old holder's time was over before the swap, with writes and reads alike.
+    # In mode `async` the old primary's deadline passed before the swap, for both writes and reads.
     strict = lease.mode == "quorum" and (config is None or config.strict_reads)
     return ElectionResult(
         epoch,
@@ -253,7 +268,7 @@ async def take(
 
 
 async def _asked(instance: Instance, lease: LeaseState) -> tuple[int, list[Ballot]]:
-    """The epoch to stand for, and what the voters say to it."""
+    """Choose the epoch to run for, and collect the pre-votes for it."""
     answer = should_start_election(instance, others_answering=len(lease.voters) - 1)
     if not answer.yes:
         raise ElectionDeferred(f"the suspicion is gone: {answer.why}", 0.1)
@@ -267,20 +282,20 @@ async def _asked(instance: Instance, lease: LeaseState) -> tuple[int, list[Ballo
 
 
 def _enough(instance: Instance) -> LeaseRead | None:
-    """The Lease as the watch brought it, where it is enough to ask by: the holder said that it is final, or is gone."""
+    """Return the watched Lease if it suffices for an early pre-vote, that is, if the primary is fenced or gone."""
     known = instance.leases.known if instance.leases.fresh else None
     if known is None or known.state.mode != "quorum":
-        return None  # in mode async a renewal that was not seen tells how far the holder's WAL reaches
+        return None  # in mode `async` an unseen renewal may report a later end of the primary's WAL
     return known if _is_final(instance, known.state) else None
 
 
 def _is_final(instance: Instance, lease: LeaseState) -> bool:
-    """Whether the holder said so, or is gone: it acknowledges nothing any more."""
+    """Return whether the primary has reported "fenced" or is gone, so that it can acknowledge no more commits."""
     return instance.sight().evidence(lease) in ("fenced", "gone")
 
 
 async def _read(instance: Instance) -> LeaseRead:
-    """Step 2: a consistent read. Without the API server nobody is elected."""
+    """Read the Lease consistently (step 2). No election is possible without the API server."""
     try:
         return await instance.leases.read(wait=1.0)
     except LeaseChanged as e:
@@ -317,7 +332,7 @@ async def _promise_of(instance: Instance, member: Member, epoch: int) -> Ballot 
 async def _hand_over(
     instance: Instance, winner: Member, base: LeaseRead, epoch: int, ballots: Iterable[Ballot]
 ) -> None:
-    """The one with most WAL goes on with the promises that are there."""
+    """Pass the collected promises to the voter with the most WAL, which completes the election."""
     now = boottime()
     body = {
         "epoch": epoch,
@@ -332,9 +347,9 @@ async def _hand_over(
 
 
 async def taken_from_peer(instance: Instance, body: dict[str, Any]) -> ElectionResult:
-    """The receiving end of a hand-over: the same checks as an own election, from a Lease read anew.
+    """Complete an election that a peer handed over. Read the Lease again and apply the checks of a local election.
 
-    Raises Refused when the promises that are handed over do not fit what is seen here.
+    Raises Refused if the promises handed over do not match the state seen here.
     """
     epoch = int(body["epoch"])
     base = await _read(instance)
@@ -358,12 +373,16 @@ async def taken_from_peer(instance: Instance, body: dict[str, Any]) -> ElectionR
 
 
 def _is_same(state: LeaseState, told: str) -> bool:
-    """Whether the Lease is the one that a hand-over began from. An agent of another version may not know the count."""
+    """Return whether the Lease is the one on which the hand-over was based.
+
+    The revision is ignored, because an agent of another version may not know it.
+    """
     known = plain(replace(lease_codec.decode(told), revision=0))
     return known == plain(replace(state, revision=0))
 
 
 async def _ask(instance: Instance, favourite: Member) -> bool:
+    """Ask a better voter to run for election, and return whether it accepted the request."""
     try:
         await instance.peers.post(
             favourite.instance, "/v1/elect", {"reason": f"{instance.env.instance} sees no holder"}, timeout=0.3
@@ -374,4 +393,4 @@ async def _ask(instance: Instance, favourite: Member) -> bool:
 
 
 def _jitter() -> float:
-    return BACK_OFF * (0.5 + random.random())  # noqa: S311 - spreads attempts, guards nothing
+    return BACK_OFF * (0.5 + random.random())  # noqa: S311 - jitter, not used for security

@@ -1,8 +1,8 @@
-"""Reading and swapping the cluster's Lease.
+"""Read the cluster's Lease and update it by compare-and-swap.
 
-A swap names the resourceVersion that its state was derived from. When only the renew time moved meanwhile, the same
-swap is tried again at once; any other change makes it void. An attempt whose outcome is unknown is settled by reading:
-the nonce tells an own write from a rival's (S9).
+A swap names the resourceVersion from which its new state was derived. If the Lease was only renewed in the meantime,
+the swap is retried immediately. Any other change invalidates it. An attempt with an unknown outcome is resolved by
+reading the Lease, where the nonce distinguishes this process's write from a rival's (S9).
 """
 
 from __future__ import annotations
@@ -25,24 +25,29 @@ from matriarch.kube.errors import Conflict, Forbidden, NotFound
 from matriarch.postgres.timeline import WalPosition
 
 BLIND = 3 * SECOND
-"""After the API server was away for so long it says nothing of who renewed meanwhile, or would have."""
+"""After an API server outage longer than this (ns), a lack of renewals is no evidence that the primary has failed."""
 
 
-class LeaseChanged(MatriarchError):  # noqa: N818 - reads as the outcome it is
-    """The Lease says something else by now: what was planned on the old one is void."""
+class LeaseChanged(MatriarchError):  # noqa: N818 - named for the outcome
+    """The Lease has changed, so any plan based on the old state is invalid."""
 
 
 @dataclass(slots=True)
 class Leases:
-    """The newest Lease that this process knows, and the only way to change it.
+    """The newest Lease known to this process, and the only way to change it.
 
-    `renewal_seen`: boot-time instant at which its renew time was last seen to move. `renewal_before`: the same before
-    the newest claim of this process landed, which is no renewal. `watched_since`: since when the API server answers,
-    after it was away for `BLIND`. `read_since`: when this process first read a Lease. `renewed`: when the
-    request of the last own successful write was sent.
-    `claiming`: an own swap to a higher epoch is under way, and a watch may tell of it before its answer does.
-    `epoch_seen`: when the newest epoch was first seen. `keep` has each newer state written to the volume,
-    soon; `noted` is told of each, with the state before.
+    All timestamps are boot-time nanoseconds.
+
+    - `renewal_seen`: when the Lease's renew time was last seen to change.
+    - `renewal_before`: the value of `renewal_seen` before this process's latest claim of an epoch was applied. A claim
+      changes the renew time but is not a renewal.
+    - `watched_since`: when the API server came back after an outage longer than `BLIND`.
+    - `read_since`: when this process first read a Lease.
+    - `renewed`: when this process sent the request of its last successful write.
+    - `claiming`: this process is swapping to a higher epoch. The watch may deliver the result before the response does.
+    - `epoch_seen`: when the newest epoch was first seen.
+    - `keep`: stores each newer state on the volume in the background.
+    - `noted`: called with the previous state and each newer one.
     """
 
     kube: Kube
@@ -63,24 +68,24 @@ class Leases:
     epoch_seen: int = 0
     changed: asyncio.Event = field(default_factory=asyncio.Event)
     _newest: LeaseRead | None = None
-    _sent_on: int = 0  # the version on which the last write was based that changes who acknowledges or elects
+    _sent_on: int = 0  # base version of the last write that changes which members acknowledge or elect
     _away_since: int | None = None
 
     def seen(self, manifest: Mapping[str, Any]) -> LeaseState:
-        """Take in a Lease from a watch or a read. What is void never replaces what is known (L7).
+        """Record a Lease from a watch or a read. A rolled-back Lease never replaces the known one (L7).
 
         Raises:
-            ValueError: its state can't be read.
+            ValueError: its state cannot be parsed.
         """
         read, known = lease_codec.from_manifest(manifest), self.state
         if known is not None:
             late = self._newest is not None and _version(read) < _version(self._newest)
-            # Versions go back when the store is restored: then what the state says of itself decides.
+            # resourceVersions go back when etcd is restored, so the state's own counters take precedence.
             if is_older(read.state, known) or (late and not is_older(known, read.state)):
                 return known
         if self._newest is None or read.renew_time != self._newest.renew_time:
             self.renewal_seen = boottime()
-        # What renewals carry is old when they are: it is neither kept nor logged.
+        # The fields that renewals carry expire with the renewal, so changes to them are neither stored nor logged.
         if known is None or read.state.epoch != known.epoch:
             self.epoch_seen = boottime()
         lasting = known is None or plain(read.state) != plain(known)
@@ -89,7 +94,7 @@ class Leases:
         if not self.fresh:
             self.read_since = boottime()
         self.state, self.fresh, self._newest = read.state, True, read
-        if known is None or replace(read.state, wal=None) != replace(known, wal=None):  # WAL that goes on is no news
+        if known is None or replace(read.state, wal=None) != replace(known, wal=None):  # WAL progress is not a change
             self.changed.set()
         if lasting and self.noted is not None:
             self.noted(known, read)
@@ -97,34 +102,37 @@ class Leases:
 
     @property
     def version(self) -> int:
-        """The newest Lease's resourceVersion; 0 while none was read, or where it is no number."""
+        """The newest Lease's resourceVersion, or 0 if no Lease was read or the version is not numeric."""
         return 0 if self._newest is None or not self._newest.resource_version.isdecimal() else _version(self._newest)
 
     @property
     def away(self) -> bool:
-        """Whether the last read got no answer, or was refused."""
+        """Whether the last read got no response or was forbidden."""
         return self._away_since is not None
 
     @property
     def settled(self) -> bool:
-        """Whether the Lease says what this process knows of who may acknowledge and elect, if nobody else wrote it.
+        """Whether this process knows which members may acknowledge and elect, unless another member wrote the Lease.
 
-        What was sent and not answered may land late, until something newer is there (S9): also what an agent sent that
-        ran before this one, so an own write must have landed.
+        A write that got no response may still be applied until a newer version exists (S9). That includes writes of a
+        previous agent process, so at least one write of this process must have succeeded.
         """
         return self.renewed is not None and self.version > self._sent_on
 
     @property
     def known(self) -> LeaseRead | None:
-        """The newest Lease that was seen, for a swap that need not be sure to succeed; None while there is none."""
+        """The newest Lease seen, as the base of an optimistic swap, or None if there is none."""
         return self._newest if self._newest is not None and self._newest.state == self.state else None
 
     async def read(self, *, wait: float = 2.0) -> LeaseRead:
-        """A consistent read. Raises Unavailable, or Lost when there is no Lease."""
+        """Read the Lease consistently.
+
+        Raises Unavailable, or LeaseChanged if the Lease is missing, invalid or rolled back.
+        """
         before = self.version
         try:
             manifest = await self.kube.get("Lease", self.namespace, self.cluster, timeout=wait)
-        except (Unavailable, Forbidden):  # who is refused is not elected either, and sees nobody renew
+        except (Unavailable, Forbidden):  # a forbidden member can neither be elected nor see renewals
             self._away_since = self._away_since or boottime()
             raise
         self._answered()
@@ -133,7 +141,7 @@ class Leases:
         try:
             version = manifest["metadata"]["resourceVersion"]
             if version.isdecimal() and int(version) < before:
-                # The store was restored: what counted by version begins anew, or no renewal would be seen for long.
+                # etcd was restored. Reset the version tracking, or renewals would be ignored for a long time.
                 self._newest, self._sent_on = None, 0
             self.seen(manifest)
             read = lease_codec.from_manifest(manifest)
@@ -157,15 +165,17 @@ class Leases:
         tries: int = 4,
         through_renewals: bool = True,
     ) -> LeaseState:
-        """Write `wanted` in place of `base`. Without `through_renewals` one that came in between makes it void: for a
-        takeover that rests on there being none.
+        """Replace `base` with `wanted` by compare-and-swap.
+
+        If `through_renewals` is false, an intervening renewal also fails the swap. Use that for a takeover whose safety
+        depends on there being no renewal.
 
         Raises:
-            Lost: the Lease is no longer what `wanted` was derived from.
-            Unavailable: the outcome is unknown and could not be read; the attempt may still land.
+            LeaseChanged: the Lease is no longer the one from which `wanted` was derived.
+            Unavailable: the outcome is unknown and could not be read. The write may still be applied.
         """
         wanted = lease_changes.revised(base.state, wanted)
-        if wanted.epoch <= base.state.epoch:  # renewals go on beside a claim
+        if wanted.epoch <= base.state.epoch:  # not a claim; renewals can run concurrently with one
             return await self._swap(base, wanted, wait, tries, through_renewals)
         self.claiming = True
         try:
@@ -183,7 +193,8 @@ class Leases:
             manifest = self._manifest(wanted, read)
             if powers(wanted) != powers(read.state):
                 self._sent_on = _version(read)
-            if wanted.epoch > base.state.epoch:  # again with each attempt: one that failed may have met a renewal
+            # Update this on every attempt, since a failed one may have conflicted with a renewal.
+            if wanted.epoch > base.state.epoch:
                 self.renewal_before = self.renewal_seen
             try:
                 written = await self.kube.replace(manifest, timeout=wait)
@@ -191,7 +202,8 @@ class Leases:
                 raise LeaseChanged(f"Lease {self.cluster} was deleted") from e
             except (Conflict, Unavailable):
                 read = await self._settle(wait, attempt)
-                # That it says what was to be written proves no renewal: it said so before. Only its time does.
+                # A matching state does not prove that a renewal was applied, as it matched before. Only the renew time
+                # does.
                 renewed = read.renew_time == manifest["spec"]["renewTime"]
                 if plain(read.state) == plain(wanted) and (renewed or not renewal):
                     return self._won(base, wanted, read.manifest, sent if renewed else None)
@@ -203,10 +215,10 @@ class Leases:
         raise Unavailable(f"Lease {self.cluster} could not be written in {tries} attempts")
 
     async def change(self, derive: Callable[[LeaseState], LeaseState], *, wait: float = 2.0) -> LeaseState:
-        """Derive and swap: the holder's own small changes. Raises as `read`, `swap` and `derive` do.
+        """Derive and swap in a routine change by the holder. Raises as `read`, `swap` and `derive` do.
 
-        First from what is known, which is nearly always the newest and saves a round trip in the middle of a
-        switchover: the swap names its version, so an old one does no harm. Else from what a read says.
+        The first attempt uses the known Lease, which is nearly always current and saves a round trip during a
+        switchover. A stale one is harmless because the swap names its version. The fallback is a fresh read.
         """
         known = self.known
         if known is not None:
@@ -221,10 +233,10 @@ class Leases:
         return await self.swap(base, wanted, wait=wait)
 
     async def renew(self, *, no_voters: bool, wal: WalPosition | None = None, wait: float = 1.0) -> None:
-        """Move the renew time, by what is known, in one call. `wal`: where WAL ends here.
+        """Renew the known Lease, normally in one request. `wal` is the end of the local WAL.
 
         Raises:
-            Lost: the Lease says something else than this process knew; it knows now.
+            LeaseChanged: the Lease differs from the known one, which has now been updated.
             Unavailable: the outcome is unknown.
         """
         base = self._newest or await self.read(wait=wait)
@@ -232,6 +244,7 @@ class Leases:
         await self.swap(base, wanted, wait=wait, tries=2)
 
     def _won(self, base: LeaseRead, wanted: LeaseState, manifest: Mapping[str, Any], sent: int | None) -> LeaseState:
+        """Record a successful write. `sent` is when its request was sent, if known."""
         if wanted.epoch > base.state.epoch:
             self.authority = wanted.epoch
         self.renewed = sent if sent is not None else self.renewed
@@ -240,7 +253,7 @@ class Leases:
         return wanted
 
     async def _settle(self, wait: float, attempt: int) -> LeaseRead:
-        """After a conflict or an unknown outcome: what the Lease says now."""
+        """Read the Lease, with retries, after a conflict or a write with an unknown outcome."""
         last: Exception | None = None
         for again in range(3):
             await asyncio.sleep(0.02 * (2 ** (attempt + again)) if attempt + again else 0)
@@ -259,22 +272,23 @@ class Leases:
             labels=self.labels,
             resource_version=base.resource_version,
         )
-        # What others put onto the object (labels, annotations, finalizers) stays.
+        # Preserve labels, annotations and finalizers that other clients added.
         old = base.manifest.get("metadata") or {}
         meta = made["metadata"]
         meta["labels"] = {**(old.get("labels") or {}), **meta["labels"]}
         meta["annotations"] = {**(old.get("annotations") or {}), **meta["annotations"]}
-        for key in ("finalizers", "ownerReferences", "uid"):  # the uid: a write to one that was deleted never lands
+        # With the UID, a write based on a deleted Lease always fails.
+        for key in ("finalizers", "ownerReferences", "uid"):
             if old.get(key):
                 meta[key] = old[key]
         return made
 
 
 def _version(read: LeaseRead) -> int:
-    """Versions of one object grow; what can't be compared counts as newer."""
+    """Return the resourceVersion as a number. An object's versions increase, and a non-numeric one counts as newer."""
     return int(read.resource_version) if read.resource_version.isdecimal() else 1 << 63
 
 
 def new_nonce() -> str:
-    """Random, once per attempt."""
+    """Return a random nonce that identifies one attempt."""
     return secrets.token_hex(8)

@@ -1,8 +1,8 @@
-"""The Lease's renewals: every 10 s while voters answer the heartbeat, every 0.4 s while they don't (T7).
+"""Renew the Lease: every 10 s while enough voters answer heartbeats, and every 0.4 s otherwise (T7).
 
-In mode async the Lease alone keeps a holder: every 2 s, with the end of its WAL. In every mode that elects only while
-PostgreSQL serves, or starts again after it did: what cannot start must leave the lead to others in the end, and with
-the renewals end the beats.
+In mode `async` only renewals keep the primary from being fenced. It renews every 2 s and includes the end of its WAL.
+In all modes with elections, the holder renews only while PostgreSQL is serving or restarting. An instance that cannot
+start must eventually let another take over, so it stops both renewals and heartbeats.
 """
 
 from __future__ import annotations
@@ -22,42 +22,50 @@ log = logging.getLogger(__name__)
 
 CALM, ALONE, ASYNC, FOLLOW = 10.0, 0.4, 2.0, 2.0
 PROMOTION = 10 * SECOND
-"""A promotion that takes longer (ns) has much to replay, or hangs."""
+"""A promotion that takes longer than this (ns) has much WAL to replay, or is hung."""
 
 
 STANDS = 60 * SECOND
-"""A designated primary whose PostgreSQL answers nobody for so long (ns) leaves its place to another."""
+"""A designated primary whose PostgreSQL is unresponsive for this long (ns) lets another instance take over."""
 FRESH = SECOND * 7 // 10
-"""While enough voters answered within so long, the next look may be half a second away: it still comes within 1.2 s of
-their last answer, as one every 0.2 s does that renews after a second without any."""
+"""If enough voters answered within this time (ns), the next check can wait 0.5 s.
+
+That check still comes within 1.2 s of their last answer, the same as checking every 0.2 s and renewing after one second
+without answers.
+"""
 
 
 def period(lease: LeaseState, answering: int, *, by_lease: bool = False) -> float:
-    """Seconds between two renewals. `by_lease`: the fence counts by them. `lease.k` is above 0 wherever answers count,
-    also while the mode changes."""
+    """Return the seconds between two renewals.
+
+    `by_lease` means that the fencing deadline depends on renewals. `lease.k` is above 0 whenever voters' answers count,
+    including during a mode change.
+    """
     if answering < lease.k:
         return ALONE
     if by_lease:
         return ASYNC
     if lease.mode == "follow":
-        return FOLLOW  # the only sign of life of a designated primary
+        return FOLLOW  # renewals are a designated primary's only sign of life
     return CALM
 
 
 async def _does_its_part(instance: Instance) -> bool:
-    """Whether there is no reason for a holder to leave the lead to others, for now."""
+    """Return whether the Lease holder currently has no reason to let another instance take over."""
     if instance.server_role == "primary" or not instance.is_holder:
         return True
     lease = instance.lease
     assert lease is not None
     if lease.replacing:
-        return True  # a Restore wants it to stand still
+        return True  # a Restore requires PostgreSQL to be stopped
     return lease.mode != "follow" and await _replays(instance)
 
 
 async def _replays(instance: Instance) -> bool:
-    """Whether a winner that is not promoted for long gets on with what it had received. The others have as much to do,
-    and the lead would go round among them."""
+    """Return whether an election winner whose promotion is slow is making progress with replay.
+
+    The other voters have as much WAL to replay, so giving way would only rotate the Lease among them.
+    """
     before = instance.status
     if instance.server_role != "standby":
         return False
@@ -71,7 +79,7 @@ async def _replays(instance: Instance) -> bool:
 
 
 def _may_press(instance: Instance) -> bool:
-    """Whether a renewal may be due before half a second is over."""
+    """Return whether a renewal may become due within half a second."""
     lease = instance.lease
     if lease is None or not instance.is_holder:
         return False
@@ -81,7 +89,7 @@ def _may_press(instance: Instance) -> bool:
 
 
 async def keep_renewing(instance: Instance) -> None:
-    """For as long as the agent lives. Does nothing while this instance does not lead."""
+    """Renew the Lease for the life of the agent. Do nothing while this instance is not the holder."""
     last, stood = 0, boottime()
     while True:
         await next_turn(2 if _may_press(instance) else 5)
@@ -93,14 +101,14 @@ async def keep_renewing(instance: Instance) -> None:
         if lease is None or not instance.is_holder or instance.fenced >= lease.epoch or instance.mute:
             continue
         if instance.server_role != "primary":
-            await instance.sync_beats()  # they end, and begin again, as time goes by
+            await instance.sync_beats()  # heartbeats stop and resume as `gives_way` alternates
         if instance.server_role == "stopped" and not (lease.mode == "follow" and instance.busy):
-            continue  # nothing runs that a lease would keep
+            continue  # no server is running that a renewal would keep alive
         if instance.gives_way or (lease.mode == "follow" and boottime() - stood > STANDS):
             continue
         answering = instance.answering(SECOND)
         guard = instance.vouching or guard_of(lease)
-        stricter = replace(lease, k=max(lease.k, guard.k)) if guard is not None else lease  # while it is being raised
+        stricter = replace(lease, k=max(lease.k, guard.k)) if guard is not None else lease  # while k is being raised
         if boottime() - last < period(stricter, answering, by_lease=guard is not None and guard.by_lease) * SECOND:
             continue
         last = boottime()

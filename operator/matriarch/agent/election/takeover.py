@@ -23,14 +23,16 @@ log = logging.getLogger(__name__)
 
 
 async def take_over(instance: Instance, epoch: int) -> int:
-    """The epoch that this instance leads; the loop promotes it. `epoch`: the one that the request was decided for.
+    """Take the Lease by force and return the new epoch. The main loop then promotes this instance.
+
+    `epoch` is the epoch for which the user made the request.
 
     Raises:
-        Refused: it must not, and nothing changed.
-        Unavailable: something did not answer; whether the swap landed, the Lease tells.
+        Refused: the takeover is not allowed, and nothing has changed.
+        Unavailable: a call got no response. The Lease shows whether the swap was applied.
     """
     answers = await _answers(instance)
-    base = await instance.leases.read(wait=2.0)  # and with it the newest renewal
+    base = await instance.leases.read(wait=2.0)  # this also picks up the latest renewal
     me = instance.me
     if me is None:
         raise Refused(f"{instance.env.instance} has no data", reason="NoData")
@@ -50,18 +52,18 @@ async def take_over(instance: Instance, epoch: int) -> int:
         above = next_epoch(base.state, instance.promised, heard)
         wanted = lease_changes.forced_over(base.state, me, above, position, new_nonce())
         try:
-            # A renewal in between is a sign of the holder.
+            # An intervening renewal shows that the primary is alive.
             await instance.leases.swap(base, wanted, through_renewals=False)
         except LeaseChanged as e:
             raise Refused(f"the holder gave a sign of life: {e}", reason="NotNow") from e
-        await keep_promise(instance, above)  # nobody may win this member for an epoch below the one that it leads
+        await keep_promise(instance, above)  # this member must not vote for an epoch below the one that it holds
     instance.nudge()
     log.warning("epoch %d is held by this instance, by force, from %s on", above, position)
     return above
 
 
 def _silent(instance: Instance) -> int:
-    """For how long there was no sign of the holder. After an outage of the API server it could not give any."""
+    """Return the ns since the primary's last sign of life, not counting an API server outage, when it cannot renew."""
     leases = instance.leases
     return boottime() - max(leases.renewal_seen, leases.watched_since, instance.sight().last_sign)
 
@@ -74,7 +76,7 @@ def _unable(instance: Instance) -> str:
 
 
 async def _answers(instance: Instance) -> list[dict[str, Any]]:
-    """What each other instance says of itself, as far as it answers; the lost holder is asked, too."""
+    """Return the status of every other instance that responds. The lost primary is asked too."""
     known = {*instance.addresses, *(instance.config.instances if instance.config is not None else ())}
 
     async def of(name: str) -> dict[str, Any] | None:
@@ -88,7 +90,7 @@ async def _answers(instance: Instance) -> list[dict[str, Any]]:
 
 
 def _other(answer: dict[str, Any], lease: LeaseState) -> OtherInstance | None:
-    """None for an instance without data, such as one on a new volume."""
+    """Convert a peer's status. Return None for an instance without data, such as one on a new volume."""
     if not answer.get("incarnation"):
         return None
     runs = answer.get("role") in ("primary", "replica")
@@ -98,6 +100,6 @@ def _other(answer: dict[str, Any], lease: LeaseState) -> OtherInstance | None:
         WalPosition(int(answer["timeline"]), parse_lsn(answer["lsn"])) if runs else None,
         holds_data=answer.get("system_identifier") == lease.system_identifier,
         outdated=bool(answer.get("outdated")),
-        # what comes by way of another replica says nothing of the holder
+        # WAL that arrives through another replica is no evidence that the primary is alive.
         streaming=bool(answer.get("streaming")) and answer.get("upstream") in (None, "", holder),
     )

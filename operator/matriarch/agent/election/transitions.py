@@ -1,6 +1,7 @@
-"""The log of transitions: one line wherever a promise, a fence, PostgreSQL's role or the Lease as known here changes.
+"""The transition log: one line for each change of a promise, a fence, PostgreSQL's role or the known Lease.
 
-The form is fixed (`decide/ha/transitions.py`), for the logs of a run are held against the protocol's table afterwards.
+The format is fixed (`decide/ha/transitions.py`), because the logs of a test run are checked against the protocol's
+transition table.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ log = logging.getLogger("matriarch.transition")
 
 
 def note(instance: Instance, event: str) -> None:
-    """One line. Call it after the change is in force and before anybody is told of it."""
+    """Log one transition. Call this after the change has taken effect and before any other process learns of it."""
     lease = instance.lease
     before, instance.noted = instance.noted, instance.server_role
     if lease is None or instance.me is None:
-        return  # no member yet
+        return  # not a member yet
     instance.notes += 1
     seen = LeaseSnapshot.of(lease)
     line = LoggedTransition(
@@ -48,9 +49,10 @@ def note(instance: Instance, event: str) -> None:
 
 
 def note_lease(instance: Instance, known: LeaseState | None, read: LeaseRead) -> None:
-    """The Lease changed as this member sees it. What no rule allows is logged too: the replay is to find it.
+    """Log a change of the Lease. Illegal changes are logged too, so that a replay of the log finds them.
 
-    Who was away sees several changes as one, which looks like none that is allowed: nobody need be alarmed by that.
+    A member that was disconnected sees several changes as one, which can look illegal. That is not reported as an
+    error.
     """
     if known is None:
         return

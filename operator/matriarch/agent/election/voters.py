@@ -1,7 +1,6 @@
-"""The holder's voters: who they are by now, and each change of them in the order of `decide/ha/voters.py`.
+"""Maintain the primary's voter set, and apply each change in the order that `decide/ha/voters.py` defines.
 
-Three things say by whom this holder is kept: the names that PostgreSQL's commits wait for, the Lease, and what the
-heartbeat counts.
+The voter set exists in three places: `synchronous_standby_names`, the Lease, and the state of the heartbeat process.
 """
 
 from __future__ import annotations
@@ -30,11 +29,11 @@ from matriarch.postgres.standby_names import NOBODY, parse_names, render_names
 log = logging.getLogger(__name__)
 
 BARRIER_WITHIN = 10.0
-"""Seconds until a new rule for commits is in force everywhere, or given up."""
+"""Seconds allowed for a new commit rule to take effect in all WAL senders before the change is abandoned."""
 
 
 class Voters:
-    """Of one epoch. `record`, `fork`, `leads` and `change` are those of its `Leadership`."""
+    """The voter set during one epoch. `record`, `fork`, `leads` and `change` come from its `Leadership`."""
 
     def __init__(
         self,
@@ -47,17 +46,21 @@ class Voters:
         change: Callable[[Callable[[LeaseState], LeaseState]], Awaitable[None]],
     ) -> None:
         self.instance, self.record, self.fork = instance, record, fork
-        self.names = names  # what PostgreSQL was last told
+        self.names = names  # the synchronous_standby_names last set
         self._leads, self._change = leads, change
         self._away: dict[Member, int] = {}
         self._quorum_again = 0
         self.consumers = LogicalConsumers(instance, instance.lease) if instance.lease else None
         self.streaming: set[Member] = set()
-        self.whole: set[Member] = set()  # have `record` and all before it; nothing takes that back
+        self.whole: set[Member] = set()  # voters known to have all WAL up to `record`; the set only grows
 
     async def adopt(self) -> None:
-        """Beside a PostgreSQL that an agent before this one led: it may have sent a Lease that counts fewer voters and
-        lands yet. Until an own write makes that void, nobody else keeps the fence away."""
+        """Take over a primary that a previous agent process managed.
+
+        That process may have sent a Lease update with fewer voters, which can still be applied. Until a write of this
+        process invalidates it, only voters in both the Lease and `synchronous_standby_names` extend the fencing
+        deadline.
+        """
         instance, lease = self.instance, self.instance.lease
         if lease is None or lease.mode != "quorum" or instance.leases.settled:
             return
@@ -67,7 +70,7 @@ class Voters:
             instance.vouching = guard
 
     async def keep(self, senders: list[WalSender]) -> None:
-        """Once a round: the change that is due, or what the last one left to do."""
+        """Apply the next voter change, or finish an interrupted one. Called once per round."""
         instance, lease, config = self.instance, self.instance.lease, self.instance.config
         assert lease is not None
         assert config is not None
@@ -85,30 +88,32 @@ class Voters:
         guard = guard_during(lease, change) if change is not None else None
         if guard is not None and guard.by_lease and not await self._under(guard):
             return
-        forgotten = lease.mode == "alone" and instance.guarded and guard is None  # nobody moves that deadline
+        forgotten = lease.mode == "alone" and instance.guarded and guard is None  # nothing extends that deadline
         if forgotten or (instance.vouching is not None and instance.vouching != guard):
             await self._settle()
         if change is not None:
             if STEPS[change.kind][0] != "lease" and (guard is None or not guard.by_lease):
-                # Half a change would last for as long as the API server is away: first it has to take something.
+                # Check that the API server accepts writes. A half-applied change would last as long as its outage.
                 await instance.leases.renew(no_voters=lease.no_voters)
             try:
                 await self._carry_out(lease, change)
             except MatriarchError:
-                # Commits wait under names that the Lease does not say: give them back, and try again later.
+                # Commits now wait for standbys that the Lease does not name. Restore the names and retry later.
                 self._quorum_again = now + 10 * SECOND
                 raise
         elif (wanted := self.wanted_names(lease)) is not None and self.names != wanted:
             async with instance.control:
                 if not instance.leases.settled:
-                    # A write of unknown outcome may still land; a newer one of ours makes it void (S9).
+                    # A write with an unknown outcome may still be applied. A newer write invalidates it (S9).
                     await instance.leases.renew(no_voters=lease.no_voters)
                 if instance.lease is not None and self._leads(lease) and self.wanted_names(instance.lease) == wanted:
                     await self._name(wanted)
 
     async def _under(self, guard: Guard) -> bool:
-        """A change of the mode: whether `guard` keeps this holder already. It begins with a Lease just renewed; what
-        was granted by the rule before is waited out, for a deadline that was given does not go back."""
+        """Put `guard` in force for a mode change, and return whether it already determines the fencing deadline.
+
+        The Lease is renewed first. A deadline never moves back, so time granted under the previous rule has to run out.
+        """
         instance = self.instance
         if instance.vouching != guard:
             await instance.leases.renew(no_voters=False)
@@ -118,15 +123,18 @@ class Voters:
         return deadline is not None and (guard.k == 0 or deadline <= boottime() + T_FENCE + SECOND // 2)
 
     async def _settle(self) -> None:
-        """After a change of the mode that was broken off. Its write may still land, and would take the fence away from
-        under it: so it is made void by a newer one first (S9)."""
+        """Clean up after an interrupted change of the mode or the voters.
+
+        Its write may still be applied, and the fencing rule would then no longer match the Lease. A newer write
+        therefore invalidates it first (S9).
+        """
         instance = self.instance
         async with instance.control:
             await instance.leases.renew(no_voters=False)
             await self._vouch_by_lease()
 
     async def _carry_out(self, lease: LeaseState, change: VoterChange) -> None:
-        """The row's steps in order. Broken off anywhere, the next look finds the rest: each side alone is safe."""
+        """Run the steps of `change` in order. Every intermediate state is safe, and the next round completes it."""
         instance = self.instance
         log.info("voters: %s (%s): %s, k %d", change.kind, change.why, [str(v) for v in change.voters], change.k)
         async with contextlib.AsyncExitStack() as after:
@@ -159,23 +167,28 @@ class Voters:
                     case "barrier":
                         await instance.server.barrier(new, change.k, also=old, timeout=self._barrier_within(change))
                     case "lease":
-                        # Others may elect as soon as this lands, also where the answer is lost. No voter grants
-                        # anything until then, and renewals may be slow: so the fence begins with the longer time.
+                        # Voters may elect as soon as this write is applied, even if its response is lost. No voter
+                        # grants a peer lease before then, and renewals may be slow, so fencing starts with the longer
+                        # timeout of mode `async`.
                         if (lease.mode, change.mode) == ("alone", "quorum"):
                             await self._under(Guard((), 0, by_lease=True))
                         await self._change(lambda s: self._voters_changed(s, lease, change))
                         if change.kind == "to-alone":
-                            await instance.disarm()  # before anybody may acknowledge without voters
+                            await instance.disarm()  # before any commit can be acknowledged without voters
             await self._vouch_by_lease()
 
     def _barrier_within(self, change: VoterChange) -> float:
-        """Seconds. Commits wait for the new rule meanwhile: with `preferred` not longer than for an absent voter."""
+        """Return the barrier's timeout in seconds.
+
+        Commits wait for the new rule during the barrier. With `durability: preferred` they must not wait longer than
+        they would for an absent voter.
+        """
         config = self.instance.config
         spared = change.kind == "raise-k" and config is not None and not config.required
         return DEGRADE_AFTER / SECOND if spared else BARRIER_WITHIN
 
     def _voters_changed(self, now: LeaseState, planned_on: LeaseState, change: VoterChange) -> LeaseState:
-        """The Lease's half of a change. Void when the voters are others by now: PostgreSQL must not follow then."""
+        """Derive the Lease's half of a change. If the voters have changed, fail so that PostgreSQL is not updated."""
         if (now.voters, now.k, now.mode) != (planned_on.voters, planned_on.k, planned_on.mode):
             raise LeaseChanged("the voters are others by now")
         changed = lease_changes.voters_set(now, change.mode, change.voters, change.k)
@@ -183,9 +196,10 @@ class Voters:
         return lease_changes.renewed_with(changed, no_voters=False, wal=wal)
 
     async def _vouch_by_lease(self) -> None:
+        """Return to the fencing rule that the Lease defines, once no write of unknown outcome is pending."""
         instance, lease = self.instance, self.instance.lease
         if not instance.leases.settled:
-            return  # the change may have landed, or yet land: the next look settles that first
+            return  # the change may have been applied, or still be; the next round resolves that first
         instance.vouching = None
         if instance.armed and lease is not None and lease.mode == "alone" and self._leads(lease):
             await instance.disarm()
@@ -193,7 +207,7 @@ class Voters:
             await instance.sync_beats()
 
     def _vouched(self, senders: list[WalSender]) -> set[Member]:
-        """Those who have all that counts of this epoch now (`decide/ha/fork.py`)."""
+        """Return the standbys that have this epoch's WAL up to `record`, without a gap (`decide/ha/fork.py`)."""
         return {
             member
             for s in senders
@@ -203,8 +217,11 @@ class Voters:
         }
 
     def wanted_names(self, lease: LeaseState) -> str | None:
-        """The rule for commits. PostgreSQL takes a voter's word for all WAL up to what it flushed, so none is named
-        that may lack the beginning of this timeline. None where too few are known to have it: then the rule stays."""
+        """Return the desired `synchronous_standby_names`, or None to keep the current value.
+
+        PostgreSQL assumes that a standby has all WAL up to its flush position, so a voter that may lack the start of
+        this timeline is not named. The result is None while fewer than k voters are known to have it.
+        """
         if lease.mode != "quorum":
             return self._alone_names()
         named = [str(v) for v in lease.voters if v in self.whole]
@@ -217,6 +234,7 @@ class Voters:
         return standby_names(lease, config.wish)
 
     async def _name(self, value: str) -> None:
+        """Set `synchronous_standby_names`, unless it is known to have this value."""
         if self.names == value:
             return
         self.names = None
@@ -224,14 +242,17 @@ class Voters:
         self.names = value
 
     def patience(self, begun: int, latest: int, ended: Member | None) -> int:
-        """Who does not stream yet is away from now on. Until when that is waited for before anything else: with
-        `durability: preferred` the next round goes on alone once too few are left (`decide/ha/voters.py`)."""
+        """Start the absence timers of the voters, and return until when to wait for them after a promotion.
+
+        With `durability: preferred`, the next round continues without voters once too few are left
+        (`decide/ha/voters.py`).
+        """
         lease, config = self.instance.lease, self.instance.config
         if lease is None or config is None or lease.mode != "quorum" or config.required:
             return latest
-        # One that leaves is given a little longer: when the holder goes on alone its volume is deleted.
+        # A voter that is being removed gets longer, because its volume is deleted once the primary continues alone.
         self._away = {v: begun if v.instance in config.instances else latest for v in lease.voters}
         if ended in self._away:
-            self._away[ended] -= DEGRADE_AFTER  # nobody waits for it
+            self._away[ended] -= DEGRADE_AFTER  # do not wait for the previous primary
         given_up = sorted(since + DEGRADE_AFTER for since in self._away.values())
         return min(latest, given_up[len(given_up) - lease.k])

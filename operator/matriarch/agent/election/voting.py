@@ -1,7 +1,7 @@
-"""A voter's side of an election: the pre-vote, and the promise.
+"""The voter's side of an election: the pre-vote and the promise.
 
-A promise is kept before it is spoken: on the disk, in the heartbeat, and in PostgreSQL, whose WAL receiver is gone
-for certain. Sources: `docs/protocol.md`, steps 3 and 4; S4, L2, L10.
+A promise takes effect before it is sent. It is written to disk, applied in the heartbeat process, and enforced in
+PostgreSQL, whose WAL receiver is confirmed to have exited. See `docs/protocol.md`, steps 3 and 4, and S4, L2, L10.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 
 async def prevote(instance: Instance, epoch: int) -> dict[str, Any]:
-    """Would this member promise `epoch`, where does its WAL end, and what does it see? Changes nothing."""
+    """Report whether this member would promise `epoch`, its end of WAL and its view of the primary. Change nothing."""
     voter = instance.voter()
     if voter is None:
         answer = VoteResponse(yes=False, why="this instance knows no Lease")
@@ -42,23 +42,25 @@ async def prevote(instance: Instance, epoch: int) -> dict[str, Any]:
         told |= {
             "timeline": status.position.timeline,
             "lsn": status.position.lsn,
-            # One that could not be promoted counts as one that has all of it to replay: of equal ones it comes last.
+            # A standby that cannot be promoted reports all WAL as not replayed, so it ranks last among equals.
             "replayed": 1 if instance.frozen_since else status.replayed_lsn,
         }
     return told
 
 
 COURTESY = 800_000_000
-"""A candidate that was promised an epoch gets this long (ns) to use it before its voters stand themselves: two
-elections at once end with a voter that promised more than the winner claimed, and costs a reclaim."""
+"""Nanoseconds that a candidate has to use a promise before the voter starts its own election.
+
+Two concurrent elections can leave a voter with a promise above the winner's epoch, which forces a reclaim.
+"""
 
 
 async def promise(instance: Instance, epoch: int, *, to_another: bool) -> dict[str, Any]:
-    """Promise `epoch`: from the return on, this member neither streams from nor acknowledges to a lower one (I3).
+    """Promise `epoch`. After this returns, the member never streams from or acknowledges to a lower epoch (I3).
 
     Raises:
-        Refused: this member may not promise; nothing changed, or only the promise on the disk.
-        Unavailable: it may, but PostgreSQL or the disk did not follow in time; the promise stands and is asked again.
+        Refused: this member may not promise. Nothing has changed, except possibly the promise on disk.
+        Unavailable: PostgreSQL or the disk did not respond in time. The promise stands, and the request is retried.
     """
     async with instance.control:
         voter = instance.voter()
@@ -70,10 +72,10 @@ async def promise(instance: Instance, epoch: int, *, to_another: bool) -> dict[s
         if to_another and epoch > instance.promised:
             instance.courtesy_until = boottime() + COURTESY
         await keep_promise(instance, epoch)
-        sight = instance.sight()  # after the promise is in force: every grant that was made is in it
+        sight = instance.sight()  # read after the promise is in force, so that it includes every peer lease granted
         instance.following = None
         await instance.server.cut_stream()
-        with contextlib.suppress(Unavailable):  # replay may be slower for it; the promise does not depend on it
+        with contextlib.suppress(Unavailable):  # the promise does not depend on this; replay may just be slower
             await instance.server.end_client_sessions()
         position = await instance.position()
         log.info("promised epoch %d at timeline %d, LSN %X", epoch, position.timeline, position.lsn)
@@ -87,7 +89,10 @@ async def promise(instance: Instance, epoch: int, *, to_another: bool) -> dict[s
 
 
 async def keep_promise(instance: Instance, epoch: int) -> None:
-    """On the disk, then in the heartbeat. Raises Unavailable when either takes too long, or MatriarchError."""
+    """Write the promise to disk, and then apply it in the heartbeat process.
+
+    Raises Unavailable if either takes too long, or MatriarchError if the write fails.
+    """
     if epoch > instance.promised:
         try:
             async with asyncio.timeout(2.0):
@@ -104,9 +109,9 @@ async def keep_promise(instance: Instance, epoch: int) -> None:
 
 
 def _sign_age(sight: LeaderLiveness) -> int:
-    """How long ago (ns) this member last heard the holder. A duration, because instants mean nothing elsewhere."""
+    """Return the ns since this member last heard the primary. Timestamps would be meaningless on another machine."""
     if sight.granted_until is None:
-        return -1  # never at this epoch
+        return -1  # never heard in this epoch
     return boottime() - (sight.granted_until - T_FENCE)
 
 

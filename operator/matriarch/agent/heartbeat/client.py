@@ -1,4 +1,4 @@
-"""The agent's side of `/run/matriarch/heartbeat.sock`: it says what it is and hears what the heartbeat hears."""
+"""The agent's client for `/run/matriarch/heartbeat.sock`. It sends the agent's state and receives heartbeat views."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ _STALE = SECOND
 
 
 class HeartbeatClient:
-    """Use `await HeartbeatClient.connect()`. Reconnects by itself and then sends the last state again.
+    """Create with `await HeartbeatClient.connect()`. The client reconnects automatically and resends the last state.
 
-    `view` is the newest view; its `sequence` is 0 until the heartbeat that is running now has taken a state from
-    this client (an agent or a heartbeat that restarted is never mistaken for its forerunner). `received` is the
-    boot-time instant at which that view was true: older than about a second, and the heartbeat hangs.
+    `view` is the newest view. Its `sequence` is 0 until the current heartbeat process has accepted a state from this
+    client, so a restarted agent or heartbeat process is never mistaken for its predecessor. `received` is the boot time
+    at which the view was taken. If that is more than about a second ago, the heartbeat process is hung.
     """
 
     def __init__(self, path: str = SOCKET) -> None:
         self.view = HeartbeatView(sequence=0)
         self.received: int | None = None
-        self._waiting: dict[asyncio.Future[None], Callable[[], bool] | None] = {}  # for the next view
+        self._waiting: dict[asyncio.Future[None], Callable[[], bool] | None] = {}  # waiters for the next view
         self._state: HeartbeatState | None = None
         self._connection = SeqpacketClient(
             path,
@@ -42,7 +42,7 @@ class HeartbeatClient:
 
     @classmethod
     async def connect(cls, path: str = SOCKET, *, timeout: float = 10.0) -> HeartbeatClient:
-        """Raises Unavailable when nobody listens at `path` within `timeout` seconds."""
+        """Connect to `path`. Raises Unavailable if no process listens there within `timeout` seconds."""
         client = cls(path)
         if not await client._connection.wait_open(timeout):
             await client.close()
@@ -50,9 +50,9 @@ class HeartbeatClient:
         return client
 
     async def send(self, state: HeartbeatState) -> None:
-        """Make `state` the one that counts. Its `sequence` must be above every one sent before by this client.
+        """Send a new state. Its `sequence` must be higher than any that this client has sent before.
 
-        While the heartbeat is away the state is kept and sent when it is back: `in_force` tells.
+        If the heartbeat process is down, the state is sent when it returns. Use `in_force` to confirm that it applies.
         """
         if self._state is not None and state.sequence <= self._state.sequence:
             raise ValueError(f"sequence {state.sequence} does not follow {self._state.sequence}")
@@ -60,10 +60,9 @@ class HeartbeatClient:
         await self._connection.send(encode_state(state))
 
     async def in_force(self, sequence: int, timeout: float) -> bool:
-        """Whether the heartbeat acts on the state `sequence` or a later one, after at most `timeout` seconds.
+        """Wait up to `timeout` seconds for state `sequence` or a later one to apply, and return whether it does.
 
-        Once true, no lease is granted any more that an older state would have granted, and `view` holds every grant
-        made under an older one.
+        Once this returns True, no more peer leases are granted under an older state, and `view` includes all that were.
         """
         loop = asyncio.get_running_loop()
         until = loop.time() + timeout
@@ -72,12 +71,13 @@ class HeartbeatClient:
         return self.view.sequence >= sequence
 
     async def next_view(self, timeout: float, *, when: Callable[[], bool] | None = None) -> HeartbeatView:
-        """The next view, with `when` the next at which that is so; after `timeout` seconds the one at hand.
+        """Wait for the next view for which `when` is true, if given. After `timeout` seconds, return the current view.
 
-        `when` is asked with `view` set, at every beat or two: it must not raise, and cost next to nothing.
+        `when` is called after `view` is updated, on every one or two heartbeats. It must be very cheap and must not
+        raise.
         """
         loop = asyncio.get_running_loop()
-        # a future and a timer, and no Condition with a time limit, which does far more: this runs at every beat
+        # This runs on every heartbeat. A future and a timer are much cheaper than a Condition with a timeout.
         waiter = loop.create_future()
         timer = loop.call_later(timeout, _wake, waiter)
         self._waiting[waiter] = when
@@ -102,7 +102,7 @@ class HeartbeatClient:
             log.warning("a view that cannot be read: %s", error)
             return
         if boottime() - at > _STALE:
-            return  # from before a pause of this process: a fresh one follows
+            return  # sent before this process was paused; a fresh view follows
         self.received = at
         self._show(view)
 

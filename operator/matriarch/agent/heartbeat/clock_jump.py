@@ -1,7 +1,8 @@
-"""Mode async: the door closes when this machine's clock jumped, until the Lease was read again (T3).
+"""In mode `async`, close the connection gate after a clock jump until the Lease has been read again (T3).
 
-Fences count CLOCK_BOOTTIME, which stands still while a virtual machine is paused: others may have elected meanwhile.
-The real-time clock, which the hypervisor or NTP sets right, gives it away. A clock that was only set costs one read.
+Fencing deadlines use CLOCK_BOOTTIME, which stops while a virtual machine is paused, and another primary may be elected
+during the pause. The real-time clock reveals the pause when the hypervisor or NTP corrects it. A false alarm from a
+clock that was merely set costs one read of the Lease.
 """
 
 from __future__ import annotations
@@ -21,12 +22,12 @@ log = logging.getLogger(__name__)
 
 
 def jumped(before: int, now: int) -> bool:
-    """Whether real time ran ahead of boot time by more than a fence; both arguments are their difference, in ns."""
+    """Return whether real time gained more than the fencing timeout on boot time. Arguments are their offsets in ns."""
     return now - before > ASYNC_FENCE
 
 
 async def watch_clock(instance: Instance) -> None:
-    """For as long as the agent lives."""
+    """Check for clock jumps for the life of the agent."""
     known = time.time_ns() - boottime()
     while True:
         exposed = instance.lease is not None and instance.lease.mode == "async" and instance.is_holder
@@ -43,7 +44,7 @@ async def watch_clock(instance: Instance) -> None:
 
 
 async def _look_again(instance: Instance) -> None:
-    """Door first, then the Lease. Who is no holder any more is deposed by its own way."""
+    """Close the gate, and then read the Lease. If this instance has lost it, the normal path deposes the server."""
     if instance.door == "open" and instance.server_role == "primary" and instance.config and instance.lease:
         log.warning("this machine's clock jumped: no clients until the Lease was read again")
         instance.door, instance.door_reason = "closed", "this machine's clock jumped"

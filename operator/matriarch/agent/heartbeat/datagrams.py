@@ -1,7 +1,7 @@
-"""The datagrams between heartbeats: layout and authentication, nothing of their meaning.
+"""The wire format and authentication of heartbeat datagrams.
 
-A packet is a fixed header, three short names and an HMAC-SHA-256 over the cluster's name and everything before it.
-Nothing of a packet is looked at before its tag was checked. Pure.
+A packet consists of a fixed header, three short names, and an HMAC-SHA-256 tag over the cluster's name and the
+preceding bytes. No field is parsed before the tag has been verified. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from enum import IntEnum
 PORT = 7431
 MAX_PACKET = 1024  # bytes
 SESSION_BYTES = 8
-MAX_NAME = 127  # characters of an instance or incarnation
+MAX_NAME = 127  # maximum length of an instance name or incarnation
 
 _MAGIC = b"MHB1"
 _HEADER = struct.Struct("!4sBB8sQ8sQQQQQ")
@@ -24,16 +24,18 @@ _GRANTED, _NO_VOTERS = 1, 2
 
 
 class Kind(IntEnum):
-    BEAT = 1  # of a live holder
-    PROBE = 2  # of anybody else
+    BEAT = 1  # sent by a live primary
+    PROBE = 2  # sent by any other member
     ANSWER = 3
 
 
 @dataclass(frozen=True, slots=True)
 class Packet:
-    """`session` is random for each process; `number` grows with each packet of a session. `echo_*` are those of the
-    newest packet that the sender had from the receiver: they prove that this packet is no older than that one.
-    `receiver` is an instance; a packet is good for nobody else.
+    """One heartbeat datagram.
+
+    `session` is random per process, and `number` increases with each packet of a session. The `echo_*` fields repeat
+    those of the newest packet that the sender got from the receiver, which proves that this packet is not older than
+    that one. `receiver` names the only instance for which the packet is valid.
     """
 
     kind: Kind
@@ -48,13 +50,13 @@ class Packet:
     promised: int = 0
     fenced: int = 0
     flush_lsn: int = 0
-    granted: bool = False  # an answer that gives the holder a peer lease
+    granted: bool = False  # this answer grants the primary a peer lease
     no_voters: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """What all members of one cluster share, besides the key; packets of another cluster never verify."""
+    """The cluster's identity, which is part of the HMAC so that packets of another cluster never verify."""
 
     namespace: str
     cluster: str
@@ -82,7 +84,7 @@ def encode(packet: Packet, key: bytes, context: Context) -> bytes:
 
 
 def decode(raw: bytes, keys: Sequence[bytes], context: Context) -> tuple[Packet, bytes] | None:
-    """The packet and the one of `keys` that its sender used; None for anything that is not authentic and whole."""
+    """Return the packet and the key that its sender used, or None if it is not authentic or is malformed."""
     if not _HEADER.size + _TAG_BYTES <= len(raw) <= MAX_PACKET:
         return None
     body, tag = raw[:-_TAG_BYTES], raw[-_TAG_BYTES:]

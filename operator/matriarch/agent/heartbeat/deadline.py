@@ -1,8 +1,8 @@
-"""Until when a holder may go on: the k-th newest answer or the Lease, and T_fence after it. Pure.
+"""Compute the primary's fencing deadline: T_fence after the k-th newest answer or the last Lease renewal.
 
-An answer counts from the instant at which the beat that it answers was *sent*: the voter gave its peer lease after
-that, so the voter's lease always ends later than the holder's belief in it. When a voter may promise is the other
-half: `decide/ha/election.py`.
+An answer counts from the time at which its heartbeat was *sent*. The voter granted its peer lease after that, so the
+lease always ends later on the voter than the primary assumes. The other half of the rule, when a voter may promise, is
+in `decide/ha/election.py`. All functions are pure.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from matriarch.decide.ha.member import Member
 
 @dataclass(frozen=True, slots=True)
 class Deadline:
-    """Boot-time ns at which the holder of `epoch` must have ended."""
+    """The boot time (ns) by which the primary of `epoch` must have stopped."""
 
     epoch: int
     at: int
@@ -25,10 +25,10 @@ class Deadline:
 def last_support(
     voters: Collection[Member], k: int, answered: Mapping[Member, int], lease_renewed: int | None
 ) -> int | None:
-    """The newest instant at which the holder was surely still entitled; None when there was none yet.
+    """Return the latest time at which the primary certainly had authority, or None if there is none yet.
 
-    `answered`: per member, when the newest beat of this epoch that it answered with a lease was sent. Fewer than k
-    answers support nothing, and with k = 0 (nobody else can be asked) only the Lease does.
+    `answered` maps each member to the send time of the newest heartbeat of this epoch for which it granted a peer
+    lease. Fewer than k answers count for nothing. With k = 0 there are no voters to ask, and only the Lease counts.
     """
     instants = sorted((at for member, at in answered.items() if member in voters), reverse=True)
     by_peers = instants[k - 1] if 0 < k <= len(instants) else None
@@ -43,8 +43,10 @@ def entitled_until(
     *,
     by_lease: bool = False,
 ) -> int | None:
-    """Until when the holder may go on; None when nothing says so yet. With `by_lease` and k above 0 both rules count,
-    and the one that ends first decides (`decide/ha/guard.py`)."""
+    """Return until when the primary may keep running, or None if nothing supports it yet.
+
+    With `by_lease` and k above 0, both rules apply and the earlier deadline wins (`decide/ha/guard.py`).
+    """
     ends: list[int | None] = []
     if k or not by_lease:
         support = last_support(voters, k, answered, lease_renewed)
@@ -56,9 +58,11 @@ def entitled_until(
 
 
 def moved(before: Deadline | None, epoch: int, until: int | None) -> Deadline | None:
-    """The deadline when the holder of `epoch` may go on `until` then. A new epoch begins without one, because what
-    voters granted to an older one does not support it; but no deadline that was given goes back, for the voters keep
-    their word."""
+    """Return the new deadline, given that the primary of `epoch` may keep running until `until`.
+
+    A new epoch starts without a deadline, because peer leases granted to an older epoch do not support it. A deadline
+    never moves back, because voters honour the leases that they have granted.
+    """
     if before is not None and before.epoch > epoch:
         return before
     if until is None:

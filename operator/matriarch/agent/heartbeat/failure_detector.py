@@ -1,10 +1,9 @@
-"""The heartbeat's rules without its sockets: what to send, whom to believe, and what was granted to whom.
+"""The heartbeat protocol without I/O: what to send, which packets to trust, and which peer leases were granted.
 
-Every method takes the instant `now` (boot-time ns) and returns packets to send; the process around it
-(`main.py`) does the sending. Freshness needs no clock that machines share: each process has a random session
-and numbers its packets, each packet echoes the newest one of its receiver, and a session that was not seen before is
-believed only when it echoes a packet that was sent after the last session was accepted. So a recorded packet counts
-once, or never.
+The methods take the time `now` (boot-time ns) and return packets, which `main.py` sends. Replay protection needs no
+shared clock. Each process has a random session and numbers its packets, and each packet echoes the newest one from its
+receiver. A new session is trusted only if it echoes a packet sent after the previous session was accepted. A recorded
+packet therefore counts at most once.
 """
 
 from __future__ import annotations
@@ -21,30 +20,30 @@ from matriarch.decide.ha.member import Member
 
 BEAT = 200 * MILLISECOND
 PROBE = 500 * MILLISECOND
-"""Between peers that are not holders: so often at least each hears from each."""
+"""The longest interval between packets of two members that are not the primary."""
 _EARLY = 150 * MILLISECOND
-"""One of two may ask so much earlier: along with the answer to a beat it costs no waking of its own."""
+"""One member of each pair may probe this much earlier, so that the probe shares a wake-up with a heartbeat answer."""
 _REPEATS = (0, 20 * MILLISECOND, 60 * MILLISECOND)
-"""News that ends a reign is sent three times at once: a lost packet would cost a beat."""
+"""A new fence or promise is sent three times in quick succession, because a lost packet would cost a whole interval."""
 MISSED = BEAT + 100 * MILLISECOND
 _MISSED = (MISSED, SUSPECT)
-"""Ages of the last packet at which the agent is told: one beat missed, five beats missed."""
+"""Ages of a peer's last packet at which the agent is notified: after one and after five missed heartbeats."""
 _SILENT = (SUSPECT,)
-"""The same for a peer that only probes: each of its pauses would be a missed beat."""
+"""The same for a peer that only probes. Its normal interval would otherwise look like a missed heartbeat."""
 _NONE = bytes(SESSION_BYTES)
-_REMEMBERED = 64  # beats per peer whose answer is still known; 12 s, far beyond T_fence
-_CHALLENGE = 20 * MILLISECOND  # at most so often is an unknown session answered
+_REMEMBERED = 64  # heartbeats per peer for which an answer is still accepted: 12 s, far beyond T_fence
+_CHALLENGE = 20 * MILLISECOND  # minimum interval between answers to an unknown session
 
 
 @dataclass(slots=True)
 class Peer:
-    """All that is known of one instance."""
+    """What this process knows about one other instance."""
 
     instance: str
     address: str = ""
-    session: bytes = b""  # before the first accepted one: equal to none
+    session: bytes = b""  # matches no session until the first one is accepted
     number: int = 0
-    accepted_at: int = 0  # own packet number when the session was accepted
+    accepted_at: int = 0  # the local packet number at the time the session was accepted
     challenged: int = 0
     heard: int | None = None
     answered: int | None = None
@@ -52,13 +51,13 @@ class Peer:
     fenced: int = 0
     epoch: int = 0
     probed: int = 0
-    missed: int = 0  # how many of its ages were told
-    sent: OrderedDict[int, tuple[int, int]] = field(default_factory=OrderedDict)  # number → (sent, epoch)
+    missed: int = 0  # how many of the silence thresholds have been reported
+    sent: OrderedDict[int, tuple[int, int]] = field(default_factory=OrderedDict)  # number → (send time, epoch)
 
 
 @dataclass(frozen=True, slots=True)
 class OutgoingPacket:
-    """`packet` for `address`; `key`: the one to use, None for the current one."""
+    """A packet to send to `address`. `key` is the key to sign it with, or None for the current one."""
 
     packet: Packet
     address: str
@@ -66,7 +65,7 @@ class OutgoingPacket:
 
 
 class FailureDetector:
-    """One process's memory. `session` must be random and new for each process."""
+    """The protocol state of one heartbeat process. `session` must be random and unique to the process."""
 
     def __init__(self, session: bytes, started: int) -> None:
         self._session = session
@@ -81,7 +80,7 @@ class FailureDetector:
         self._granted_until: int | None = None
         self._granted_epoch = 0
         self.changed = False
-        """The agent should be told now; the process sets it back."""
+        """Whether the agent should be notified now. The caller resets it."""
 
     @property
     def state(self) -> HeartbeatState | None:
@@ -89,12 +88,12 @@ class FailureDetector:
 
     @property
     def counts(self) -> bool:
-        """Whether a deadline is to be given to the supervisor."""
+        """Whether the supervisor must be given a fencing deadline."""
         state = self._state
         return state is not None and self._leads(state) and state.fence
 
     def apply(self, state: HeartbeatState, now: int) -> None:
-        """`state` is in force when this returns."""
+        """Apply the agent's state. It is in force when this returns."""
         before, self._state = self._state, state
         for instance, address in state.addresses.items():
             if instance != state.me.instance:
@@ -110,7 +109,7 @@ class FailureDetector:
         self.changed = True
 
     def due(self) -> int:
-        """When `tick` has something to do."""
+        """Return the time at which `tick` next has work."""
         waits = [*self._repeats]
         waits += [age for p in self._peers.values() if (age := self._told_at(p)) is not None]
         if self._state is not None and self._leads(self._state):
@@ -120,7 +119,7 @@ class FailureDetector:
         return min(waits, default=self._next_beat)
 
     def _told_at(self, peer: Peer) -> int | None:
-        """When the agent is told next that nothing more was heard from `peer`; None when it knows all of that."""
+        """Return when the agent must next be notified that `peer` is silent, or None if no notification is left."""
         state = self._state
         beats = state is None or self._leads(state) or (state.holder and state.holder.instance) == peer.instance
         ages = _MISSED if beats else _SILENT
@@ -135,7 +134,7 @@ class FailureDetector:
         self._repeats = [at for at in self._repeats if at > now]
         beat = now >= self._next_beat
         if beat:
-            # late by more than a beat: the missed ones are not made up for
+            # If this tick is more than an interval late, the missed heartbeats are skipped.
             self._next_beat = max(self._next_beat + BEAT, now + BEAT // 2)
         state = self._state
         if state is None:
@@ -147,11 +146,11 @@ class FailureDetector:
 
     @staticmethod
     def _probe_due(state: HeartbeatState, peer: Peer) -> int:
-        # A beat wakes both at one instant: not both are early, or each would answer the other as well.
+        # A heartbeat wakes both members at once. Only one probes early, or each would also have to answer the other.
         return _last_word(peer) + PROBE - (_EARLY if state.me.instance < peer.instance else 0)
 
     def receive(self, packet: Packet, address: str, key: bytes, now: int) -> list[OutgoingPacket]:
-        """An authentic packet that came from `address`, protected with `key`."""
+        """Process an authenticated packet from `address` that was signed with `key`, and return the replies."""
         state = self._state
         if state is None or packet.receiver != state.me.instance or packet.sender == state.me.instance:
             return []
@@ -168,20 +167,21 @@ class FailureDetector:
         self._learn(peer, packet, now)
         if packet.kind == Kind.ANSWER:
             self._take_answer(state, peer, packet, now)
-            # the other side does not know this session yet: let it, without waiting for the next beat
+            # The peer does not know this session yet. Introduce it now instead of waiting for the next heartbeat.
             if new_session and peer.address:
                 return [self._beat(state, peer, now) if self._leads(state) else self._probe(state, peer, now)]
             return []
         granted = packet.kind == Kind.BEAT and self._grants(state, packet)
         if granted:
-            # One that goes on with the last is no news: a promise first hears of all (`HeartbeatClient.in_force`).
+            # Extending a running peer lease needs no notification, because a promise first fetches all grants
+            # (`HeartbeatClient.in_force`).
             goes_on = packet.epoch == self._granted_epoch and now < (self._granted_until or 0)
             self.changed = self.changed or not goes_on
             self._granted_until, self._granted_epoch = now + T_FENCE, packet.epoch
         return [OutgoingPacket(self._packet(state, Kind.ANSWER, peer, granted=granted), address, key)]
 
     def view(self, sequence: int) -> HeartbeatView:
-        """Without presence, which `presence.py` knows."""
+        """Return the view for the agent, without the presence state from `presence.py`."""
         return HeartbeatView(
             sequence=sequence,
             started=self._started,
@@ -212,8 +212,12 @@ class FailureDetector:
 
     @staticmethod
     def _grants(state: HeartbeatState, beat: Packet) -> bool:
-        """Only to the holder that this voter follows, at the epoch it knows, with nothing promised above, nor "fenced"
-        said: an answer in any other case tells where this voter stands and gives no time."""
+        """Return whether to grant a peer lease for `beat`.
+
+        A voter grants one only to the primary that it follows, at the epoch that it knows, if it has promised no higher
+        epoch and the primary has not reported "fenced". In every other case the answer reports the voter's state and
+        grants nothing.
+        """
         return (
             state.role == "voter"
             and state.holder == Member(beat.sender, beat.incarnation)
@@ -228,7 +232,7 @@ class FailureDetector:
             return
         at, epoch = sent
         if epoch != state.epoch:
-            return  # granted to an older epoch
+            return  # granted for an older epoch
         member = Member(answer.sender, answer.incarnation)
         self._answered[member] = max(at, self._answered.get(member, 0))
         peer.answered = max(at, peer.answered or 0)
@@ -241,7 +245,7 @@ class FailureDetector:
         until = entitled_until(state.voters, state.k, self._answered, state.lease_renewed, by_lease=state.by_lease)
         before, self.deadline = self.deadline, moved(self.deadline, state.epoch, until)
         if before is None or before.at <= now:
-            self.changed = True  # whoever begins to lead waits for the first one that is to come
+            self.changed = True  # a new primary is waiting for its first deadline in the future
 
     def _accept_session(self, peer: Peer, packet: Packet) -> None:
         peer.session, peer.number = packet.session, 0
@@ -250,7 +254,7 @@ class FailureDetector:
     def _challenge(
         self, state: HeartbeatState, peer: Peer, packet: Packet, *, now: int, to: tuple[str, bytes]
     ) -> list[OutgoingPacket]:
-        """Not known to be fresh: nothing of it counts, and the answer lets its sender prove itself."""
+        """Ignore a packet that is not known to be fresh, and answer it so that its sender can prove freshness."""
         if now < peer.challenged + _CHALLENGE:
             return []
         peer.challenged = now
@@ -307,5 +311,5 @@ class FailureDetector:
 
 
 def _last_word(peer: Peer) -> int:
-    """When it was last heard, or asked to say something."""
+    """Return when `peer` was last heard from or probed."""
     return max(peer.heard or 0, peer.probed)

@@ -1,5 +1,8 @@
-"""A holder whose heartbeats never arrived while its WAL does is not lost. A NetworkPolicy or a firewall lets TCP
-through and not UDP: each successor would meet the same, and clients would be led from one to the next for ever."""
+"""Detect a primary whose WAL arrives although its heartbeats never have.
+
+That primary has not failed: a NetworkPolicy or firewall allows TCP and blocks UDP. Every successor would have the same
+problem, so the cluster would fail over endlessly.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +11,11 @@ import asyncio
 from matriarch.agent.instance import Instance
 
 APART = 0.7
-"""Seconds between two looks: a primary commits every 0.5 s (`decide/ha/canary.py`)."""
+"""Seconds between the two polls of the WAL position. A primary commits every 0.5 s (`decide/ha/canary.py`)."""
 
 
 async def only_beats_are_lost(instance: Instance) -> bool:
-    """Asked of a holder that is silent. One that was ever heard at this epoch is not waited for."""
+    """Return whether WAL still arrives from a silent primary. False at once if it was ever heard in this epoch."""
     lease, sight = instance.lease, instance.sight()
     if lease is None or lease.mode != "quorum" or sight.granted_until is not None or sight.fenced or sight.gone:
         return False
@@ -25,7 +28,7 @@ async def only_beats_are_lost(instance: Instance) -> bool:
 
 
 def message(instance: Instance) -> str:
-    """For people."""
+    """Return the warning for the user."""
     holder = instance.lease.holder if instance.lease is not None else None
     return (
         f"no heartbeat of {holder.instance if holder is not None else 'the primary'} arrives, although its WAL does,"

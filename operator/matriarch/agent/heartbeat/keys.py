@@ -1,8 +1,8 @@
-"""The cluster's heartbeat key, and the one before it for as long as some member may not have the new one yet.
+"""The cluster's heartbeat key, and the previous key for as long as some member may lack the new one.
 
-The kubelet brings a changed Secret to each Pod in its own time, up to about two minutes. So both keys are accepted
-for ten minutes, what is begun here goes out under the former one for three, and an answer always uses the key of
-the packet that it answers.
+The kubelet can take about two minutes to deliver a changed Secret to a Pod. After a rotation, both keys are therefore
+accepted for ten minutes, and heartbeats and probes are signed with the old key for three. An answer always uses the key
+of the packet that it answers.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _ACCEPT_OLD = 600 * SECOND
 
 
 class HeartbeatKeys:
-    """Reads `path` (hex) when asked to: a Secret volume is memory, so that waits for no disk."""
+    """The keys from the hex file at `path`, read on demand. A Secret volume is in memory, so reads need no disk."""
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -26,9 +26,9 @@ class HeartbeatKeys:
         self._changed = 0
 
     def read(self, now: int) -> str:
-        """Take over what the file holds. An empty text, or why the keys stay as they are."""
+        """Load the key file. Return an empty string, or the reason why the keys were left unchanged."""
         try:
-            with open(self._path, "rb") as file:  # noqa: PTH123 - this process does without pathlib
+            with open(self._path, "rb") as file:  # noqa: PTH123 - this process avoids importing pathlib
                 key = binascii.unhexlify(file.read(1024).strip())
         except (OSError, ValueError) as error:
             return f"{self._path} cannot be read: {error}"
@@ -43,7 +43,7 @@ class HeartbeatKeys:
         return tuple(key for key in keys if key is not None)
 
     def speaking(self, now: int) -> bytes | None:
-        """The key for packets that answer nothing; None before the first key was read."""
+        """Return the key for heartbeats and probes, or None if no key has been read yet."""
         if self._former is not None and now < self._changed + _SPEAK_OLD:
             return self._former
         return self._current

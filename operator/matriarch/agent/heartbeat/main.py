@@ -1,8 +1,9 @@
-"""The heartbeat process: who lives, and until when this holder may go on.
+"""The heartbeat process, which tracks the liveness of peers and computes the primary's fencing deadline.
 
-A process of its own, started by the supervisor, so that a busy, hung or dead agent neither ends a good primary nor
-keeps a bad one. It goes on with the last state that the agent gave it, waits for no disk after the start (its key is
-on a memory volume), and is small. The rules are in `failure_detector.py` and `presence.py`; here are their sockets.
+The supervisor starts it as a separate process, so that a busy, hung or dead agent neither fences a healthy primary nor
+keeps a failed one running. It is small, keeps using the last state that the agent sent, and never waits for a disk
+after start-up (its key is on a memory volume). This module handles the sockets. The rules are in `failure_detector.py`
+and `presence.py`.
 """
 
 from __future__ import annotations
@@ -32,18 +33,24 @@ from matriarch.decide.ha.election import SUSPECT
 
 _NAME = "heartbeat"
 _SIGN = BEAT + 40 * MILLISECOND
-"""So often the supervisor gets a sign of life, also without news. The answers to a holder's beat move its deadline,
-which is such a sign, an instant after one would go with the beat."""
+"""The longest interval between keep-alives to the supervisor.
+
+It is slightly longer than the heartbeat interval. The answers to a primary's heartbeat extend the deadline just after
+that heartbeat, and the update doubles as the keep-alive.
+"""
 _VIEW = 2 * BEAT + BEAT // 2
-"""So often at least the agent gets a view without news: along with every second beat. What is missing is news."""
+"""The longest interval between views for the agent. Unchanged views go out with every second heartbeat.
+
+A missed heartbeat counts as a change and is reported at once.
+"""
 _SLACK = 60 * MILLISECOND
-"""A voter's sign that is due so soon goes along with what is done now, mostly a beat: one waking instead of two."""
+"""A voter's keep-alive that is due this soon is sent early, usually with a heartbeat answer, to save a wake-up."""
 _AWAITED = BEAT + 50 * MILLISECOND
-"""A voter sleeps until a beat comes, not until the instant at which it should."""
+"""The longest sleep. It lets a voter sleep until a heartbeat arrives instead of waking when one is due."""
 
 
 class Settings:
-    """Where things are; the options of the command line are for tests."""
+    """Paths and ports. The command-line options exist for tests."""
 
     def __init__(self, arguments: Sequence[str], environment: Mapping[str, str]) -> None:
         self.run = "/run/matriarch"
@@ -65,7 +72,7 @@ class Settings:
 
 
 class Heartbeat:
-    """Everything the process holds; `run` never returns."""
+    """The state and event loop of the process. `run` never returns."""
 
     def __init__(self, settings: Settings, console: Console) -> None:
         now = boottime()
@@ -82,9 +89,9 @@ class Heartbeat:
             port=int(settings.presence),
         )
         self._agent: Connection | None = None
-        self._sequence = 0  # of the state in force, as this agent connection knows it
+        self._sequence = 0  # sequence of the state in force, for the current agent connection
         self._view_at = self._sign_at = now
-        self._told: tuple[int, int | None] | None = None  # what the supervisor was last told
+        self._told: tuple[int, int | None] | None = None  # the (epoch, deadline) last sent to the supervisor
         self._fuse = socket.socket(fileno=settings.fuse) if settings.fuse is not None else None
         if self._fuse is not None:
             self._fuse.settimeout(0)
@@ -113,7 +120,7 @@ class Heartbeat:
         self._send(packets, now)
 
     def _tell(self, now: int) -> None:
-        """First the supervisor, then the agent: a view's deadline is one that counts already."""
+        """Notify the supervisor before the agent, so that the deadline in a view is already in force."""
         self._tell_supervisor(now)
         if self._pulse.changed or now >= self._view_at - 3 * BEAT // 4:
             self._tell_agent(now)
@@ -125,15 +132,15 @@ class Heartbeat:
         if self._fuse is None or (word == self._told and now < due):
             return
         self._sign_at = now + _SIGN
-        with contextlib.suppress(OSError):  # it is held up: the next sign carries the newest deadline again
+        with contextlib.suppress(OSError):  # the supervisor is stalled; the next keep-alive resends the newest deadline
             self._fuse.send(watchdog_message.pack(*word))
             self._told = word
 
     def _tell_agent(self, now: int) -> None:
         self._view_at = now + _VIEW
         if self._agent is None or not self._agent.idle:
-            self._pulse.changed = True  # it is told as soon as it reads
-            return  # a hung agent finds the newest view when it reads again, not a queue of old ones
+            self._pulse.changed = True  # notify the agent as soon as it reads again
+            return  # a hung agent then finds the newest view instead of a queue of old ones
         self._pulse.changed = False
         told = view_fields(self._pulse.view(self._sequence), now)
         for peer in told["peers"]:
@@ -142,13 +149,13 @@ class Heartbeat:
         self._agent.send(told)
 
     def _receive(self) -> None:
-        for _ in range(64):  # a flood must not hold up the beats
+        for _ in range(64):  # a flood must not delay the heartbeats
             try:
                 raw, address = self._udp.recvfrom(MAX_PACKET + 1)
             except (BlockingIOError, InterruptedError):
                 return
             except OSError:
-                continue  # an ICMP error of something sent earlier: silence says the same
+                continue  # an ICMP error for an earlier packet, which tells no more than silence
             now = boottime()
             known = decode(raw, self._keys.accepted(now), self._context)
             if known is None:
@@ -158,7 +165,7 @@ class Heartbeat:
             answers = self._pulse.receive(packet, str(address[0]), key, now)
             if silent and packet.sender == self._presence.instance:
                 self._presence.renew()
-            # the first lease of an epoch is in the agent's view before the holder can count on it
+            # The first peer lease of an epoch must be sent to the agent before the primary can rely on it.
             self._tell(now)
             self._send(answers, now)
 
@@ -172,10 +179,10 @@ class Heartbeat:
             key = out.key or speaking
             if key is None:
                 continue
-            with contextlib.suppress(OSError):  # no route, full queue: the same as a lost packet
+            with contextlib.suppress(OSError):  # no route or a full queue is the same as a lost packet
                 self._udp.sendto(encode(out.packet, key, self._context), (out.address, self._port))
 
-    # The agent
+    # The connection to the agent
 
     def _greet(self, connection: Connection) -> None:
         if self._agent is not None:

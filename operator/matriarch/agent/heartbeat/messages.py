@@ -19,12 +19,14 @@ Role = Literal["holder", "voter", "none"]
 
 @dataclass(frozen=True, slots=True)
 class HeartbeatState:
-    """Agent → heartbeat: the whole state, sent on every change. The heartbeat goes on with the last one it got.
+    """The agent's complete state, sent to the heartbeat process on every change. The last one received stays in force.
 
-    As a holder it beats every 200 ms to every peer that has an address and, while `fence` is set, moves the
-    supervisor's deadline to T_fence after the instant at which the k-th newest answered beat was *sent* to a voter,
-    or after `lease_renewed`, whichever is later. As a voter it answers the beats of `holder` at `epoch` unless
-    `promised` is above the beat's epoch: then it still answers, with the promise and without granting a peer lease.
+    In the role `holder`, the process sends a heartbeat every 200 ms to every peer with an address. While `fence` is
+    set, it also extends the supervisor's deadline to T_fence after the later of two times: `lease_renewed`, and when
+    the k-th newest heartbeat that a voter answered was *sent*.
+
+    In the role `voter`, it grants a peer lease for each heartbeat of `holder` at `epoch`. If `promised` is above the
+    heartbeat's epoch, it answers with the promise and grants no lease.
     """
 
     sequence: int
@@ -34,43 +36,43 @@ class HeartbeatState:
     holder: Member | None = None
     voters: tuple[Member, ...] = ()
     k: int = 0
-    addresses: Mapping[str, str] = field(default_factory=dict)  # instance → IP, all peers
+    addresses: Mapping[str, str] = field(default_factory=dict)  # instance → IP, for all peers
     promised: int = 0
-    fence: bool = False  # the deadline counts (not in mode alone, postgres runs as primary)
-    fenced: int = 0  # epoch at which this holder said "fenced"; carried in beats and answers
+    fence: bool = False  # enforce the deadline (PostgreSQL runs as primary, and the mode is not `alone`)
+    fenced: int = 0  # the epoch at which this member reported "fenced"; sent in heartbeats and answers
     lease_renewed: int | None = None  # when the request of the last successful Lease renewal was sent
-    no_voters: bool = False  # the holder's renewals say that no voter answers
-    flush_lsn: int = 0  # carried in beats, for status only
-    by_lease: bool = False  # also, or with k 0 only, the Lease must have been renewed within ASYNC_FENCE
+    no_voters: bool = False  # the primary's renewals report that no voter answers
+    flush_lsn: int = 0  # sent in heartbeats, for status only
+    by_lease: bool = False  # also require a Lease renewal within ASYNC_FENCE; with k = 0, require only that
 
 
 @dataclass(frozen=True, slots=True)
 class PeerView:
-    """What this process knows of one peer by its own eyes."""
+    """What this process has directly observed of one peer."""
 
     instance: str
-    heard: int | None = None  # last authentic packet of any kind
-    answered: int | None = None  # holder's side: when the newest answered beat was sent
-    promised: int = 0  # highest promise heard from it
-    fenced: int = 0  # highest "fenced" epoch heard from it
+    heard: int | None = None  # when the last authentic packet of any kind arrived
+    answered: int | None = None  # on the primary: when the newest answered heartbeat was sent
+    promised: int = 0  # the highest promise that it reported
+    fenced: int = 0  # the highest epoch for which it reported "fenced"
     presence: Literal["unknown", "connected", "closed", "refused"] = "unknown"
-    # `closed`: its PID 1's socket ended by FIN or RST after it was connected; `refused`: and two connects after
-    # that were refused or unreachable: the PID namespace is gone while its kernel answers
+    # `closed`: an established connection to its PID 1 ended with FIN or RST. `refused`: in addition, two later
+    # connection attempts were refused or unreachable, so the PID namespace is gone while the node's kernel responds.
     closed_at: int | None = None
-    epoch: int = 0  # highest epoch heard from it: the way in which a deposed holder learns without the API
+    epoch: int = 0  # the highest epoch that it reported; a deposed primary finds out this way without the API server
 
 
 @dataclass(frozen=True, slots=True)
 class HeartbeatView:
-    """Heartbeat → agent: what was heard, and the sequence of the state that is in force."""
+    """The heartbeat process's report to the agent: what it has observed, and the sequence of the state in force."""
 
     sequence: int
-    started: int = 0  # when this heartbeat process began to listen: silence is counted from here at the earliest
+    started: int = 0  # when this heartbeat process started listening; silence is never counted from earlier
     peers: tuple[PeerView, ...] = ()
-    granted_until: int | None = None  # voter's side: when the peer lease that it gave the holder runs out
+    granted_until: int | None = None  # on a voter: when the peer lease granted to the primary expires
     granted_epoch: int = 0
-    deadline: int | None = None  # holder's side: the deadline that the supervisor was last given
-    promise_heard: int = 0  # the highest promise in any answer
+    deadline: int | None = None  # on the primary: the deadline last sent to the supervisor
+    promise_heard: int = 0  # the highest promise reported by any peer
 
 
 _VIEW = tuple(f.name for f in fields(HeartbeatView))
@@ -83,7 +85,7 @@ def encode_state(state: HeartbeatState) -> bytes:
 
 
 def state_of(message: dict[str, Any]) -> HeartbeatState:
-    """Raises ValueError when `message` is no HeartbeatState."""
+    """Parse a message from the agent. Raises ValueError if it is not a valid HeartbeatState."""
     try:
         holder = message["holder"]
         parts = {
@@ -114,14 +116,14 @@ def _is_name(text: object) -> bool:
 
 
 def view_fields(view: HeartbeatView, at: int) -> dict[str, Any]:
-    """`at`: the boot-time instant at which the view was true."""
-    # not asdict, which copies deeply: this runs for every beat
+    """Serialize a view. `at` is the boot time at which it was taken."""
+    # This runs on every heartbeat, so avoid asdict, which makes a deep copy.
     peers = [{name: getattr(peer, name) for name in _PEER} for peer in view.peers]
     return {"at": at, **{name: getattr(view, name) for name in _VIEW}, "peers": peers}
 
 
 def decode_view(raw: bytes) -> tuple[HeartbeatView, int]:
-    """The view, and when it was true. Raises ValueError when `raw` is no HeartbeatView."""
+    """Return the view and the time at which it was taken. Raises ValueError if `raw` is not a valid HeartbeatView."""
     try:
         message = json.loads(raw)
         at = int(message.pop("at"))

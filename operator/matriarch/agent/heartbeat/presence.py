@@ -1,14 +1,14 @@
-"""Watches the holder's PID 1 through a TCP connection that nobody speaks on (`agent/supervisor/presence_port.py`).
+"""Monitor the primary's PID 1 through an idle TCP connection (`agent/supervisor/presence_port.py`).
 
-Silence says nothing; a kernel that closes the connection and then refuses two new ones says that PID 1 is gone, and
-its whole PID namespace with it, while the node lives. A connect that runs into its time limit is silence, as is any
-error that this machine itself may have made up.
+Silence proves nothing. But if the remote kernel closes the connection and then refuses two new ones, PID 1 and its
+whole PID namespace are gone while the node is alive. A connect timeout counts as silence, and so does any error that
+this machine may have generated itself.
 
     unknown ──connected──▶ connected ──FIN, RST──▶ closed ──refused twice──▶ refused
                                ▲──────────connected again─────┴───────────────┘
 
-PID 1's sockets close an instant before the kernel kills its children, so a holder that is still heard from after the
-first refusal is not gone: the two refusals are then asked for again.
+PID 1's sockets close just before the kernel kills its children. A primary that is still heard from after the first
+refusal is therefore not gone yet, and the count of refusals starts again.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ from matriarch.agent.supervisor.presence_port import PORT
 State = Literal["unknown", "connected", "closed", "refused"]
 
 _SOON = (10 * MILLISECOND, 20 * MILLISECOND)
-"""Waits before the first and the second connect after a close: so at 10 and 30 ms."""
-_BOUND = 100 * MILLISECOND  # for a connect that is to tell refusal from silence
+"""Delays before the first and second connection attempt after a close, which happen at 10 and 30 ms."""
+_BOUND = 100 * MILLISECOND  # timeout of a connection attempt that must distinguish refusal from silence
 _FIRST_BOUND = SECOND
 _AGAIN = 250 * MILLISECOND
-_RENEW = 600 * SECOND  # so that no table of connections on the way forgets this one
+_RENEW = 600 * SECOND  # reconnect this often, so that connection tracking on the path does not expire the entry
 _RENEW_AGAIN = 10 * SECOND
 
 _REFUSALS = frozenset({errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH})
 
 
 class Presence:
-    """`heard` tells when the watched instance was last heard from; `changed` is called when the state changes."""
+    """`heard` returns when the watched instance was last heard from. `changed` is called on each state change."""
 
     def __init__(
         self,
@@ -62,7 +62,7 @@ class Presence:
         self._refused_at = 0
 
     def follow(self, instance: str, address: str) -> None:
-        """Watch `instance` at `address` from now on; nobody when either is empty. The same again changes nothing."""
+        """Watch `instance` at `address`, or nothing if either is empty. Repeating the current values has no effect."""
         if (instance, address) == (self.instance, self._address):
             return
         self._close_held()
@@ -72,12 +72,12 @@ class Presence:
         self._set("unknown")
 
     def renew(self) -> None:
-        """The holder was silent and is heard again: whether this connection outlived that shows a new one."""
+        """Reconnect after the primary was silent and is heard again, as the old connection may not have survived."""
         if self._held is not None and self._trial is None:
             self._next = 0
 
     def due(self) -> int | None:
-        """When `tick` has something to do; None for never."""
+        """Return the time at which `tick` next has work, or None for never."""
         if not self._address:
             return None
         return self._trial_until if self._trial is not None else self._next
@@ -103,7 +103,7 @@ class Presence:
         except BlockingIOError:
             self._selector.register(trial, selectors.EVENT_WRITE, self._decided)
         except OSError as error:
-            # at once: no other kernel was asked, unless both are the same
+            # An immediate error comes from the local kernel. It is a refusal only if the peer is on the same node.
             self._failed(now, refused=error.errno == errno.ECONNREFUSED)
         else:
             self._connected(now)
@@ -133,7 +133,7 @@ class Presence:
         self._close_trial()
         if self._held is not None:
             if refused:
-                # the connection at hand leads to something that is no more; that is no close that anybody saw
+                # The held connection leads to a process that no longer exists, but no close was observed.
                 self._close_held()
                 self._next = now + _AGAIN
                 self._set("unknown")
@@ -160,13 +160,13 @@ class Presence:
         by_kernel = True
         try:
             if held.recv(64):
-                by_kernel = False  # whoever speaks here is not PID 1
+                by_kernel = False  # PID 1 never sends data, so this is some other process
         except (BlockingIOError, InterruptedError):
             return
         except ConnectionResetError:
             pass
         except OSError:
-            by_kernel = False  # such as "no route": may be of this machine's own making
+            by_kernel = False  # for example "no route", which this machine may have generated itself
         self._close_held()
         self._close_trial()
         self._refusals = 0

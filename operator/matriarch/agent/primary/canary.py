@@ -1,6 +1,6 @@
-"""A new connection that commits, twice a second, on the primary: whether PostgreSQL still does its work.
+"""Check that the primary still works by committing on a new connection twice a second.
 
-On a standby it is one every five seconds, with which nothing is done (`agent/standby/connection_probe.py`).
+On a standby, the same task opens an empty connection every five seconds (`agent/standby/connection_probe.py`).
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from matriarch.decide.ha.canary import DEADLINE, EVERY, MOST_WAITING, STARVED, C
 log = logging.getLogger(__name__)
 
 ON_TIME = int(TURN * SECOND) // 2
-"""A turn comes a moment early or late; half of one more or less is still the one that was meant."""
+"""Half a tick of tolerance, because a tick can fire slightly early or late."""
 HELPED = 60 * SECOND
-"""Mode async: who hangs again within that was not helped by a start, and another takes over."""
+"""In mode `async`, a second hang within this time shows that a restart did not help, so the primary fences itself."""
 
 
 class Canary:
-    """Watches for as long as the agent lives; says nothing while this instance does not lead."""
+    """The canary task. It runs for the life of the agent, and attempts commits only on the primary."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
@@ -42,7 +42,8 @@ class Canary:
     async def watch(self) -> None:
         try:
             while True:
-                # The answer to one attempt is read when the next begins; once there is none by then, at every turn.
+                # A result is normally read when the next attempt starts. If it is late or has failed, poll on every
+                # tick.
                 before, turns = boottime(), 1 if len(self._attempts) > 1 or self._failed else 5
                 await next_turn(turns)
                 now = boottime()
@@ -108,14 +109,19 @@ class Canary:
                 instance.warnings["canary"] = instance.stuck
 
     async def _restart(self) -> None:
-        """Mode async: the word "fenced" would elect at once who may lack writes, and a start here has them all."""
+        """Restart PostgreSQL in place, in mode `async`.
+
+        Reporting "fenced" would immediately elect a replica that may lack commits, while a local restart keeps them
+        all.
+        """
         try:
             await demotion.postgres_ended(self._instance, None)
-        except MatriarchError:  # its processes wait for the disk: the replicas wait for the Lease to run out
+        # Its processes are blocked on the disk, so the replicas must wait for the Lease to expire.
+        except MatriarchError:
             await demotion.fall_silent(self._instance)
 
     def _forget(self, now: int) -> None:
-        """What is under way belongs to a time that is over."""
+        """Discard the pending attempts and reset the counters, which no longer apply to the current server state."""
         for attempt in self._attempts:
             attempt.close()
         self._attempts.clear()

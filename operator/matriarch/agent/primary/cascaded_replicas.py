@@ -1,5 +1,7 @@
-"""What a primary knows of the cascading replicas that get its WAL by way of another one: it sees no stream of theirs,
-so it asks them. By their answers readers are led to them, and no slot keeps WAL that they have already.
+"""Track, on the primary, the cascading replicas that receive its WAL through another replica.
+
+The primary has no WAL sender for them, so it polls their agents. It uses the responses to route reads to them, and to
+advance their slots past WAL that they already have.
 """
 
 from __future__ import annotations
@@ -19,21 +21,21 @@ from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
 
 ASK_EVERY = 2 * SECOND
 BELIEVED_FOR = 5 * SECOND
-"""As long as PostgreSQL takes to notice that a replica of its own is silent (wal_sender_timeout)."""
+"""How long a response stays valid: the time PostgreSQL takes to notice a silent direct replica (wal_sender_timeout)."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Heard:
-    """The last answer of a replica that follows."""
+    """The last response of a replica that follows this primary."""
 
     told: relay.Cascading
     at: int
     address: str
-    caught_up: bool  # once, in this epoch: as PostgreSQL says "streaming" of one that got so far
+    caught_up: bool  # has caught up once in this epoch, like PostgreSQL's "streaming" state
 
 
 class CascadedReplicas:
-    """Of one epoch."""
+    """The state of the cascading replicas during one epoch."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
@@ -44,7 +46,7 @@ class CascadedReplicas:
         instance.relayed = {}
 
     def among(self, senders: Iterable[WalSender]) -> frozenset[str]:
-        """Names of those to lead readers to now. `senders`: the streams from here."""
+        """Return the cascading replicas that can serve reads now. `senders` are this primary's WAL senders."""
         instance, now = self._instance, boottime()
         config = instance.config
         if config is None or not config.cascading:
@@ -69,7 +71,8 @@ class CascadedReplicas:
         instance.relayed = {name: heard.told.lsn for name, heard in self._heard.items()}
         if now - self._asked_at >= ASK_EVERY and (self._asking is None or self._asking.done()):
             self._asked_at = now
-            self._asking = asyncio.create_task(self._ask(sorted(config.cascading)))  # beside the loop: they may be gone
+            # Poll in the background, because a replica may be down.
+            self._asking = asyncio.create_task(self._ask(sorted(config.cascading)))
         return frozenset(name for name, heard in self._heard.items() if heard.caught_up and heard.told.lets_in)
 
     def _follows(self, told: relay.Cascading) -> bool:
@@ -94,9 +97,9 @@ class CascadedReplicas:
                 lets_in=bool(said.get("lets_in")),
             )
         except (Unavailable, Refused, KeyError, ValueError):
-            return  # what it said before counts for a moment
+            return  # its previous response stays valid for a short time
         if address is None or not self._follows(told):
-            return  # the same: on its way from one upstream to another it has none
+            return  # likewise, because a replica briefly has no upstream while it changes to another
         before = self._heard.get(name)
         caught_up = told.lsn + SEGMENT_SIZE > flushed or (before is not None and before.caught_up)
         self._heard[name] = _Heard(told, at, address, caught_up)

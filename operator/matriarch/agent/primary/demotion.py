@@ -1,7 +1,7 @@
-"""How a holder stops leading: planned (switchover), at once (fence), or because somebody else leads (depose).
+"""The ways a primary gives up its role: by switchover, by fencing itself, or by being deposed by a new Lease holder.
 
-"Fenced" is final: it is on the disk first, and said only when no process of PostgreSQL is left (S11), or none that
-could acknowledge or read: after a stop in order.
+"Fenced" is final. It is written to disk first, and reported only when no PostgreSQL process is left (S11) or, after a
+clean shutdown, none that could acknowledge commits or serve reads.
 """
 
 from __future__ import annotations
@@ -33,23 +33,26 @@ log = logging.getLogger(__name__)
 
 CHECKPOINT_WAIT = 60.0
 LAST_CHECKPOINT_WAIT = 25.0
-"""In a pod that ends: with `STOP_WAIT` and the rest within its grace."""
+"""The checkpoint timeout in a terminating Pod. With `STOP_WAIT` and the other steps it must fit the grace period."""
 STOP_WAIT = 15.0
-"""A fast stop waits for its walsenders; one that hangs must not hold up the switchover for longer."""
+"""A fast shutdown waits for its WAL senders. A hung one must not delay the switchover for longer than this."""
 EXIT_WAIT = 2.0
-"""For what PostgreSQL does after its last record: its extensions write what they keep."""
+"""Seconds for PostgreSQL to exit after its last WAL record, while extensions save their state."""
 NEEDED_EXIT_WAIT = 0.5
-"""The same where the heir lets no client in until this instance is its replica."""
+"""The same, when the new primary cannot accept clients until this instance is its replica."""
 REPLAY_WAIT = 10.0
-"""For an heir that replays late to catch up, while clients still work."""
+"""Seconds for a switchover target with replay lag to catch up, while clients are still being served."""
 REPLAYED_WITHIN = 0.5
-"""An heir that takes longer is late: after the stop it gets 1 s (`role.HEIR_GRACE`) for all that is left."""
+"""A target that needs longer to replay is lagging. After the shutdown it has 1 s (`role.HEIR_GRACE`) for the rest."""
 ROUTES_WAIT = 5.0
-"""A rolling update begins a switchover when the last replica is back, which is when the Services of readers change."""
+"""The longest wait for kube-proxy to become idle.
+
+A rolling update starts a switchover when the last replica is back, which is also when the read Services change.
+"""
 
 
 async def end_postgres(instance: Instance) -> bool:
-    """SIGKILL everything of PostgreSQL and see it gone. False: processes are left (they wait for the disk)."""
+    """SIGKILL all PostgreSQL processes and wait for them to exit. Return False if some are blocked on the disk."""
     with instance.wanted_stop():
         try:
             gone = await instance.supervisor.end_others(5.0)
@@ -59,14 +62,14 @@ async def end_postgres(instance: Instance) -> bool:
             instance.server_role = "stopped"
             instance.status = None
             instance.following = None
-            instance.warnings.clear()  # they were of the server that is gone
+            instance.warnings.clear()  # they referred to the server that was killed
         return gone
 
 
 async def postgres_ended(instance: Instance, status: int | None) -> None:
-    """After a crash of PostgreSQL: an election if one can be had, else a local restart by the loop's own rules.
+    """Handle a crash of PostgreSQL. Fence if an election is possible, and otherwise let the main loop restart it.
 
-    Wanted ends are somebody else's. Raises MatriarchError when processes are left or the volume does not answer.
+    Intentional stops are ignored. Raises MatriarchError if processes remain or the volume does not respond.
     """
     if instance.stopping or instance.server_role == "stopped":
         return
@@ -80,9 +83,9 @@ async def postgres_ended(instance: Instance, status: int | None) -> None:
         instance.ends = [*instance.ends[-9:], (boottime(), instance.starts_primary)]
         led = instance.server_role in ("primary", "starting") and instance.starts_primary and instance.is_holder
         instance.leases.authority = 0
-        # Without the API server nobody can be elected, and "fenced" would be final: then this one goes on by itself, as
-        # soon as k voters follow (`decide/ha/role.py`).
-        # In mode async an election may lose what a restart here does not.
+        # Without the API server no election is possible, and "fenced" would be final. This instance then resumes by
+        # itself as soon as k voters follow it (`decide/ha/role.py`). In mode `async` an election may lose commits that
+        # a local restart keeps.
         mode = instance.lease.mode if instance.lease is not None else "alone"
         if led and mode == "quorum" and enough_voters(instance):
             await fence(instance, f"PostgreSQL ended with status {status}")
@@ -95,7 +98,7 @@ async def postgres_ended(instance: Instance, status: int | None) -> None:
 
 
 def enough_voters(instance: Instance) -> bool:
-    """Whether the voters that answer could elect a successor, and write that down."""
+    """Return whether enough voters answer to elect a successor, and the API server is available to record it."""
     lease = instance.lease
     if instance.api_away or "api" in instance.warnings:
         return False
@@ -103,7 +106,7 @@ def enough_voters(instance: Instance) -> bool:
 
 
 async def depose(instance: Instance) -> None:
-    """Another holds the Lease: end everything at once, whatever is under way. The door is the successor's."""
+    """Kill PostgreSQL at once, whatever is in progress, because another instance holds the Lease."""
     instance.door, instance.door_reason = "closed", "another instance leads"
     instance.leases.authority = 0
     if not await end_postgres(instance):
@@ -114,7 +117,10 @@ async def depose(instance: Instance) -> None:
 
 
 async def stop(instance: Instance, why: str, *, timeout: float) -> None:
-    """A fast stop of whatever runs; the Lease stays as it is. Under `control`, as a wanted stop. `why`: of the door."""
+    """Do a fast shutdown and leave the Lease unchanged. `why` is reported as the reason for the closed gate.
+
+    The caller must hold `control` and be inside `wanted_stop`.
+    """
     led = instance.server_role in ("primary", "starting") and instance.starts_primary
     if led:
         instance.leases.authority = 0
@@ -127,21 +133,22 @@ async def stop(instance: Instance, why: str, *, timeout: float) -> None:
 
 
 async def fence(instance: Instance, why: str) -> None:
-    """Stop being able to acknowledge, then say so: voters need not wait for any lease after that.
+    """Make acknowledging commits impossible, and then report "fenced" so that voters need not wait for any lease.
 
-    If it can't be written within 0.5 s nothing is said: beats stop, and the deadline ends all.
+    If the fence cannot be written within 0.5 s, it is not reported. Heartbeats stop instead, and the fencing deadline
+    kills all processes.
     """
     lease = instance.lease
     assert lease is not None
     log.warning("fencing at epoch %d: %s", lease.epoch, why)
-    # At once: where the disk hangs, processes take long to end, and the voters wait for this instance to fall silent.
+    # Start the write now. On a hung disk processes are slow to exit, and the voters are waiting for heartbeats to stop.
     written = asyncio.create_task(_write_fence(instance, lease.epoch))
     if instance.control.locked():
-        await end_postgres(instance)  # whoever holds the lock waits for this very server
+        await end_postgres(instance)  # the task that holds the lock is waiting for this server
     async with instance.control:
         if instance.lease is None or instance.lease.epoch != lease.epoch:
             await asyncio.wait((written,))
-            return  # deposed or reclaimed meanwhile: that epoch is over
+            return  # deposed or reclaimed in the meantime, so that epoch is over
         await _persist_fence(instance, lease.epoch, written)
         await _say_fenced(instance)
         instance.state, instance.reason = "fenced", why
@@ -150,11 +157,15 @@ async def fence(instance: Instance, why: str) -> None:
 async def _persist_fence(
     instance: Instance, epoch: int, written: asyncio.Task[bool] | None = None, *, final: bool = False
 ) -> None:
-    """`written`: the fence on its way to the disk. `final`: PostgreSQL stopped in order, and whoever calls waits for
-    its last processes."""
+    """Write the fence to disk and kill PostgreSQL.
+
+    `written` is a write of the fence that is already in progress. `final` means that PostgreSQL has shut down cleanly,
+    and the caller waits for its last processes.
+    """
     instance.leases.authority = 0
     instance.door, instance.door_reason = "closed", "fenced"
-    # Both before a word is said, in either order: what is on the disk only forbids this member to go on by itself.
+    # Both steps must finish before "fenced" is reported. Their order does not matter, because the fence on disk only
+    # forbids this member to resume by itself.
     written = written or asyncio.create_task(_write_fence(instance, epoch))
     gone = final or await end_postgres(instance)
     if not await written:
@@ -170,7 +181,7 @@ async def _persist_fence(
 
 
 async def _write_fence(instance: Instance, epoch: int) -> bool:
-    """Whether it is on the disk. If not, this instance has fallen silent."""
+    """Write the fence and return whether it is on disk. On failure, stop the heartbeats."""
     try:
         async with asyncio.timeout(0.5):
             await asyncio.to_thread(instance.files.write_fenced, epoch)
@@ -182,13 +193,16 @@ async def _write_fence(instance: Instance, epoch: int) -> bool:
 
 
 async def fall_silent(instance: Instance) -> None:
-    """No more beats: the voters' leases run out, they elect, and the deadline ends what is left here."""
+    """Stop the heartbeats. The peer leases expire, the voters elect, and the deadline kills what remains here."""
     instance.mute = True
     await instance.sync_beats()
 
 
 async def _see_ended(instance: Instance, lease: LeaseState) -> None:
-    """After a stop in order. Whoever is left after that waits for the disk, and no start is allowed beside him."""
+    """Wait for the last processes after a clean shutdown, and kill any that remain.
+
+    Those are blocked on the disk, and PostgreSQL must not start while they exist.
+    """
     needed = len(lease.voters) <= lease.k
     if not await instance.server.ended(NEEDED_EXIT_WAIT if needed else EXIT_WAIT):
         log.warning("PostgreSQL stopped in order, and its last processes do not end; they are killed")
@@ -196,12 +210,15 @@ async def _see_ended(instance: Instance, lease: LeaseState) -> None:
 
 
 async def _say_fenced(instance: Instance) -> None:
+    """Report "fenced": disarming sends the state with the new `fenced` epoch to the heartbeat process."""
     await instance.disarm()
 
 
 async def heirs(instance: Instance, lease: LeaseState) -> list[Member]:
-    """The voters, best first, as the controller chooses (`decide.cluster.switchover.best_target`): who replays late
-    would keep clients waiting. Whether one can inherit now is for `check_heir` to say.
+    """Return the voters, best switchover target first, in the order of `decide.cluster.switchover.best_target`.
+
+    A voter with replay lag ranks last because it would keep clients waiting. `check_heir` decides whether a voter can
+    take over now.
     """
     late: set[str] = set()
     with contextlib.suppress(MatriarchError):
@@ -212,7 +229,7 @@ async def heirs(instance: Instance, lease: LeaseState) -> list[Member]:
 
 
 async def check_heir(instance: Instance, to: str) -> Member:
-    """The voter that may inherit, or Refused: before anything changes."""
+    """Return the voter `to` if it is a valid switchover target, or raise Refused. This changes nothing."""
     lease, me = instance.lease, instance.me
     if lease is not None and lease.mode == "follow" and instance.is_holder:
         return await role_changes.check_next(instance, to)
@@ -242,12 +259,12 @@ async def check_heir(instance: Instance, to: str) -> Member:
 
 
 async def await_replay(instance: Instance, heir: Member) -> None:
-    """Returns as soon as `heir` replays without delay; Refused when it does not for `REPLAY_WAIT`.
+    """Wait until the switchover target replays without delay. Raises Refused after `REPLAY_WAIT`.
 
-    The delay counts, and not the bytes: a reader's lock may hold up the replay of a single record.
+    Lag is measured in time and not in bytes, because a reader's lock can block the replay of a single record.
     """
     clock = asyncio.get_running_loop().time
-    end, since, upto = clock() + REPLAY_WAIT, 0.0, 0  # `upto`: what the heir had been sent at `since`
+    end, since, upto = clock() + REPLAY_WAIT, 0.0, 0  # `upto` is the LSN sent to the target as of `since`
     while True:
         senders = await instance.server.replication()
         sender = next((s for s in senders if s.application_name == str(heir) and s.role == STREAM_ROLE), None)
@@ -268,20 +285,22 @@ async def await_replay(instance: Instance, heir: Member) -> None:
 
 
 async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool = False, pod_ends: bool = False) -> None:
-    """Checkpoint, stop cleanly, name the heir. The heir takes the Lease; if it does not, this instance reclaims it.
+    """Run a checkpoint, shut down cleanly, and name `heir` in the Lease as the switchover target.
 
-    `writes_stopped`: already, so that nothing is gained by waiting for a good moment. `pod_ends`: soon, however long
-    a checkpoint takes; what is left of it is the stop's.
-    Raises MatriarchError when it could not be done; whatever is left heals by an election or a reclaim.
+    The target then takes the Lease. If it does not, this instance reclaims it. `writes_stopped` means that writes
+    already fail, so there is no point in waiting for a good time. `pod_ends` means that the Pod terminates soon however
+    long the checkpoint takes, so the shutdown has to finish any remaining checkpoint work.
+
+    Raises MatriarchError on failure. An election or a reclaim recovers from any intermediate state.
     """
     lease = instance.lease
     assert lease is not None
     instance.switchover = {"to": heir.instance, "state": "running", "message": ""}
     stopping = contextlib.ExitStack()
     try:
-        if not pod_ends:  # then it goes in any case
+        if not pod_ends:  # a terminating primary stops in any case
             await await_replay(instance, heir)
-        # Most of the shutdown's checkpoint is done while clients still work.
+        # Do most of the shutdown checkpoint's work while clients are still being served.
         with contextlib.suppress(*((Unavailable,) if pod_ends else ())):
             await instance.server.checkpoint(timeout=LAST_CHECKPOINT_WAIT if pod_ends else CHECKPOINT_WAIT)
         if not writes_stopped:
@@ -290,12 +309,13 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
         await last_segment.prepare(instance, lease, heir)
         await await_copies(instance, heir)
         if not pod_ends:
-            await await_replay(instance, heir)  # again, for the checkpoint may have taken long
+            await await_replay(instance, heir)  # again, because the checkpoint may have taken long
         if not instance.is_holder or instance.server_role == "stopped":
-            raise Unavailable("this instance leads no more")  # poolers would wait for its successor to leave
+            raise Unavailable("this instance leads no more")  # paused poolers would wait for the successor to step down
         await poolers.pause(instance)
         await switchover_routing.send_clients(instance, heir, pod_ends=pod_ends or instance.terminating)
-        await instance.leases.read(wait=1.0)  # without the API server nobody could take over, nor this one go on
+        # Without the API server, neither the target nor this instance could continue.
+        await instance.leases.read(wait=1.0)
         async with instance.control:
             if instance.lease is None or instance.lease.epoch != lease.epoch or not instance.is_holder:
                 raise Unavailable("the Lease changed meanwhile")
@@ -305,11 +325,11 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
             times = [boottime()]
             stopped = await _fast_stop(instance, heir)
             times.append(boottime())
-            # In mode async what did not stop in order is started again here: not fenced before that is known.
+            # In mode `async` an unclean shutdown leads to a local restart, so do not fence until the outcome is known.
             written = None if lease.mode == "async" else asyncio.create_task(_write_fence(instance, lease.epoch))
             clean = await _clean_end(instance) if stopped else None
             if clean is None and lease.mode == "async":
-                # An election would lose what the replicas lack; a start here loses nothing.
+                # An election would lose commits that the replicas lack. A local restart loses nothing.
                 instance.leases.authority = 0
                 await end_postgres(instance)
                 await instance.disarm()
@@ -322,20 +342,20 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
                         lambda s: lease_changes.heir_named(s, heir, clean) if s.epoch == lease.epoch else s, wait=1.0
                     )
                     times.append(boottime())
-                    instance.quiet_since = times[-1]  # from here on it has its time to take over
+                    instance.quiet_since = times[-1]  # the target's time to take over starts now
                     told = "%d ms to stop PostgreSQL, %d ms to write that down, %d ms to name %s"
                     log.info(told, *((b - a) // 1_000_000 for a, b in pairwise(times)), heir.instance)
             finally:
                 try:
-                    await _say_fenced(instance)  # after the heir is named: an election would only come in its way
+                    await _say_fenced(instance)  # only after naming the target, or an election would interfere
                 finally:
-                    if clean is not None:  # without a deadline by now: it is shorter than what this may take
+                    if clean is not None:  # after disarming, because this can take longer than the deadline
                         await _see_ended(instance, lease)
         instance.switchover["state"] = "done"
     except (LeaseChanged, ValueError, OSError) as e:
         instance.switchover |= {"state": "aborted", "message": str(e)}
         raise Unavailable(str(e)) from e
-    except BaseException as e:  # whatever it is: one that is said to run refuses every other
+    except BaseException as e:  # on any error, since a switchover left "running" would block all later ones
         instance.switchover |= {"state": "aborted", "message": str(e) or repr(e)}
         raise
     finally:
@@ -351,7 +371,10 @@ def _names(instance: Instance, lease: LeaseState) -> str:
 
 
 async def _fast_stop(instance: Instance, heir: Member) -> bool:
-    """Within a bound. Clients wait by now, so only the heir has to get everything: the others go on from there."""
+    """Do a fast shutdown with a timeout.
+
+    Clients are waiting by now, so only the switchover target must receive all WAL. The other replicas catch up from it.
+    """
     others: list[int] = []
     with contextlib.suppress(MatriarchError):
         others = [s.pid for s in await instance.server.replication() if s.application_name != str(heir)]
@@ -360,7 +383,7 @@ async def _fast_stop(instance: Instance, heir: Member) -> bool:
 
 
 async def _clean_end(instance: Instance) -> CleanStop | None:
-    """Where the WAL ends; None when the stop was not clean: then an election decides."""
+    """Return the end of WAL after a clean shutdown. Return None after an unclean one, which leads to an election."""
     try:
         control = await instance.server.control_data()
     except (MatriarchError, OSError) as e:
@@ -372,7 +395,7 @@ async def _clean_end(instance: Instance) -> CleanStop | None:
 
 
 async def inherit_ready(instance: Instance) -> bool:
-    """Heir's side: whether the record that ended the holder's WAL is replayed here."""
+    """On the switchover target, return whether the old primary's last WAL record has been replayed."""
     lease = instance.lease
     if lease is None or lease.clean_stop is None:
         return False
@@ -380,5 +403,5 @@ async def inherit_ready(instance: Instance) -> bool:
     if status is None or not status.in_recovery or status.replayed_lsn <= lease.clean_stop.lsn:
         return False
     position = await instance.position()
-    # A clean stop's checkpoint record is in WAL of its own timeline: nobody beyond it can be on another.
+    # The shutdown checkpoint is in the WAL of its own timeline, so a standby past it cannot be on another one.
     return position.timeline == lease.clean_stop.timeline

@@ -1,9 +1,9 @@
-"""Decide which instances the Services send clients to: the primary, and for reads also the replicas that can serve
-them.
+"""Decide which instances the Services send clients to.
 
-A replica serves reads once it streams and accepts clients. It accepts them shortly after it starts streaming, and later
-if it was the primary before (`decide/instance/routing.py`), so the primary asks each replica when its stream begins. A
-replica reports on its own when PostgreSQL stops accepting connections, because its stream may continue.
+Writes go to the primary. A replica serves reads once it streams and accepts clients. It accepts them shortly after it
+starts streaming, and later if it was the primary before (`decide/instance/routing.py`), so the primary asks each
+replica when its stream begins. A replica reports on its own when PostgreSQL stops accepting connections, because its
+stream may continue.
 
 `cascaded_replicas.py` tracks replicas that stream through a relay, and `routing.py` writes the EndpointSlices.
 """
@@ -29,17 +29,18 @@ ASK_WITHIN = 1.0  # seconds
 
 
 class ReadableReplicas:
-    """What a primary knows of its replicas' doors."""
+    """Track, on the primary, which replicas accept clients."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._open: set[tuple[str, str]] = set()  # names and addresses that let clients in since their stream began
+        # (name, address) of replicas that accepted clients since their stream began.
+        self._open: set[tuple[str, str]] = set()
         self._doubtful: set[tuple[str, str]] = set()
         self._asking: asyncio.Task[None] | None = None
         self._next = 0
 
     def among(self, senders: Iterable[WalSender]) -> frozenset[str]:
-        """Names of the replicas to lead readers to now."""
+        """Return the names of the replicas that can serve reads now."""
         config, addresses = self._instance.config, self._instance.addresses
         assert config is not None
         streaming = {
@@ -58,7 +59,7 @@ class ReadableReplicas:
         if doubtful and due and (self._asking is None or self._asking.done()):
             self._next = boottime() + ASK_EVERY
             self._doubtful = doubtful
-            self._asking = asyncio.create_task(self._ask(doubtful))  # beside the loop: it may not answer
+            self._asking = asyncio.create_task(self._ask(doubtful))  # in the background, as a replica may not respond
         return frozenset(name for name, _ in self._open if not self._instance.is_frozen(name))
 
     async def _ask(self, doubtful: set[tuple[str, str]]) -> None:
@@ -67,12 +68,15 @@ class ReadableReplicas:
                 said = await self._instance.peers.get(name, "/v1/status", timeout=ASK_WITHIN)
             except (Unavailable, Refused):
                 continue
-            if said.get("lets_in", True):  # an older agent shuts nobody out
+            if said.get("lets_in", True):  # older agents always accept clients
                 self._open.add((name, address))
 
 
 class Destinations:
-    """Of one epoch. `leads` and `due` are its `Leadership`'s; `routing`: slices that are being written already."""
+    """Maintain the Services' endpoints and the role labels during one epoch.
+
+    `leads` and `due` come from the `Leadership`. `routing` is an EndpointSlice write that is already in progress.
+    """
 
     def __init__(
         self,
@@ -91,16 +95,16 @@ class Destinations:
         self._addresses: dict[str, str] = {}
 
     async def keep(self, senders: list[WalSender]) -> None:
-        """Once a round."""
+        """Update the EndpointSlices and labels. Called once per round."""
         if self.instance.door != "open" or self.instance.switchover.get("state") == "running":
-            return  # in the last case clients may be on their way to the heir
+            return  # during a switchover, clients may already be routed to the target
         moved = [i for i, a in self.instance.addresses.items() if self._addresses.get(i) != a]
         if moved:
             self._addresses = dict(self.instance.addresses)
             self.instance.routing.forget_labels(moved)
         wanted = self._readers(senders)
         emptied = not self.instance.routing.leads_to("rw", self.instance.env.instance)
-        again = self._due("slices", 30.0)  # somebody may have emptied them, or brought back old ones
+        again = self._due("slices", 30.0)  # another client may have emptied them or restored old versions
         if wanted != self._routed or emptied or moved or again:
             await self._write_slices(*wanted)
         await self._label()
@@ -114,7 +118,7 @@ class Destinations:
     async def routed_before(self) -> None:
         routing, self.routing = self.routing, None
         if routing is not None:
-            await asyncio.wait([routing])  # bounded; what it says is older than what is written next
+            await asyncio.wait([routing])  # has a timeout, and must finish before the newer write that follows
 
     async def _write_slices(self, replicas: frozenset[str], everybody: frozenset[str]) -> None:
         instance = self.instance

@@ -1,5 +1,6 @@
-"""The WAL segment in which a switchover stops PostgreSQL, made ready while clients work
-(`decide/ha/switchover_segment.py`).
+"""Prepare the WAL segment in which a switchover will stop PostgreSQL, while clients are still being served.
+
+The reasons are in `decide/ha/switchover_segment.py`.
 """
 
 from __future__ import annotations
@@ -16,16 +17,16 @@ from matriarch.decide.ha.switchover_segment import SPARED, begins_segment, end_o
 
 BEGIN_WAIT = 10.0
 FILL_WAIT = 3.0
-"""Seconds for all that is written to fill a segment. A disk that takes longer is left to do it once, in the stop."""
+"""Total seconds allowed for filling a segment. On a slower disk, the rest is written once, during the shutdown."""
 
 
 async def prepare(instance: Instance, lease: LeaseState, heir: Member) -> None:
-    """Returns when those who matter have what was written for it. What fails is left out."""
+    """Fill or switch the segment, and wait until the relevant replicas have flushed it. Errors are ignored."""
     with contextlib.suppress(MatriarchError):
         status, senders = await instance.look(), await instance.server.replication()
         if status is None or instance.config is None or instance.server_role != "primary":
             return
-        if instance.space.state != "ok":  # without room for one more segment PostgreSQL would end by it
+        if instance.space.state != "ok":  # without free space for another segment, PostgreSQL would crash
             return
         streams = streams_of(senders, status.flushed_lsn)
         if instance.config.archive is not None or instance.config.archive_ready:
@@ -37,7 +38,10 @@ async def prepare(instance: Instance, lease: LeaseState, heir: Member) -> None:
 
 
 async def _fill(instance: Instance, heir: Member, at: int) -> None:
-    """The present segment, or the next one where clients will soon be there. In pieces: commits wait behind each."""
+    """Fill the current segment, or the next one if clients will soon reach it.
+
+    The filler is written in small pieces, because commits wait behind each one.
+    """
     clock = asyncio.get_running_loop().time
     end, late = end_of_segment(at + SPARED), clock() + FILL_WAIT
     while (size := filler(end - at)) and clock() < late:

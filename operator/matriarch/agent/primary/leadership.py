@@ -1,8 +1,7 @@
-"""The holder's duties while it leads one epoch: a round of them again and again, and the door.
+"""The primary's duties during one epoch: a periodic round of tasks, and opening the connection gate.
 
-Its voters (`agent/election/voters.py`) and where clients go (`agent/primary/destinations.py`) are duties with a memory
-of their own.
-Renewals have a task of their own (`agent/election/renewals.py`): nothing here that waits may end a lease.
+The voter set (`agent/election/voters.py`) and client routing (`agent/primary/destinations.py`) keep their own state.
+Lease renewals run in a separate task (`agent/election/renewals.py`), so that a wait here cannot let the Lease expire.
 """
 
 from __future__ import annotations
@@ -34,28 +33,33 @@ from matriarch.postgres.standby_names import meet
 log = logging.getLogger(__name__)
 
 TICK, CALM = 0.2, 1.0
-"""Seconds between two rounds; the second while all voters stream and nothing changed since the last one. What is heard
-from the API server, or no more from a voter, starts one at once."""
+"""Seconds between rounds. `CALM` applies while all voters stream and nothing has changed since the last round.
+
+An update from the API server or a voter's missed heartbeat starts a round immediately.
+"""
 CLIENTS_FIRST = SECOND * 2 // 5
-"""So long after the door opened the rest waits (ns): replicas' Services, labels, voters. Clients connect again in this
-moment, and whatever else runs, here and wherever it is told of, is in their way."""
+"""Nanoseconds for which the other duties (read Services, labels, voters) wait after the gate opens.
+
+Clients reconnect during this time. Any other work, here or in the components that react to it, would slow them down.
+"""
 PASSWORDS_EVERY = 10.0
-"""Seconds between two looks at the mounted Secrets, which a kubelet brings up to date within a minute or two."""
+"""Seconds between checks of the mounted Secrets, which the kubelet updates within a minute or two."""
 BOOTSTRAP_EVERY = 5.0
-"""Seconds between two tries to bring roles and database up to date: each writes, also one that fails at its end."""
+"""Seconds between attempts to update the roles and the database. Each writes WAL, even if it finally fails."""
 LOWERED_EVERY = 300.0
-"""Seconds between two looks at settings of roles and databases, and at how old these are."""
+"""Seconds between checks of the settings of roles and databases, and of the age of databases."""
 MOST_SEGMENTS = 8
-"""So many are passed for voters that ask for WAL behind the end of a segment: one record may reach over several."""
+"""The most segment switches made for voters that request WAL past the end of a segment. One record can span several."""
 
 
 class Leadership:
-    """One epoch of leading, from the moment at which PostgreSQL runs as primary.
+    """One epoch as primary, from the time PostgreSQL starts running in that role.
 
-    `record`: LSN of a record of this timeline, written after the start; the door opens when k voters hold it.
-    `fork`: LSN where the present timeline begins; 0: with the system.
-    `door_not_before`: boot-time instant before which a deposed holder might still serve reads.
-    `names`: what PostgreSQL was last told. `routing`: slices that are being written already.
+    - `record`: the LSN of a record on this timeline, written after the start. The gate opens when k voters have it.
+    - `fork`: the LSN at which the current timeline begins, or 0 for the first timeline.
+    - `door_not_before`: the boot time until which a deposed primary might still serve reads.
+    - `names`: the `synchronous_standby_names` last set.
+    - `routing`: an EndpointSlice write that is already in progress.
     """
 
     def __init__(
@@ -71,24 +75,24 @@ class Leadership:
         self.bootstrapped = False
         self._begun = boottime()
         self._passed = 0
-        self._opened = 0  # boot-time instant
+        self._opened = 0  # when the gate opened (boot-time ns)
         self._recording: asyncio.Task[None] | None = None
         self._next: dict[str, int] = {}
         self.epoch = self.instance.lease.epoch if self.instance.lease else 0
-        self._passwords: tuple[str | None, str | None] | None = None  # that the server was last told
-        self._seen: frozenset[tuple[int, str]] | None = None  # the streams of the last round, with their states
+        self._passwords: tuple[str | None, str | None] | None = None  # the passwords last set in PostgreSQL
+        self._seen: frozenset[tuple[int, str]] | None = None  # (PID, state) of the WAL senders in the last round
         self.voters = Voters(instance, record, fork, names, leads=self._leads, change=self._change)
         self.destinations = Destinations(instance, routing, leads=self._leads, due=self._due)
         self.instance.confirmed = ()
-        self.instance.vouching = None  # of a change at an older epoch, whose write is void
+        self.instance.vouching = None  # left from a change in an older epoch, whose write can no longer be applied
         self.instance.door, self.instance.door_reason = "closed", "PostgreSQL has just become primary"
 
     def _leads(self, lease: LeaseState) -> bool:
-        """Whether this instance still holds what it began to lead; an epoch of its own above that is a reclaim."""
+        """Return whether this instance still holds the Lease. A higher epoch of its own is a reclaim and counts too."""
         return self.instance.is_holder and lease.epoch >= self.epoch
 
     async def _change(self, derive: Callable[[LeaseState], LeaseState]) -> None:
-        """A change of the Lease at the same epoch. Raises Unavailable when this instance no longer leads it."""
+        """Change the Lease within the current epoch. Raises Unavailable if this instance no longer holds it."""
         instance = self.instance
         epoch = instance.lease.epoch if instance.lease else 0
 
@@ -111,7 +115,7 @@ class Leadership:
         return True
 
     async def tick(self) -> float:
-        """One round of all duties; seconds until the next. What fails is a warning, and tried again."""
+        """Run one round of duties, and return the seconds until the next. Failures become warnings and are retried."""
         instance = self.instance
         lease, config = instance.lease, instance.config
         if lease is None or config is None or not self._leads(lease):
@@ -120,7 +124,8 @@ class Leadership:
         if lease.mode != "alone" and instance.door == "open" and not instance.guarded:
             await self._attempt("fence", instance.arm())
         if lease.mode == "quorum" and instance.door != "open":
-            await self._attempt("door", self.door())  # before all that waits for the API server, which may be away
+            # Do this before any step that needs the API server, which may be unavailable.
+            await self._attempt("door", self.door())
         if (left := self._opened + CLIENTS_FIRST - boottime()) > 0:
             return left / SECOND
         if self._due("look", 1.0):
@@ -147,7 +152,7 @@ class Leadership:
                 await self._attempt("rights to connect", instance.server.admit(timeout=1.0))
         if self.bootstrapped and self._due("passwords", PASSWORDS_EVERY):
             self.bootstrapped = not self._has_other_passwords(config)
-        late = lease.opened and instance.door != "open"  # clients first
+        late = lease.opened and instance.door != "open"  # opening the gate takes priority
         if not self.bootstrapped and not late and self._due("bootstrap", BOOTSTRAP_EVERY):
             await self._attempt("bootstrap", self._bootstrap())
         return CALM if self._is_calm(lease, senders) else TICK
@@ -195,7 +200,7 @@ class Leadership:
         await self._change(lambda s: lease_changes.history_recorded(s, line))
 
     async def _bootstrap(self) -> None:
-        """Roles, database and owner; again at each start, and when a Secret has another password."""
+        """Create or update the roles, the database and its owner, on each start and when a password changes."""
         instance, lease, config = self.instance, self.instance.lease, self.instance.config
         assert lease is not None
         assert config is not None
@@ -216,13 +221,19 @@ class Leadership:
         self.bootstrapped, self._passwords = True, (password, superuser)
 
     def _has_other_passwords(self, config: ClusterConfig) -> bool:
-        """Whether the Secrets say something else than the server was told. One that is gone for a moment says nothing,
-        and a password that was changed by SQL alone stays until the next start."""
+        """Return whether the mounted passwords differ from those last set.
+
+        A briefly missing Secret is not a change. A password that was changed only through SQL stays until the next
+        start.
+        """
         mounted = _passwords(config)
         return mounted[0] is not None and mounted != self._passwords
 
     async def _lowered(self) -> None:
-        """Where commits wait for replicas: who has them not wait. It is no failing duty, so the rounds stay calm."""
+        """In mode `quorum`, report the roles and databases whose commits do not wait for replicas.
+
+        These are kept apart from the warnings of failed duties, so they do not make rounds more frequent.
+        """
         lease = self.instance.lease
         waits = lease is not None and lease.mode == "quorum"
         self.instance.lowered = sync_commit_overrides.warnings(await self.instance.server.lowered()) if waits else ()
@@ -237,7 +248,7 @@ class Leadership:
         await instance.server.ensure_slots({slot_name(i): instance.relayed.get(i) for i in instance.others})
 
     async def _foreign(self, senders: list[WalSender]) -> None:
-        """Nobody but the cluster's own pods may count as a voter (S7)."""
+        """Terminate WAL senders of foreign clients. Only the cluster's own Pods may count as voters (S7)."""
         if not self._due("foreign", 2.0):
             return
         places = ReplicaAddresses(self.instance.addresses)
@@ -247,10 +258,10 @@ class Leadership:
         for s in ended:
             log.warning("ended a stream that is no member's: %s from %s", s.application_name, s.address)
 
-    # --- the door ---------------------------------------------------------------------------------------------
+    # --- the connection gate ------------------------------------------------------------------------------------
 
     async def door(self) -> None:
-        """Open when nothing that a client could read may still be lost, and nobody else serves reads."""
+        """Open the gate once nothing that a client could read can be lost, and no previous primary serves reads."""
         instance, lease, config = self.instance, self.instance.lease, self.instance.config
         assert lease is not None
         assert config is not None
@@ -272,7 +283,7 @@ class Leadership:
             closed = other
         left = self.door_not_before - boottime()
         waits = lease.mode == "quorum" and closed and boottime() - self._begun > SECOND
-        # Without room for one PostgreSQL would end by it.
+        # Without free space for another segment, PostgreSQL would crash.
         if waits and instance.space.state == "ok" and self._passed < MOST_SEGMENTS and self._due("segment", 3.0):
             self._passed += 1
             await instance.server.pass_segment()
@@ -287,17 +298,17 @@ class Leadership:
                 await self._bootstrap()
             await self._change(lease_changes.opened_set)
         if lease.mode != "alone":
-            # The fence ends reads that a successor's writes would make stale (in mode async writes, too): it counts
-            # from the first client on, and not before, so that a long recovery does not race against it.
+            # Fencing stops reads that a successor's writes would make stale, and in mode `async` also writes. The
+            # deadline applies only from the first client on, so that a long recovery does not race against it.
             await instance.arm()
         if instance.lease is None or not self._leads(instance.lease):
             return
         rule = self.voters.wanted_names(lease)
         if rule is not None and not instance.leases.settled:
-            # An agent before this one may have sent a Lease that counts fewer voters, and it may land yet.
+            # A previous agent process may have sent a Lease update with fewer voters, which can still be applied.
             rule = meet(await instance.server.standby_names(), rule)
         if rule is not None and rule != self.voters.names:
-            # Told before the door opens; the next round makes sure, for now clients wait.
+            # Set the rule before the gate opens. Clients are waiting, so verifying it is left to the next round.
             self.voters.names = None
             await instance.server.narrow_standby_names(rule)
         await apply_config(instance, standby_names(lease, config.wish), door="open")
@@ -309,11 +320,13 @@ class Leadership:
             (boottime() - self._begun) // MILLISECOND,
         )
         await self.destinations.routed_before()
-        await instance.routing.lead_here(lease.epoch)  # the other Services follow with the first round
+        await instance.routing.lead_here(lease.epoch)  # the other Services follow in the first round
 
     async def _other_timeline(self, lease: LeaseState) -> str | None:
-        """What is said where PostgreSQL runs on another timeline than was claimed. What was seen of it last may be from
-        before the promotion."""
+        """Return a message if PostgreSQL runs on a timeline other than the claimed one.
+
+        The cached status may predate the promotion, so a mismatch is confirmed by a fresh poll.
+        """
         claim = lease.promoting.timeline if lease.promoting is not None else None
         status = self.instance.status
         if claim is None or status is None or status.timeline == claim:
@@ -324,10 +337,12 @@ class Leadership:
         return f"timeline {status.timeline if status else 'unknown'} runs, {claim} was claimed"
 
     async def hurry(self, *, ended: Member | None = None, seconds: float = 3.0) -> None:
-        """Right after a promotion: look at the door every few milliseconds, within a bound. `ended`: the predecessor,
-        where it is known to be away."""
+        """Right after a promotion, try to open the gate every few milliseconds, for a limited time.
+
+        `ended` is the previous primary, if it is known to be unavailable.
+        """
         if self._stays_alone():
-            return  # its voters leave, and none comes: the next round lets go of them, and opens the door
+            return  # all voters are being removed; the next round drops them and opens the gate
         begun = boottime()
         until = self.voters.patience(begun, begun + int(seconds * SECOND), ended)
         pause = 0.005
@@ -338,15 +353,15 @@ class Leadership:
                 log.info("door: %s", e)
             lease = self.instance.lease
             if self.instance.door == "open" or lease is None or self.instance.promise_heard > lease.epoch:
-                return  # in the last case a voter may not follow before this epoch is reclaimed
+                return  # a voter with a higher promise cannot follow until this instance reclaims the Lease
             if boottime() - begun > SECOND // 5 and lease.promoting is not None and self._recording is None:
-                # Those who wrote past the fork wait for it to be known.
+                # Members with WAL past the fork are waiting for the fork to be recorded in the Lease.
                 self._recording = asyncio.create_task(self._attempt("history", self._record_history()))
             await asyncio.sleep(pause)
-            pause = min(pause * 1.2, 0.02)  # each look costs processor time that a standby may need to confirm
+            pause = min(pause * 1.2, 0.02)  # each attempt costs CPU time that a standby may need to confirm
 
     def _stays_alone(self) -> bool:
-        """It is the only instance that is wanted."""
+        """Return whether the Lease is in mode `quorum` although the spec asks for this instance only."""
         config, lease = self.instance.config, self.instance.lease
         if config is None or lease is None or lease.mode != "quorum":
             return False
@@ -354,11 +369,11 @@ class Leadership:
 
 
 def _passwords(config: ClusterConfig) -> tuple[str | None, str | None]:
-    """The application's and the superuser's; None while it is not mounted, and for a superuser who gets none."""
+    """Return the application and superuser passwords. Each is None if not mounted, or if superuser access is off."""
     return _secret("app"), _secret("superuser") if config.superuser_access else None
 
 
 def _secret(name: str) -> str | None:
-    """The password in the mounted Secret, None while it is not there."""
+    """Return the password in a mounted Secret, or None if it is not mounted yet."""
     path = Path(f"/etc/matriarch/{name}/password")
     return path.read_text().strip() if path.exists() else None

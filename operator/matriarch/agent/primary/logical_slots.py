@@ -1,4 +1,4 @@
-"""The primary's care for logical slots: which voters their consumers wait for, and no gap when those change."""
+"""Manage which voters the consumers of logical slots wait for, so that a change of voters leaves no gap."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ log = logging.getLogger(__name__)
 
 AGAIN = 5 * SECOND
 COPIES_WAIT = 10 * SECOND
-"""A planned switchover waits so long for the heir's copies of logical slots."""
+"""How long a planned switchover waits for the target to have copies of the logical slots."""
 
 
 class LogicalConsumers:
-    """What consumers of logical slots wait for, during one leadership."""
+    """Maintain `synchronized_standby_slots` during one term as primary."""
 
     def __init__(self, instance: Instance, lease: LeaseState) -> None:
         self._instance = instance
-        # Promotion and start set this list, before anybody could connect (`agent/settings.py`,
-        # `agent/primary/promotion.py`). What was in force before an agent restarted is not known: the first stricter
-        # rule ends all consumers.
+        # Promotion and start-up set this list before any client can connect (`agent/settings.py`,
+        # `agent/primary/promotion.py`). The list in force before an agent restart is unknown, so the first stricter
+        # rule terminates all consumers.
         self._present = waited_for(lease)
         self._known = False
         self._used: set[Member] = set(self._present)
@@ -37,7 +37,7 @@ class LogicalConsumers:
         self._again_at = 0
 
     async def keep(self, lease: LeaseState, streaming: Collection[Member]) -> None:
-        """Follow the voters that stream: a voter that is away must hold up no consumer. Tried again after a while."""
+        """Prefer streaming voters, so that an absent one blocks no consumer. A failure is retried after a delay."""
         wanted = waited_for(lease, streaming, self._present)
         if (self._known and wanted == self._present) or boottime() < self._again_at:
             return
@@ -46,9 +46,9 @@ class LogicalConsumers:
         self._again_at = 0
 
     async def before(self, change: VoterChange, streaming: Collection[Member]) -> None:
-        """The list comes before the names, as every rule that becomes stricter; the barrier that follows covers both.
+        """Update the list before the standby names, as for every stricter rule. The barrier that follows covers both.
 
-        Raises Unavailable when a consumer under an older list is left: then the Lease must not follow.
+        Raises Unavailable if a consumer that ran under an older list remains. The Lease must not be updated then.
         """
         await self._set(waited_for_after(change, streaming, self._present))
         if ends_consumers(change, self._used, self._number):
@@ -68,8 +68,11 @@ class LogicalConsumers:
 
 
 async def await_copies(instance: Instance, heir: Member) -> None:
-    """Before a switchover: the heir gets a moment to copy the logical slots. Never an error: a slot whose consumer is
-    away may not be copied for days, and must not hold up a rollout."""
+    """Before a switchover, give the target a short time to copy the logical slots.
+
+    This never fails. A slot whose consumer is disconnected may not be copied for days, and must not block a rolling
+    update.
+    """
     end = boottime() + COPIES_WAIT
     while True:
         try:

@@ -1,7 +1,7 @@
-"""The holder's word to the poolers: hold your clients, the primary is about to change.
+"""Ask the poolers to pause their clients before the primary changes.
 
-A pooler that does not answer in time is no reason to wait longer: its clients then see what all others see. Each
-resumes by itself as soon as a primary takes writes, and at the end of its own limit.
+The primary does not wait longer for a pooler that fails to respond in time. Its clients then see the same interruption
+as direct clients. Each pooler resumes by itself as soon as a primary accepts writes, or when its own timeout expires.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ log = logging.getLogger(__name__)
 
 PORT = 7443
 ANSWER = 0.5
-"""Seconds for the way there and back."""
+"""Seconds allowed for the round trip."""
 
 
 async def pause(instance: Instance) -> None:
-    """Returns when all poolers of the write Service hold their clients, or the time for it is over."""
+    """Pause all poolers of the write Service. Return when they have paused or the timeout has expired."""
     wait = instance.config.pooler_pause if instance.config is not None else None
     if wait is not None:
         await _tell_all(instance, "pause", {"seconds": wait}, wait + ANSWER)
 
 
 async def resume(instance: Instance) -> None:
-    """The switchover was called off while this instance still leads."""
+    """Resume the poolers after an aborted switchover that left this instance primary."""
     if instance.config is not None and instance.config.pooler_pause is not None:
         await _tell_all(instance, "resume", {}, ANSWER)
 

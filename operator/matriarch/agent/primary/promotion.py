@@ -1,6 +1,6 @@
-"""How a holder comes to lead: it reclaims the Lease and starts PostgreSQL, promotes it, or inherits from a clean stop.
+"""The ways an instance becomes primary: by reclaiming the Lease and starting, by promotion, or by switchover.
 
-From then on it has duties (`agent/primary/leadership.py`). How it stops: `agent/primary/demotion.py`.
+Its duties afterwards are in `agent/primary/leadership.py`, and demotion is in `agent/primary/demotion.py`.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ START_WAIT = 60.0
 
 
 class Holder:
-    """`won` is what the last won election says about the door."""
+    """The main loop's steps for the Lease holder. `won` is the last election result, which the gate needs."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
@@ -47,6 +47,7 @@ class Holder:
         self.won: ElectionResult | None = None
 
     async def reclaim(self) -> float:
+        """Swap the Lease to an epoch above every known promise, with this member still as its holder (L1)."""
         instance = self._instance
         heard = [instance.promised, instance.promise_heard]
 
@@ -60,7 +61,7 @@ class Holder:
                 state = await instance.leases.change(again)
             except LeaseChanged as e:
                 raise Unavailable(str(e)) from e
-            await keep_promise(instance, state.epoch)  # nobody may win this member for the epoch it leads
+            await keep_promise(instance, state.epoch)  # this member must not vote in an election for the epoch it holds
         if instance.switchover.get("state") in ("running", "done"):
             instance.switchover |= {"state": "aborted", "message": "the heir did not take over in time"}
         log.info("reclaimed: epoch %d", state.epoch)
@@ -85,14 +86,15 @@ class Holder:
                     why = f"PostgreSQL does not start since {', '.join(changed)} changed; its log says why"
                     raise Unavailable(why) from e
                 raise
-            instance.server_role, instance.mute = "primary", False  # what could not be fenced is gone
+            instance.server_role, instance.mute = "primary", False  # the server that could not be fenced is gone
             note(instance, "start-primary")
         return await self.lead()
 
     async def _promote_to(self, claim: int) -> Promotion | None:
-        """None: the number can't be had from this WAL, and another was claimed; the next look promotes to that.
+        """Promote PostgreSQL to timeline `claim`.
 
-        Corrupt when PostgreSQL came out on another timeline: it must not take writes, so it is ended.
+        If this WAL cannot use that number, claim another and return None, and the next iteration promotes to it. If
+        PostgreSQL ends up on a different timeline, it must not accept writes, so kill it and raise Corrupt.
         """
         instance = self._instance
         try:
@@ -109,9 +111,10 @@ class Holder:
             raise
 
     async def claim(self) -> float:
+        """Claim a new timeline number in the Lease for a holder that runs as a standby."""
         instance = self._instance
         async with instance.control:
-            status = await instance.look()  # a look that was under way during a promotion tells of before it
+            status = await instance.look()  # poll again, as a poll that overlapped a promotion reports the old role
             if status is None or not status.in_recovery or not instance.is_holder:
                 return 0.1
             await self._claim_from(await instance.position())
@@ -123,11 +126,12 @@ class Holder:
         await self._instance.leases.change(lambda s: lease_changes.claimed_again(s, me, position))
 
     async def _route_here(self, lease: LeaseState) -> None:
-        """Send clients here before the door opens: refused at once is better than swallowed by a dead address, and
-        kube-proxy needs no second change then. What fails is made good when the door opens.
+        """Point the write Service here before the gate opens. A failure is retried when the gate opens.
 
-        -rw alone: kube-proxy acts at once on the first change that it hears of, and then rests for 1 s. The Services of
-        the replicas would come after that in any case, so they do not cost their part of the processor now."""
+        An immediate refusal is better for clients than a timeout on a dead address, and kube-proxy then needs no second
+        change. Only -rw is written, because kube-proxy applies the first change at once and then pauses for 1 s. The
+        read Services would be applied after that anyway, so no CPU time is spent on them now.
+        """
         begun = boottime()
         try:
             await self._instance.routing.lead_here(lease.epoch, timeout=1.0)
@@ -150,22 +154,22 @@ class Holder:
             if instance.config_asked is not None:
                 instance.config_asked.cancel()
             instance.config_asked = asyncio.create_task(config_reader.ask(instance))
-            # The heartbeat asks for grants from here on, so that the door need not wait for the first; the supervisor
-            # acts on them from the first client on.
+            # The heartbeat process collects peer leases from now on, so that the gate need not wait for the first one.
+            # The supervisor enforces the deadline only once the gate opens.
             instance.armed = lease.mode != "alone"
             promoting = ExitStack()
             try:
                 before: list[Awaitable[object]] = [
                     instance.sync_beats(),
                     instance.server.set_standby_names(names, slots=[slot_name(m.instance) for m in waited_for(lease)]),
-                    instance.server.ensure_slots(others),  # or the voters could not attach
+                    instance.server.ensure_slots(others),  # the voters need these to attach
                     self._close_door(names, promoting),
                 ]
                 await asyncio.gather(*before)
                 prepared = boottime()
                 promotion = await self._promote_to(lease.promoting.timeline)
             except BaseException:
-                await routing  # bounded
+                await routing  # has a timeout
                 raise
             finally:
                 promoting.close()
@@ -182,9 +186,9 @@ class Holder:
             (prepared - begun) // MILLISECOND,
             (boottime() - prepared) // MILLISECOND,
         )
-        # Whoever was let in while the door closed is not there any more when the door opens.
+        # Terminate sessions that got in while the gate was closing, so that none is left when it opens.
         await instance.server.end_client_sessions()
-        # A record that is flushed here: the newest that PostgreSQL wrote by itself may wait for its WAL writer.
+        # Write and flush a record. PostgreSQL's own newest record may still be waiting for the WAL writer.
         record = await instance.server.write_record()
         fork = promotion.switch_lsn
         self.leadership = Leadership(instance, record, self._door_not_before(lease), fork, names, routing)
@@ -199,10 +203,11 @@ class Holder:
     def _door_not_before(self, lease: LeaseState) -> int:
         if self.won is not None and self.won.epoch <= lease.epoch:
             return self.won.door_not_before
-        # Nothing is known of the predecessor: after a promotion it may still serve for as long as a lease lasts.
+        # Nothing is known about the previous primary. After a promotion it may still serve for one lease duration.
         return boottime() + LEASE if lease.promoting is not None else 0
 
     async def lead(self) -> float:
+        """Run one round of the primary's duties, or demote the cluster if the spec requests it."""
         instance = self._instance
         if self._demotion.due:
             await self._demotion.carry_out()
@@ -210,7 +215,7 @@ class Holder:
         if self.leadership is None:
             lease = instance.lease
             assert lease is not None
-            instance.starts_primary = True  # by an agent before this one, perhaps; if it ends, that is a primary's end
+            instance.starts_primary = True  # a previous agent may have started it; an exit now counts as a primary's
             await instance.look()
             record = await instance.server.write_record()
             line = await instance.server.history()
@@ -222,15 +227,19 @@ class Holder:
         return await self.leadership.tick()
 
     async def inherit(self) -> float:
-        """A clean stop's heir: no promises are needed, for the one who could acknowledge is final."""
+        """Take the Lease as the switchover target.
+
+        No promises from other voters are needed, because the old primary has shut down cleanly and can acknowledge
+        nothing more.
+        """
         instance = self._instance
         seen = instance.lease
         if seen is None or not await demotion.inherit_ready(instance):
             return 0.01
-        # The swap names the version: nothing is read first, for clients wait.
+        # Clients are waiting, so skip the read. That is safe because the swap names the version.
         base = instance.leases.known or await instance.leases.read(wait=1.0)
         if (base.state.epoch, base.state.heir, base.state.clean_stop) != (seen.epoch, instance.me, seen.clean_stop):
-            return 0.01  # another hand-over by now: its last record must be here too
+            return 0.01  # a different switchover is now in progress, and its last record must be replayed too
         epoch = next_epoch(base.state, instance.promised, instance.promise_heard)
         async with instance.control:
             await keep_promise(instance, epoch)

@@ -1,7 +1,7 @@
-"""Where clients go: the EndpointSlices of -rw, -ro and -r, and the role labels of the pods.
+"""Write the EndpointSlices of the -rw, -ro and -r Services, and the role labels of the Pods.
 
-The slices carry the epoch and never go back to a lower one. A failover writes -rw alone, and before the door
-opens: kube-proxy applies a first change at once and holds a second one back for up to a second.
+Each slice carries an epoch, which never decreases. A failover writes only -rw, and does so before the connection gate
+opens, because kube-proxy applies a first change at once and delays a second one by up to a second.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ log = logging.getLogger(__name__)
 
 EPOCH = "matriarch.dev/epoch"
 LED_BEFORE = "matriarch.dev/led-before"
-"""On the slice of -rw: the addresses that it led to before, newest first. Some kube-proxy may still lead there."""
+"""An annotation on the -rw slice with its previous addresses, newest first. A kube-proxy may still route to them."""
 _REMEMBERED = 4
 ROLE = "matriarch.dev/role"
 PORTS = [{"name": "postgres", "port": 5432, "protocol": "TCP"}]
 
 
-class Superseded(MatriarchError):  # noqa: N818 - reads as the outcome it is
-    """The slice carries a higher epoch: whoever wrote it leads."""
+class Superseded(MatriarchError):  # noqa: N818 - named for the outcome
+    """The slice carries a higher epoch, so the instance that wrote it is the primary."""
 
 
 def endpoints(instances: Iterable[str], addresses: Mapping[str, str]) -> list[dict[str, Any]]:
-    """The slice's endpoints, in the order of the names; instances without an address are left out."""
+    """Return the endpoints for a slice, sorted by name. Instances without an address are omitted."""
     return [
         {"addresses": [addresses[i]], "conditions": {"ready": True, "serving": True, "terminating": False}}
         | {"targetRef": {"kind": "Pod", "name": i}}
@@ -43,7 +43,7 @@ def endpoints(instances: Iterable[str], addresses: Mapping[str, str]) -> list[di
 
 
 def same_endpoints(slice_: Mapping[str, Any], wanted: list[dict[str, Any]]) -> bool:
-    """Whether the slice sends clients to the same places already."""
+    """Return whether the slice already has the desired endpoints."""
 
     def key(items: list[dict[str, Any]]) -> list[tuple[str, str]]:
         return sorted((e["addresses"][0], (e.get("targetRef") or {}).get("name", "")) for e in items)
@@ -60,24 +60,24 @@ def _led_before(slice_: Mapping[str, Any]) -> list[str]:
 
 
 def epoch_of(slice_: Mapping[str, Any]) -> int:
-    """The epoch that the slice carries; 0 for one that nobody has written."""
+    """Return the slice's epoch, or 0 if no agent has written it yet."""
     return int((slice_["metadata"].get("annotations") or {}).get(EPOCH) or 0)
 
 
 class Routing:
-    """Writes slices from the newest copy that the watch brought, so that a move is one call each."""
+    """Write EndpointSlices based on the newest watched copy, so that each update takes one API call."""
 
     def __init__(self, kube: Kube, env: Environment) -> None:
         self._kube = kube
         self._env = env
         self._slices: dict[str, dict[str, Any]] = {}
         self._labelled: dict[str, str] = {}
-        self._leads_here: bool | None = None  # None: the slice of -rw was not seen yet
+        self._leads_here: bool | None = None  # None until the -rw slice has been seen
         self._left_here = 0
-        self._moved = 0  # when an endpoint of the cluster last changed, as far as was seen
+        self._moved = 0  # when an endpoint of the cluster was last seen to change
 
     def seen(self, slice_: dict[str, Any]) -> None:
-        """Take in a slice from the watch."""
+        """Record a slice from the watch."""
         name = slice_["metadata"]["name"]
         before = self._slices.get(name)
         if before is not None and not same_endpoints(before, slice_.get("endpoints") or []):
@@ -85,25 +85,28 @@ class Routing:
         self._slices[name] = slice_
         if name == f"{self._env.cluster}-rw":
             here = self._env.pod_ip in _addresses(slice_)
-            first = self._leads_here is None and self._env.pod_ip in _led_before(slice_)  # when, nobody knows any more
+            first = self._leads_here is None and self._env.pod_ip in _led_before(slice_)  # time unknown, so assume now
             if not here and (self._leads_here or first):
                 self._left_here = boottime()
             self._leads_here = here
 
     def led_here(self, now: int) -> int:
-        """When the write Service last led to this pod, as far as is known (boot-time ns): `now` while it does, or 0."""
+        """Return when the write Service last pointed here (boot-time ns): `now` if it still does, 0 if never seen."""
         return now if self._leads_here else self._left_here
 
     def rests(self, now: int) -> bool:
-        """Whether kube-proxy applies the next change at once, as far as is known."""
+        """Return whether kube-proxy is expected to apply the next change immediately."""
         return not self._moved or now >= self._moved + routing.REST
 
     def busy(self, now: int) -> bool:
-        """Whether kube-proxy surely holds changes back, so that one more costs nothing; between both nobody knows."""
+        """Return whether kube-proxy is certainly batching changes, so that one more costs nothing.
+
+        There is an uncertain period in which neither this nor `rests` is true.
+        """
         return bool(self._moved) and now < self._moved + routing.ROUND
 
     async def rest(self, *, timeout: float) -> None:
-        """Wait until it does; while one change follows another, not for longer than `timeout` seconds."""
+        """Wait until kube-proxy is idle, but no longer than `timeout` seconds if changes keep coming."""
         until = boottime() + int(timeout * 1e9)
         while True:
             now = boottime()
@@ -112,18 +115,18 @@ class Routing:
             await asyncio.sleep(0.05)
 
     def leads_to(self, service: str, instance: str) -> bool:
-        """Whether the newest known slice of `service` ("rw") sends clients to `instance`."""
+        """Return whether the newest known slice of `service` (such as "rw") routes clients to `instance`."""
         slice_ = self._slices.get(f"{self._env.cluster}-{service}")
         return slice_ is not None and any(
             (e.get("targetRef") or {}).get("name") == instance for e in slice_.get("endpoints") or []
         )
 
     async def write(self, epoch: int, wanted: Mapping[str, list[dict[str, Any]]], *, timeout: float = 2.0) -> None:
-        """Make the slices of these services say this, all at once.
+        """Set the endpoints of these Services concurrently.
 
         Raises:
-            Superseded: one of them carries a higher epoch.
-            Unavailable: the API server did not take one of them.
+            Superseded: a slice carries a higher epoch.
+            Unavailable: the API server did not accept a write.
         """
         results = await asyncio.gather(
             *(self._write(f"{self._env.cluster}-{s}", epoch, e, timeout) for s, e in wanted.items()),
@@ -134,7 +137,7 @@ class Routing:
                 raise r
 
     async def lead_here(self, epoch: int, *, timeout: float = 2.0) -> None:
-        """Make the write Service lead to this pod, and nothing else. Raises what `write` does."""
+        """Point the write Service to this Pod, and leave the other Services unchanged. Raises as `write` does."""
         here = endpoints([self._env.instance], {self._env.instance: self._env.pod_ip})
         await self.write(epoch, {"rw": here}, timeout=timeout)
 
@@ -178,7 +181,7 @@ class Routing:
         return slice_
 
     async def announce(self, *, timeout: float = 2.0) -> None:
-        """Publish this pod's own address among the members. Raises Unavailable."""
+        """Publish this Pod's address in its slice of the members Service. Raises Unavailable."""
         name = self._env.instance
         own = [
             {
@@ -202,7 +205,7 @@ class Routing:
         raise Unavailable(f"EndpointSlice {name} changed too often")
 
     async def label(self, roles: Mapping[str, str], *, timeout: float = 2.0) -> None:
-        """Write the role labels that differ from what was last written. A pod that is gone is passed over."""
+        """Write the role labels that differ from those last written. Skip Pods that no longer exist."""
         for instance, role in roles.items():
             if self._labelled.get(instance) == role:
                 continue
@@ -215,7 +218,7 @@ class Routing:
             self._labelled[instance] = role
 
     def forget_labels(self, instances: Iterable[str] | None = None) -> None:
-        """After a pod was made anew, or at the start of an epoch, its label is written again."""
+        """Forget the cached labels so that they are written again, as for a recreated Pod or a new epoch."""
         if instances is None:
             self._labelled.clear()
         else:

@@ -1,4 +1,4 @@
-"""The end of a Pod: hand over if there is time, and stay while clients are still led here."""
+"""Handle Pod termination: switch over if there is time, and stay up while clients are still routed here."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ log = logging.getLogger(__name__)
 
 SHORT_GRACE = 5 * SECOND
 RUNNING_WAIT = 10 * SECOND
-"""For a switchover that was asked for before; after that the Pod's own begins, which waits for less."""
+"""How long to wait for a switchover already in progress. After that the Pod starts its own, with shorter timeouts."""
 
 
 def heirs(instance: Instance) -> int:
-    """How many could take over."""
+    """Return the number of instances that could take over."""
     lease = instance.lease
     return len(lease.voters) if lease is not None and lease.filling is None else 0
 
 
 async def step_down(instance: Instance) -> None:
-    """The pod ends: hand over if there is time, fence if there is not, and stop what runs."""
+    """Stop PostgreSQL in a terminating Pod. A primary switches over if there is time, and fences itself otherwise."""
     await _await_switchover(instance)
     lease = instance.lease
     hands_over = lease is not None and lease.mode != "alone" and lease.filling is None
@@ -37,9 +37,9 @@ async def step_down(instance: Instance) -> None:
             if lease.mode == "async":
                 followed = await _is_followed(instance, lease)
                 _end_unwatched(instance)
-                # It ends when the replicas that stream have all.
+                # The shutdown completes when the streaming replicas have all WAL.
                 if not await instance.server.stop("fast", timeout=1.0) or not followed:
-                    return  # a word would let them elect at once, without what only this volume has
+                    return  # "fenced" would allow an immediate election, losing WAL that only this volume has
             await demotion.fence(instance, "the pod is ended without grace")
             return
         for voter in await demotion.heirs(instance, lease):
@@ -53,29 +53,30 @@ async def step_down(instance: Instance) -> None:
             except MatriarchError as e:
                 log.warning("no hand-over to %s: %s", heir.instance, e)
                 if instance.lease is not None and instance.lease.epoch != lease.epoch:
-                    return  # another leads by now, and what runs here is ended for it
-                break  # there is no time to prepare another; what runs still has to end in order
+                    return  # another instance is primary now, and the local server is being deposed
+                break  # there is no time to try another target, and the server still has to shut down cleanly
         if lease.mode == "async":
             _end_unwatched(instance)
             await instance.server.stop("fast", timeout=20.0)
-            return  # a word would let them elect at once, without what only this volume has
+            return  # "fenced" would allow an immediate election, losing WAL that only this volume has
         with instance.wanted_stop():
-            await instance.server.stop("fast", timeout=20.0)  # clean, for the restart: nobody can take over now
+            # No replica can take over now, so stop cleanly for the restart.
+            await instance.server.stop("fast", timeout=20.0)
             await demotion.fence(instance, "the pod ends, and no replica can take over in order")
         return
     if instance.server_role == "primary" and not await _short_grace(instance):
-        with suppress(MatriarchError):  # most of the last one's work, while clients still get in
+        with suppress(MatriarchError):  # do most of the shutdown checkpoint while clients can still connect
             await instance.server.checkpoint(timeout=demotion.LAST_CHECKPOINT_WAIT)
-    instance.stopping += 1  # for good
+    instance.stopping += 1  # permanently
     if lease is not None and lease.filling is not None:
         await demotion.stop(instance, "a Restore replaces the data", timeout=45.0)
         return
     copies: list[int] = []
-    with suppress(MatriarchError):  # a member that is being copied begins anew in any case
+    with suppress(MatriarchError):  # a clone in progress has to start over anyway
         copies = [s.pid for s in await instance.server.replication() if s.role == CLONE_ROLE]
     gone = await instance.server.stop("fast", timeout=45.0, late=copies) or await demotion.end_postgres(instance)
     if gone and instance.is_holder and lease is not None and lease.mode == "quorum":
-        # It holds the Lease and had no primary to hand over. Voters that hear its beats would not elect.
+        # This instance holds the Lease but had no primary to hand over. Voters would not elect while heartbeats arrive.
         instance.mute = True
         await instance.disarm()
 
@@ -84,12 +85,12 @@ async def _await_switchover(instance: Instance) -> None:
     if instance.switchover.get("state") != "running" or await _short_grace(instance):
         return
     end = boottime() + RUNNING_WAIT
-    while instance.switchover.get("state") == "running" and boottime() < end:  # noqa: ASYNC110 - it has no event
+    while instance.switchover.get("state") == "running" and boottime() < end:  # noqa: ASYNC110 - no event exists
         await asyncio.sleep(0.02)
 
 
 async def _is_followed(instance: Instance, lease: LeaseState) -> bool:
-    """Whether a voter streams: without any a stop waits for nobody."""
+    """Return whether any voter is streaming. If none is, a shutdown does not wait for WAL to be replicated."""
     try:
         senders = await instance.server.replication()
     except MatriarchError:
@@ -99,13 +100,13 @@ async def _is_followed(instance: Instance, lease: LeaseState) -> bool:
 
 
 def _end_unwatched(instance: Instance) -> None:
-    """For good: the canary would take a PostgreSQL that ends slowly for one that hangs, and say "fenced"."""
+    """Disable the canary permanently. It would mistake a slow shutdown for a hang and report "fenced"."""
     instance.stopping += 1
     instance.door = "closed"
 
 
 async def _short_grace(instance: Instance) -> bool:
-    """Whether the pod is to be gone within 5 s, or is gone from the API already. No answer counts as short."""
+    """Return whether the grace period is under 5 s or the Pod is already deleted. An API error counts as short."""
     env = instance.env
     try:
         pod = await instance.kube.get("Pod", env.namespace, env.instance, timeout=0.5)
@@ -117,7 +118,10 @@ async def _short_grace(instance: Instance) -> bool:
 
 
 async def see_clients_off(instance: Instance, others: int) -> None:
-    """Stay while clients are still led here: an address that is gone answers nothing (`decide.instance.routing`)."""
+    """Wait while clients are still routed here, because a removed address does not even refuse connections.
+
+    See `decide.instance.routing`.
+    """
     routing, ended = instance.routing, boottime()
     while True:
         now = boottime()

@@ -1,4 +1,4 @@
-"""The members that stream from here, as the decisions see them."""
+"""Convert the primary's WAL senders into the inputs of the decision functions."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from matriarch.postgres.conninfo import STREAM_ROLE
 
 
 def streams_of(senders: Iterable[WalSender], flushed: int) -> list[Stream]:
-    """Those of `senders` that are members. `flushed`: LSN up to which this primary's WAL is on its disk."""
+    """Return the streams of the `senders` that are members. `flushed` is this primary's flush LSN."""
     return [
         Stream(member, s.state == "streaming", max(0, flushed - s.flush_lsn))
         for s in senders
@@ -20,7 +20,7 @@ def streams_of(senders: Iterable[WalSender], flushed: int) -> list[Stream]:
 
 
 class ReplicaAddresses(Mapping[str, str]):
-    """From where each application name may stream: any incarnation of an instance, from that instance's Pod."""
+    """Map an application name to the only address it may stream from: its instance's Pod, for any incarnation."""
 
     def __init__(self, addresses: Mapping[str, str]) -> None:
         self._addresses = addresses

@@ -1,10 +1,11 @@
-"""Clients go ahead of the primary: before it stops for a switchover, new connections are led to its heir, who lets them
-log in and keeps them at its door until it takes writes.
+"""Route new connections to the switchover target before the primary shuts down.
 
-So nobody runs against a server that shuts down (each attempt forks a process there, and a stop waits for all of them),
-and nobody has to find out that the write Service moved. Whoever is connected stays where he is. If the switchover is
-called off, the primary leads the Service back to itself, and the heir refuses whoever waits before it opens its door
-again.
+The target lets clients log in and holds them at its connection gate until it accepts writes. Clients therefore do not
+connect to a server that is shutting down, where each attempt forks a process that the shutdown waits for, and they need
+not discover that the write Service has moved. Existing connections are not affected.
+
+If the switchover is aborted, the primary points the Service back to itself. The target refuses the waiting clients
+before it opens its gate again.
 """
 
 from __future__ import annotations
@@ -25,11 +26,11 @@ from matriarch.postgres.standby_names import NOBODY
 log = logging.getLogger(__name__)
 
 EXPECTED = 5 * SECOND
-"""An heir keeps clients for so long without being elected; PostgreSQL keeps none for longer by itself."""
+"""How long a target holds clients without being promoted. PostgreSQL itself holds no client for longer either."""
 
 
 async def send_clients(instance: Instance, heir: Member, *, pod_ends: bool = False) -> None:
-    """The holder's side. What fails here costs clients a few more attempts, or two seconds, and nothing else."""
+    """On the primary, route new connections to the target. A failure only costs clients a few retries or 2 s."""
     lease = instance.lease
     address = instance.addresses.get(heir.instance)
     if lease is None or address is None:
@@ -44,8 +45,11 @@ async def send_clients(instance: Instance, heir: Member, *, pod_ends: bool = Fal
 
 
 async def expect_clients(instance: Instance, epoch: int, *, ends: bool = False) -> dict[str, Any]:
-    """The heir's side: close the door, if clients wait there; `waits` says so. Refused to who is no standby.
-    `ends`: the holder's Pod does, so it will not follow soon."""
+    """On the target, close the gate if the server can hold clients there, and report that in `waits`.
+
+    `ends` means that the primary's Pod is terminating, so it will not return as a replica soon. Raises Refused if this
+    instance is not a standby of `epoch`.
+    """
     lease = instance.lease
     if lease is None or lease.epoch != epoch or instance.is_holder or instance.server_role != "standby":
         raise Refused(f"{instance.env.instance} is no standby of epoch {epoch}", reason="NotAnHeir")
@@ -60,7 +64,7 @@ async def expect_clients(instance: Instance, epoch: int, *, ends: bool = False) 
 
 
 def door_of_standby(instance: Instance) -> Door:
-    """What becomes of a standby's clients now."""
+    """Return the state that a standby's connection gate should have now."""
     now = boottime()
     return routing.door(
         routing.StandbyAccessFacts(

@@ -1,4 +1,4 @@
-"""What a primary tells a member that has trouble following it, and who may be copied anew."""
+"""The primary's report to a replica that has trouble following it, and the permits to re-clone."""
 
 from __future__ import annotations
 
@@ -13,16 +13,19 @@ from matriarch.postgres.conninfo import STREAM_ROLE, slot_name
 from matriarch.postgres.lsn import format_lsn, parse_lsn
 
 PERMIT = 60 * SECOND
-"""A member that is copied asks again before this is over, and another may begin after it."""
+"""The lifetime of a permit. A cloning member renews it in time, and another member may start once it has expired."""
 
 
 async def tell(instance: Instance, asks: str, *, frozen: bool = False, address: str = "") -> dict[str, Any]:
-    """Holder: the WAL and the slot that there are for `asks`. Raises Unavailable on anybody else. `frozen`: what it
-    says of its PostgreSQL (`decide/instance/frozen.py`); `address`: where it is."""
+    """On the primary, report the WAL and the slot that are available for the replica `asks`.
+
+    `frozen` is the replica's report on its own PostgreSQL (`decide/instance/frozen.py`), and `address` is its Pod IP.
+    Raises Unavailable on any other instance.
+    """
     lease = instance.lease
     if lease is None or not instance.feeds:
         raise Unavailable(f"{instance.env.instance} is not the primary")
-    if address and instance.leases.away:  # nobody else tells where a new Pod is
+    if address and instance.leases.away:  # without the API server, this is the only way to learn a new Pod's address
         instance.addresses[asks] = address
     if frozen:
         instance.frozen[asks] = boottime()
@@ -44,7 +47,7 @@ async def tell(instance: Instance, asks: str, *, frozen: bool = False, address: 
 
 
 async def ask(instance: Instance, holder: Member) -> PrimaryReport | None:
-    """Standby: what the holder says, None when it does not."""
+    """On a standby, request the primary's report. Return None if that fails."""
     try:
         env = instance.env
         body = {"instance": env.instance, "address": env.pod_ip, "frozen": instance.frozen_since > 0}
@@ -56,14 +59,14 @@ async def ask(instance: Instance, holder: Member) -> PrimaryReport | None:
             parse_lsn(told["flushed_lsn"]),
             int(told["others"]),
             int(told["used_bytes"]),
-            bool(told.get("tablespaces")),  # an agent before this one does not say
+            bool(told.get("tablespaces")),  # older agents do not report this
         )
     except (Unavailable, Refused, KeyError, ValueError):
         return None
 
 
 def permit(instance: Instance, asks: str) -> None:
-    """Holder: one member at a time is copied anew. Refused while another is."""
+    """On the primary, permit one member at a time to re-clone. Raises Refused while another member has the permit."""
     now = boottime()
     found = permitted(instance.permits, asks, now, now + PERMIT)
     if isinstance(found, str):

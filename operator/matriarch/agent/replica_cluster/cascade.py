@@ -1,5 +1,7 @@
-"""What a designated primary does for the other instances of its replica cluster: slots for them, and the Services for
-reading. It is the holder's part that needs no primary."""
+"""The designated primary's duties for the other instances of a replica cluster: their slots and the read Services.
+
+These are the duties of a Lease holder that do not need a writable primary.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,7 @@ EVERY, ROUTES_EVERY = 2 * SECOND, 30 * SECOND
 
 
 class Cascade:
-    """What it remembers between two looks."""
+    """The duties and their state between polls."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
@@ -24,7 +26,7 @@ class Cascade:
         self._routed_at = 0
 
     async def keep(self, lease: LeaseState) -> None:
-        """Once in a while. What fails is a warning in the status."""
+        """Run the duties if they are due. A failure becomes a warning in the status."""
         if boottime() - self._at > EVERY:
             self._at = boottime()
             await self._duties(lease)
@@ -50,7 +52,7 @@ class Cascade:
             instance.warnings["replicas"] = str(e)
 
     async def _route(self, lease: LeaseState, readers: list[str]) -> None:
-        """`-rw` leads nowhere: a client that wants to write is refused at once, and not by its first write."""
+        """Update the Services. `-rw` is empty, so a writing client fails when it connects, not at its first write."""
         instance, config = self._instance, self._instance.config
         assert config is not None
         addresses = {**instance.addresses, instance.env.instance: instance.env.pod_ip}

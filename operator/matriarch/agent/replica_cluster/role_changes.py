@@ -1,8 +1,9 @@
-"""A cluster's way into mode `follow` and out of it, and who is designated meanwhile: each is one swap of the Lease.
+"""Demote a cluster to mode `follow`, promote it again, and change its designated primary.
 
-Whatever dies between two steps, the next look finds either the old state, and begins again, or the new one, and goes
-on by its rules (`decide/ha/role.py`). A wish counts only as this very process read it from the API server: the copy on
-the volume may be older than what was carried out already.
+Each change is a single compare-and-swap of the Lease. After a crash between two steps, the next iteration either finds
+the old state and starts over, or finds the new state and continues by its rules (`decide/ha/role.py`). A request in the
+spec counts only if this process read it from the API server, because the copy on the volume may predate a change that
+was already carried out.
 """
 
 from __future__ import annotations
@@ -41,15 +42,15 @@ Derive = Callable[[LeaseState], LeaseState]
 
 CHECKPOINT_WAIT = 60.0
 STOP_WAIT = 60.0
-"""The stop waits until the replica clusters that stream have the last record: longer than a switchover may take."""
+"""The shutdown waits until streaming replica clusters have the last record, so it gets longer than in a switchover."""
 MOST_BEHIND = 128 << 20
-"""Bytes of WAL that another site may lack when a demotion begins."""
+"""The most bytes of WAL that another site may lag when a demotion starts."""
 AGAIN = 60 * SECOND
-"""After a demotion that failed, clients get so long before the next attempt."""
+"""How long clients are served after a failed demotion before the next attempt."""
 
 
 async def change(instance: Instance, derive: Derive) -> LeaseState:
-    """A change of the Lease by the designated primary. Raises Lost when this instance is not it any more."""
+    """Change the Lease as the designated primary. Raises LeaseChanged if this instance no longer has that role."""
     me = instance.me
 
     def checked(state: LeaseState) -> LeaseState:
@@ -64,9 +65,10 @@ async def change(instance: Instance, derive: Derive) -> LeaseState:
 
 
 async def promotes(instance: Instance, status: ServerStatus, archive: SourceArchive) -> bool:
-    """Looks at the wish, and says what comes of it in the status; True when the Lease says another mode by now.
+    """Promote the cluster if the spec requests it, and report progress in the status. Return True once promoted.
 
-    Raises Unavailable: the outcome of the swap is unknown, or something did not answer; the next look tells.
+    Raises Unavailable if the outcome of the swap is unknown or a call got no response. The next iteration resolves
+    that.
     """
     lease, config = instance.lease, instance.config
     instance.site.pop("promotion", None)
@@ -86,13 +88,13 @@ async def promotes(instance: Instance, status: ServerStatus, archive: SourceArch
     heard = await _promised(instance)
     env, before = instance.env, instance.config_version
     told = await instance.kube.get("ConfigMap", env.namespace, f"{env.cluster}-config")
-    if told is not None and instance.config_version == before:  # else a watch brought a newer one meanwhile
+    if told is not None and instance.config_version == before:  # otherwise the watch delivered a newer one
         config_reader.take(instance, told)
     config = instance.config
     if config is None or config.replica is None or config.replica.wish != wish:
         return False
     async with instance.control, archive.closed():
-        # From here on nothing of the source arrives: where the WAL ends now is where the new timeline begins.
+        # No WAL arrives from the source after this, so the new timeline begins at the current end of WAL.
         await instance.server.cut_stream()
         instance.following = None
         if archive.wish is not None:
@@ -112,14 +114,14 @@ async def promotes(instance: Instance, status: ServerStatus, archive: SourceArch
             await instance.leases.swap(base, wanted)
         except LeaseChanged as e:
             raise Unavailable(str(e)) from e
-        await keep_promise(instance, epoch)  # nobody may win this member for an epoch below the one that it leads
+        await keep_promise(instance, epoch)  # this member must not vote for an epoch below the one that it holds
     instance.site.clear()
     log.warning("this cluster is promoted at epoch %d: %s", epoch, found.why)
     return True
 
 
 def authorities(folder: Path) -> tuple[str, ...]:
-    """Of the cluster whose `ca.crt` is in a mounted Secret; none where there is none."""
+    """Return the identifiers of the CAs in the `ca.crt` of a mounted Secret, or nothing if the file is unavailable."""
     try:
         return tokens.authorities((folder / "ca.crt").read_text())
     except (OSError, ValueError):
@@ -127,7 +129,7 @@ def authorities(folder: Path) -> tuple[str, ...]:
 
 
 async def _promised(instance: Instance) -> int:
-    """The highest promise that any instance tells of: a member that promised more would not follow."""
+    """Return the highest promise that any instance reports. A member that promised a higher epoch would not follow."""
     config = instance.config
     others = [i for i in config.instances if i != instance.env.instance] if config is not None else []
 
@@ -144,7 +146,7 @@ async def _promised(instance: Instance) -> int:
 
 
 class Demotion:
-    """The primary's part: it stops cleanly, and the Lease says so together with the token."""
+    """Demote the primary: shut down cleanly, and record the new mode and the promotion token in the Lease."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
@@ -164,15 +166,15 @@ class Demotion:
         return instance.is_holder and boottime() >= self._not_before and instance.switchover.get("state") != "running"
 
     async def carry_out(self) -> None:
-        """Raises MatriarchError when it could not be done: then this instance leads on, and tries again later.
+        """Demote the cluster. On failure, raise MatriarchError; this instance then stays primary and retries later.
 
-        Between the stop and the swap only another swap gives authority back, so a write of unknown outcome can never
-        make a token of a cluster that went on writing.
+        Between the shutdown and the swap, only another swap can restore its authority. A write with an unknown outcome
+        can therefore never publish a token for a cluster that continued writing.
         """
         try:
             await self._carry_out()
         except MatriarchError:
-            self._not_before = boottime() + AGAIN  # from now: clients are to get in meanwhile
+            self._not_before = boottime() + AGAIN  # counted from the failure, so that clients are served in between
             raise
 
     async def _carry_out(self) -> None:
@@ -182,7 +184,7 @@ class Demotion:
         await self._look_for_slots()
         await self._look_for_lag()
         log.warning("demoting this cluster, as spec.replica.enabled asks")
-        await instance.server.checkpoint(timeout=CHECKPOINT_WAIT)  # most of the work while clients still write
+        await instance.server.checkpoint(timeout=CHECKPOINT_WAIT)  # do most of the work while clients can still write
         heard = await _promised(instance)
         stopping = contextlib.ExitStack()
         try:
@@ -211,9 +213,9 @@ class Demotion:
         log.warning("this cluster is demoted at epoch %d; its last write is at %s", epoch, token.position)
 
     async def _fence(self, epoch: int) -> None:
-        """A single instance may start from its own copy of the Lease, which may be older than the swap that follows.
+        """Write the fence, as a single instance may start from its own copy of the Lease, which may predate the swap.
 
-        Where there are voters nobody starts without a swap, and being fenced would only make them elect.
+        With voters, no instance starts without a swap, and a fence would only trigger an election.
         """
         instance = self._instance
         try:
@@ -225,8 +227,10 @@ class Demotion:
         note(instance, "fence")
 
     async def _look_at_source(self, lease: LeaseState) -> None:
-        """Raises Unavailable where the source is another database: this cluster would stop for nothing. One that does
-        not answer may be on its way."""
+        """Raise Unavailable if the source is a different database system, because this cluster would stop for nothing.
+
+        An unreachable source does not block the demotion, as it may still be starting.
+        """
         instance, config = self._instance, self._instance.config
         assert config is not None
         assert config.replica is not None
@@ -252,8 +256,10 @@ class Demotion:
             raise Unavailable(why)
 
     async def _look_for_slots(self) -> None:
-        """Raises Unavailable while there are logical slots: no other site has them, and what is left of one here would
-        hold up vacuum at the next primary, for ever."""
+        """Raise Unavailable while logical slots exist.
+
+        No other site has them, and a slot left here would block vacuum on the next primary forever.
+        """
         instance = self._instance
         names = await instance.server.every_logical_slot()
         if names:
@@ -266,26 +272,28 @@ class Demotion:
         passive = instance.config.nonvoting if instance.config is not None else ()
         for name in instance.others:
             if name in passive:
-                continue  # a delayed one may keep them for long
+                continue  # a delayed replica may keep its copies for a long time
             copies: list[str] = []
             with contextlib.suppress(Unavailable, Refused):
                 copies = (await instance.peers.get(name, "/v1/status", timeout=2.0)).get("logical_slots") or []
             if copies:
-                # PostgreSQL removes them within half a minute, and never on a standby of a standby.
+                # PostgreSQL removes them within half a minute, but never on a standby of a standby.
                 why = f"{name} still has copies of the logical slots {', '.join(copies)}, which go by themselves"
                 instance.site |= {"promotion": "wait", "message": why}
                 raise Unavailable(why)
 
     async def _look_for_lag(self) -> None:
-        """Raises Unavailable while a site that streams is far behind: the stop would wait for it in vain, and clients
-        with it."""
+        """Raise Unavailable while a streaming site is far behind.
+
+        The shutdown would wait for that site in vain, and clients would wait with it.
+        """
         instance = self._instance
         status = await instance.look()
         for sender in await instance.server.replication():
             if status is None or sender.role == STREAM_ROLE or sender.state not in ("streaming", "catchup"):
                 continue
             if not sender.flush_lsn:
-                continue  # it tells of none, as pg_receivewal does
+                continue  # it reports no flush position, like pg_receivewal
             if (lag := status.flushed_lsn - sender.flush_lsn) > MOST_BEHIND:
                 why = (
                     f"the other site ({sender.address}) is {lag >> 20} MiB behind: this cluster serves on, and is"
@@ -295,7 +303,10 @@ class Demotion:
                 raise Unavailable(why)
 
     async def _stopped_at(self) -> Token:
-        """The clean stop. Raises Unavailable when it was none: then the next start recovers, and leads on."""
+        """Shut down cleanly and return the promotion token.
+
+        Raises Unavailable if the shutdown was not clean. The next start then recovers, and this instance stays primary.
+        """
         instance, env = self._instance, self._instance.env
         instance.door, instance.door_reason = "closed", "this cluster becomes a replica cluster"
         if not await instance.server.stop("fast", timeout=STOP_WAIT):
@@ -316,13 +327,13 @@ class Demotion:
         )
 
     def _heir(self) -> tuple[str, tuple[str, ...]]:
-        """Who is followed from now on, and what proves that it is that one."""
+        """Return the host that this cluster follows from now on, and the CAs that prove its identity."""
         instance = self._instance
         replica = instance.config.replica if instance.config is not None else None
         if replica is None or not replica.host or replica.ssl_mode == "require":
             return "", ()
         if replica.secret != instance.env.source_secret:
-            return "", ()  # named a moment ago: this Pod has that of the source before
+            return "", ()  # the source was just changed, and this Pod still mounts the previous source's Secret
         return replica.host, authorities(instance.server.paths.source)
 
 
@@ -330,7 +341,7 @@ class Demotion:
 
 
 async def check_next(instance: Instance, to: str) -> Member:
-    """The instance that may be designated next, or Refused: before anything changes."""
+    """Return the member `to` if it may become the designated primary, or raise Refused. This changes nothing."""
     if instance.server_role != "standby" or instance.status is None:
         raise Refused(f"{instance.env.instance} does not run as a standby now; wait until it does", reason="NotNow")
     if to == instance.env.instance:
@@ -345,7 +356,7 @@ async def check_next(instance: Instance, to: str) -> Member:
 
 
 async def hand_on(instance: Instance, to: Member) -> None:
-    """Name another designated primary. Raises Unavailable, and nothing is lost by that."""
+    """Make `to` the designated primary. Raises Unavailable on failure, which loses no data."""
     instance.switchover = {"to": to.instance, "state": "running", "message": ""}
 
     def named(s: LeaseState) -> LeaseState:
@@ -353,7 +364,7 @@ async def hand_on(instance: Instance, to: Member) -> None:
 
     try:
         state = await change(instance, named)
-    except BaseException as e:  # whatever it is: one that is said to run refuses every other
+    except BaseException as e:  # on any error, since a switchover left "running" would block all later ones
         instance.switchover |= {"state": "aborted", "message": str(e) or repr(e)}
         if isinstance(e, (LeaseChanged, ValueError, MatriarchError)):
             raise Unavailable(str(e)) from e
@@ -363,7 +374,7 @@ async def hand_on(instance: Instance, to: Member) -> None:
 
 
 async def take_place(instance: Instance) -> None:
-    """The designated primary's volume holds a new copy: a new incarnation of it. Raises Unavailable."""
+    """Record the designated primary's new incarnation in the Lease after a re-clone. Raises Unavailable."""
     me = instance.me
     assert me is not None
 
@@ -381,7 +392,7 @@ async def take_place(instance: Instance) -> None:
 
 
 async def keep_designated(instance: Instance) -> None:
-    """For as long as the agent lives: names itself when the designated primary is gone and it is its turn."""
+    """Take over when the designated primary is gone and it is this instance's turn. Runs for the life of the agent."""
     while True:
         await rest(1.0)
         lease = instance.lease
@@ -398,14 +409,14 @@ async def keep_designated(instance: Instance) -> None:
 
 
 def _silent(instance: Instance) -> int:
-    """For how long (ns) the designated primary could have renewed the Lease, and did not: nobody can while the API
-    server is away."""
+    """Return for how long (ns) the designated primary has not renewed the Lease, not counting an API server outage."""
     return boottime() - max(instance.leases.renewal_seen, instance.leases.watched_since)
 
 
 async def _stand(instance: Instance) -> None:
+    """Become the designated primary if it is this instance's turn. An intervening renewal fails the swap."""
     standbys = await _standbys(instance)
-    base = await instance.leases.read(wait=2.0)  # and with it the newest renewal
+    base = await instance.leases.read(wait=2.0)  # this also picks up the latest renewal
     me, config = instance.me, instance.config
     if me is None or config is None:
         return

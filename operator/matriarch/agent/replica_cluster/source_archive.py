@@ -1,8 +1,7 @@
-"""The source's WAL archive beside a designated primary: its reader kept running, what that says, and copies made of it.
+"""Read the source's WAL archive on a designated primary: run the reader, track its reports, and clone from backups.
 
-The reader is the archiver's program in the mode `follow`, a process of its own for the same reasons
-(engines/postgresql/wal_archive/main.py).
-PostgreSQL asks it by its restore_command.
+The reader is the archiver program in mode `follow`. It is a separate process for the same reasons as the archiver
+(`engines/postgresql/wal_archive/main.py`). PostgreSQL fetches WAL from it through `restore_command`.
 """
 
 from __future__ import annotations
@@ -37,15 +36,15 @@ from matriarch.postgres.timeline import Switch
 log = logging.getLogger(__name__)
 
 CLIENT = "/usr/local/bin/matriarch-wal"
-EVERY = 2.0  # seconds between two looks
+EVERY = 2.0  # seconds between polls
 ANSWER = 20.0
-STALL = 600.0  # seconds that a copy may stand still, a store's outage included
-_LINE = 1 << 20  # bytes of an answer: a line of many failovers
+STALL = 600.0  # seconds that a clone may make no progress, including an outage of the store
+_LINE = 1 << 20  # maximum response size in bytes, enough for the history of many failovers
 _PREFETCH = 64 * MIB
 
 
 class SourceArchive:
-    """One for each agent."""
+    """Manage the archive reader. Each agent has one."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
@@ -53,9 +52,9 @@ class SourceArchive:
         self._wish: ArchiveSettings | None = None
         self._told: FollowerReport | None = None
         self._told_at = 0.0
-        self._asked = 0.0  # since when a promotion is asked for
+        self._asked = 0.0  # when the pending forced promotion was first seen
         self._closed = False
-        self._read_ahead = True  # an earlier agent's reader may have left some
+        self._read_ahead = True  # a previous agent's reader may have left prefetched WAL
 
     @property
     def wish(self) -> ArchiveSettings | None:
@@ -65,7 +64,7 @@ class SourceArchive:
 
     @property
     def name(self) -> str:
-        """For people."""
+        """The archive's name, for messages."""
         return f"the archive {self.wish.prefix}" if self.wish is not None else "no archive"
 
     @property
@@ -74,18 +73,21 @@ class SourceArchive:
 
     @property
     def command(self) -> str:
-        """PostgreSQL's restore_command. Whatever is unknown is `not now`: anything else would end the standby. That
-        there is no more is no news, and what is wrong is said by the reader."""
+        """PostgreSQL's `restore_command`.
+
+        Every failure exits with 1, which means "not available yet", because other statuses could terminate the standby.
+        Error output is dropped: reaching the end of the archive is normal, and the reader reports real errors.
+        """
         return f"{CLIENT} --socket {self._socket} --timeout 30 fetch %f %p 2>/dev/null || exit 1"
 
     @property
     def told(self) -> FollowerReport | None:
-        """What its reader said last; None while it says nothing."""
+        """The reader's latest report, or None if it has not responded recently."""
         return self._told if time.monotonic() - self._told_at < 3 * ANSWER else None
 
     @property
     def problem(self) -> str:
-        """Why nothing comes from there; empty where it is only at its end."""
+        """Why no WAL comes from the archive. Empty if the reader has merely reached its end."""
         told, config = self.told, self._instance.config
         if told is None or config is None:
             return "the reader of the source's archive does not answer yet"
@@ -98,7 +100,7 @@ class SourceArchive:
         return told.error
 
     def source(self) -> SourceStatus | None:
-        """The source as its archive shows it; None while that is not known."""
+        """Return the source's status according to its archive, or None if it is not known yet."""
         told, system = self.told, self._instance.system_identifier
         if told is None or not told.timeline or not system:
             return None
@@ -107,7 +109,7 @@ class SourceArchive:
     # --- the reader -------------------------------------------------------------------------------------------
 
     async def keep(self) -> None:
-        """Until cancelled."""
+        """Start, poll and stop the reader as needed, until cancelled."""
         try:
             while True:
                 await self._look()
@@ -133,11 +135,11 @@ class SourceArchive:
             await self._speak("trail closed" if self._closed else "trail open")
 
     async def _forget(self) -> None:
-        """What was read ahead, once the cluster follows nobody."""
+        """Delete the prefetched WAL once the cluster no longer follows a source."""
         lease = self._instance.lease
         if not self._read_ahead or lease is None or lease.mode == "follow":
             return
-        with contextlib.suppress(MatriarchError, OSError):  # the next look tries again
+        with contextlib.suppress(MatriarchError, OSError):  # the next poll retries
             await files.in_thread(DISK, files.remove_tree, self._spool)
             self._read_ahead = False
 
@@ -146,7 +148,7 @@ class SourceArchive:
         return self._instance.server.paths.volume / "source-spool"
 
     def _reads(self) -> bool:
-        """Only who follows the source, and once there is data: the reader works for what is there."""
+        """Return whether the reader should run: only on the instance that follows the source, and once it has data."""
         instance, lease = self._instance, self._instance.lease
         if lease is None or lease.mode != "follow" or not instance.system_identifier or instance.busy == "cloning":
             return False
@@ -160,6 +162,7 @@ class SourceArchive:
             await process.wait()
 
     async def _speak(self, line: str) -> FollowerReport:
+        """Send one command to the reader, and record the report that it returns."""
         try:
             async with asyncio.timeout(ANSWER):
                 reader, writer = await asyncio.open_unix_connection(self._socket, limit=_LINE)
@@ -176,7 +179,7 @@ class SourceArchive:
     # --- promotion --------------------------------------------------------------------------------------------
 
     def unfinished(self, status: ServerStatus, *, wanted: bool) -> str:
-        """Why a forced promotion waits for what the archive holds; empty when it need not, or none is `wanted`."""
+        """Return why a forced promotion must wait for WAL in the archive. Empty if it need not, or none is `wanted`."""
         lease = self._instance.lease
         if not wanted or self.wish is None or lease is None:
             self._asked = 0.0
@@ -189,7 +192,7 @@ class SourceArchive:
             return archive_follower.rest(archive_follower.FollowerProgress(streams, since, failing=since))
         says, ended = self.source(), told.ended
         found = verdict(status.position, lease, says, says.system_identifier).kind if says is not None else "attach"
-        if found != "attach":  # PostgreSQL gets nothing more from there, so the reader never comes to an end
+        if found != "attach":  # PostgreSQL fetches nothing more, so the reader never reaches the end
             ended = told.looked if found == "wait" else None
         return archive_follower.rest(
             archive_follower.FollowerProgress(
@@ -204,7 +207,7 @@ class SourceArchive:
 
     @asynccontextmanager
     async def closed(self) -> AsyncIterator[None]:
-        """While this lasts, nothing of the archive gets to PostgreSQL: it is to be promoted with what it has."""
+        """Keep archived WAL from reaching PostgreSQL, so that it is promoted with the WAL it already has."""
         self._closed = True
         try:
             if self._process is not None:
@@ -217,10 +220,10 @@ class SourceArchive:
         finally:
             self._closed = False
 
-    # --- a copy -----------------------------------------------------------------------------------------------
+    # --- cloning ------------------------------------------------------------------------------------------------
 
     async def copy(self, system: str, progress: Callable[[CloneProgress], None]) -> None:
-        """The newest backup from which the archive leads on, in place of what is here. Raises Unavailable."""
+        """Replace the local data with the newest backup that the archived WAL continues from. Raises Unavailable."""
         wish = self.wish
         assert wish is not None
         await self._stop()
@@ -253,7 +256,7 @@ class SourceArchive:
         try:
             await self._instance.server.fill(make)
         finally:
-            self._asked = 0.0  # the reader was stopped meanwhile, which is no outage
+            self._asked = 0.0  # the reader was stopped during the clone, which does not count as an outage
 
     def _config(self, wish: ArchiveSettings) -> ArchiveConfig:
         paths = self._instance.server.paths
@@ -270,7 +273,7 @@ class SourceArchive:
 async def _start(
     config: ArchiveConfig, module: str, *arguments: str, folder: Path | None = None
 ) -> asyncio.subprocess.Process:
-    """`folder`: where it works; then what it says on stderr is read."""
+    """Start a subprocess. If `folder` is given, it is the working directory, and stderr is captured."""
     try:
         return await asyncio.create_subprocess_exec(
             sys.executable, "-m", module, *arguments, env={**os.environ, ENVIRONMENT: config.to_json()}, cwd=folder,

@@ -1,10 +1,10 @@
-"""The designated primary of a replica cluster: follows the source, and is what the other instances stream from.
+"""The designated primary of a replica cluster, which follows the source and feeds the other instances.
 
-It streams from the source's server, or replays the source's WAL archive, or does the one while the other is away:
-PostgreSQL itself goes from one to the other, and never ends a recovery for either.
+It streams from the source server, replays the source's WAL archive, or uses one while the other is unavailable.
+PostgreSQL switches between the two by itself, and never ends recovery because of either.
 
-It leads nobody in the sense of the protocol: it has no door, no voters and no fence. What it does is what a standby
-does, with a server outside of the cluster as its upstream, and what the others need (cascade.py).
+It is not a primary in the sense of the failover protocol: it has no connection gate, voters or fencing. It acts as a
+standby whose upstream is outside the cluster, and also serves the other instances (`cascade.py`).
 """
 
 from __future__ import annotations
@@ -39,56 +39,56 @@ from matriarch.postgres.timeline import Switch
 log = logging.getLogger(__name__)
 
 SILENT_STREAM = 10 * SECOND
-"""Without a stream for so long, the way to the source is looked at again: it may have failed over."""
+"""After this long without a stream, decide again how to follow the source, which may have failed over."""
 ASK_EVERY = 5 * SECOND
 GONE_AFTER = 300 * SECOND
-"""A source that answers and sends nothing for so long has probably removed the WAL that is needed."""
+"""A source that responds but sends no WAL for this long has probably removed the WAL that is needed."""
 ENDLESS = 600 * SECOND
-"""An archive that brings nothing for so long is no source any more."""
+"""An archive that delivers no WAL for this long no longer counts as a source."""
 STUCK_AFTER = 60 * SECOND
-"""A new timeline in the archive that PostgreSQL has not begun by then is one that it refuses (see `attach`)."""
+"""A new timeline in the archive that PostgreSQL has not entered after this long is one it rejects (see `attach`)."""
 RESTART_EVERY = 60 * SECOND
-"""Each restart ends who reads here, so a source that is changed bit by bit does not cause one at each bit."""
+"""The minimum time between restarts. Each disconnects readers, so a series of changes on the source must share one."""
 
 
 class SourceFollower:
-    """What the designated primary remembers between two looks."""
+    """The main loop's steps for a designated primary, and their state between iterations."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self.archive = SourceArchive(instance)
-        self._says: source.SourceStatus | None = None  # the newest word of the source, None while it does not answer
-        self._by_archive = False  # that word is what the archive shows
-        self._away = ""  # why the server itself says nothing
+        self._says: source.SourceStatus | None = None  # the source's latest status, or None while it does not respond
+        self._by_archive = False  # that status came from the archive
+        self._away = ""  # why the source server does not respond
         self._error = ""
         self._asked_at = 0
         self._attached = 0
         self._asking: asyncio.Task[None] | None = None
         self._streamed = boottime()
-        self._made = False  # copied or rewound from the source, and needs its WAL to become consistent
+        self._made = False  # just cloned or rewound from the source, whose WAL is needed for consistency
         self._rewinds = Rewinds()
         self._takes_wal = True
         self._no_restart_before = 0
         self._cascade = Cascade(instance)
         self._not_consistent_since = 0
-        self._replayed, self._moved = 0, boottime()  # how far, and since when
-        self._came = (0, boottime())  # what was replayed at the last look, and since when
+        self._replayed, self._moved = 0, boottime()  # the replay LSN, and since when it is unchanged
+        self._came = (0, boottime())  # the replay LSN at the last poll, and when WAL last arrived
 
-    # --- who the source is ------------------------------------------------------------------------------------
+    # --- the source ---------------------------------------------------------------------------------------------
 
     def upstream(self) -> Upstream:
-        """Raises Unavailable when the spec does not name one."""
+        """Return the connection parameters of the source. Raises Unavailable if the spec names none."""
         config = self._config()
         found = config.upstream(self._instance.env)
         return found if config.archive is None else replace(found, restore_command=self.archive.command)
 
     def first_upstream(self) -> Upstream | None:
-        """Whom a standby may follow from its very start: only whom it was just made from."""
+        """Return the upstream to start with, which is allowed only right after a clone or rewind from it."""
         return self.upstream() if self._made and self._takes_wal else None
 
     @property
     def key(self) -> tuple[Member, str]:
-        """What `Instance.following` says while the source is followed."""
+        """The value of `Instance.following` while the source is followed."""
         config = self._config()
         host = f"{config.host}:{config.port} {config.user} {config.ssl_mode}" if config.host else ""
         archive = f"{config.archive.bucket}/{config.archive.prefix}" if config.archive is not None else ""
@@ -100,10 +100,10 @@ class SourceFollower:
             raise Unavailable("this is a replica cluster, and spec.replica names no source; put it back")
         return config.replica
 
-    # --- one look ---------------------------------------------------------------------------------------------
+    # --- one iteration ------------------------------------------------------------------------------------------
 
     async def step(self) -> float:
-        """One look; seconds until the next. Raises Unavailable when something does not answer in time."""
+        """Run one iteration, and return the seconds until the next. Raises Unavailable on a timeout."""
         instance = self._instance
         lease = instance.lease
         assert lease is not None
@@ -116,7 +116,7 @@ class SourceFollower:
         await apply_config(instance, NOBODY, door="open")
         instance.state, instance.reason = "running", ""
         await self._cascade.keep(lease)
-        if await self._restarts():  # before a promotion, which would wait for the replay for ever
+        if await self._restarts():  # before a promotion, which would wait for the paused replay forever
             return 0.0
         if await role_changes.promotes(instance, status, self.archive):
             return 0.0
@@ -138,13 +138,16 @@ class SourceFollower:
         return await self._decide(lease)
 
     async def _restarts(self) -> bool:
-        """Whether the server was stopped because its replay is paused for having less `max_connections`, or the like,
-        than the source: it starts again with as much. The others replay the same WAL, and have their doctors."""
+        """Stop the server if replay is paused by a setting that is lower than on the source, and return whether it did.
+
+        An example is `max_connections`. The server then restarts with the source's value. The other instances replay
+        the same WAL, and replica repair restarts them.
+        """
         instance = self._instance
         if instance.terminating or boottime() < self._no_restart_before:
             return False
         if not (await instance.server.replay()).paused or not (lacks := await instance.server.lacking()):
-            return False  # or somebody paused it on purpose
+            return False  # replay is running, or a user paused it on purpose
         self._no_restart_before = boottime() + RESTART_EVERY
         message = (
             f"{instance.env.instance}: the source has more {', '.join(lacks)}, so replay is paused; remedy: restart."
@@ -155,17 +158,16 @@ class SourceFollower:
         return True
 
     def _replays(self, status: ServerStatus, lease: LeaseState) -> bool:
-        """Whether the archive is followed as it should: PostgreSQL needs nobody's help then, also to change the
-        timeline."""
+        """Return whether the archive is replayed normally. PostgreSQL then needs no help, even to change timelines."""
         says = self.archive.source()
         if self.archive.wish is None or says is None or self.archive.problem:
             return False
         if self._says is not None and self._says.system_identifier != says.system_identifier:
-            return False  # the server was restored: it goes on elsewhere, and that archive has ended
+            return False  # the source was restored and archives elsewhere now, so this archive has ended
         return source.verdict(status.position, lease, says, self._instance.system_identifier).kind == "attach"
 
     def _is_stuck(self, status: ServerStatus) -> bool:
-        """Once in a while, when the archive has a younger timeline and nothing moves."""
+        """Return True once per `STUCK_AFTER` while the archive has a newer timeline and replay makes no progress."""
         says, now = self.archive.source(), boottime()
         if status.replayed_lsn != self._replayed or says is None or says.timeline == status.timeline:
             self._replayed, self._moved = status.replayed_lsn, now
@@ -175,7 +177,7 @@ class SourceFollower:
         return True
 
     def _ask(self, status: ServerStatus | None, lease: LeaseState) -> None:
-        """Beside the loop, which must not wait for another site. Not while all is well."""
+        """Poll the source in the background unless streaming is healthy. The loop must not wait for another site."""
         receiver = status.receiver if status is not None else None
         well = receiver is not None and receiver.status == "streaming" and receiver.timeline == lease.timeline
         if (well and self._instance.following == self.key) or boottime() - self._asked_at < ASK_EVERY:
@@ -191,7 +193,7 @@ class SourceFollower:
             self._says, self._error = None, str(e)
 
     async def _identify(self) -> source.SourceStatus:
-        """By the server's own word, or by what the archive shows. Raises Unavailable."""
+        """Return the source's status from the server, or else from its archive. Raises Unavailable."""
         self._by_archive, away = False, ""
         if self._config().host:
             try:
@@ -211,12 +213,12 @@ class SourceFollower:
         return shown
 
     async def _not_consistent(self) -> float:
-        """A copy that was started without upstream never becomes consistent; attaching destroys nothing."""
+        """Attach a clone that cannot become consistent without an upstream. Attaching destroys no data."""
         instance = self._instance
         self._not_consistent_since = self._not_consistent_since or boottime()
         instance.state, instance.reason = "starting", self._error or "not consistent yet"
         if boottime() - self._not_consistent_since > 5 * SECOND and instance.following != self.key and self._says:
-            await self._attach(())  # where its WAL ends can't be asked yet
+            await self._attach(())  # its end of WAL cannot be queried yet
         return 0.5
 
     async def _decide(self, lease: LeaseState) -> float:
@@ -235,9 +237,9 @@ class SourceFollower:
                         f" {at >> 32:X}/{at & 0xFFFFFFFF:X}. {source.copied_anew(instance.config.instances)}"
                     )
                     return 5.0
-                again = boottime() - self._attached < SILENT_STREAM  # whatever wakes this loop meanwhile
+                again = boottime() - self._attached < SILENT_STREAM  # however often the loop is woken in between
                 if instance.following == self.key and (self._by_archive or again):
-                    return 1.0  # PostgreSQL itself asks both again and again
+                    return 1.0  # PostgreSQL keeps retrying both the server and the archive by itself
                 if instance.following != self.key:
                     self._streamed = boottime()
                 await self._attach(says.line)
@@ -266,8 +268,8 @@ class SourceFollower:
         instance = self._instance
         async with instance.control:
             if not instance.is_holder or instance.lease is None or instance.lease.mode != "follow":
-                return  # overtaken while it waited for the lock
-            with instance.wanted_stop():  # a history that is nobody's may have to go, which restarts the standby
+                return  # the Lease changed while waiting for the lock
+            with instance.wanted_stop():  # removing an abandoned timeline's history restarts the standby
                 await instance.server.attach(self.upstream(), line=line)
             self._attached = boottime()
             if instance.following != self.key:
@@ -276,7 +278,7 @@ class SourceFollower:
                 log.info("following %s", self.key[1])
 
     async def _record_line(self, status: ServerStatus, lease: LeaseState) -> None:
-        """The source failed over, and its new timeline arrives: the other instances compare theirs with it."""
+        """Record the source's new timeline in the Lease after its failover, for the other instances to compare with."""
         says = self._says
         timeline = status.receiver.timeline if status.receiver is not None else status.timeline
         if says is None or timeline == lease.timeline:
@@ -290,14 +292,16 @@ class SourceFollower:
         except LeaseChanged as e:
             raise Unavailable(str(e)) from e
 
-    # --- copies -----------------------------------------------------------------------------------------------
+    # --- cloning and rewinding ----------------------------------------------------------------------------------
 
     async def clone(self, *, rewinds: bool = False) -> None:
-        """A base backup of the source, or the newest one in its archive, as a new incarnation. Raises Unavailable; what
-        was begun is begun anew.
+        """Clone the source server, or the newest backup in its archive, as a new incarnation.
 
-        `rewinds`: it stands for a rewind, so the incarnation stays, and with it the place: the other instances have the
-        same WAL that the source left, and would begin a copy of their own.
+        With `rewinds`, the clone substitutes for a rewind and keeps the incarnation, so this instance stays the
+        designated primary. The other instances have the same diverged WAL, and would each start a clone of their own if
+        they took over.
+
+        Raises Unavailable, and an interrupted clone starts over.
         """
         instance, lease = self._instance, self._instance.lease
         assert lease is not None
@@ -322,7 +326,10 @@ class SourceFollower:
             instance.busy = ""
 
     async def _serves(self, lease: LeaseState) -> bool:
-        """Whether there is a server to copy from. Raises Unavailable where there is nothing else, or it is another."""
+        """Return whether the source server is available to clone from.
+
+        Raises Unavailable if it is unreachable and there is no archive, or if it is a different database system.
+        """
         if not self._config().host:
             return False
         try:
@@ -338,7 +345,7 @@ class SourceFollower:
         return True
 
     async def record_copy(self) -> None:
-        """The first instance's copy is whole: epoch 1. Raises Unavailable."""
+        """Record the first instance's completed clone in the Lease as epoch 1. Raises Unavailable."""
         instance, me = self._instance, self._instance.me
         says = await self._identify()
         if me is None or says.system_identifier != instance.system_identifier:
@@ -355,10 +362,10 @@ class SourceFollower:
         self._made = True
 
     async def _rewind(self) -> None:
-        """Takes back what the source does not have; where that fails twice, a new copy follows."""
+        """Rewind WAL that the source does not have. Re-clone after two failures."""
         instance = self._instance
         if not await self._rewinds.may_begin(instance.server, self.upstream()):
-            if self._rewinds.failed:  # it never will
+            if self._rewinds.failed:  # the source will never allow a rewind
                 await self.clone()
             return
         instance.busy, instance.state = "rewinding", "rewinding"
@@ -387,14 +394,17 @@ class SourceFollower:
         self._instance.reason = f"{progress.step}: {progress.done_bytes >> 20} MiB, {share} %"
 
     def _progress_in_place(self, progress: CloneProgress) -> None:
-        """Raises Unavailable once another instance took the place: this one is copied from it, which has the WAL that a
-        copy from the archive would still need."""
+        """Report progress, and raise Unavailable once another instance has become the designated primary.
+
+        This instance then clones from that one, which has the WAL that a clone from the archive would still have to
+        replay.
+        """
         lease, own = self._instance.lease, self._instance.env.instance
         if lease is not None and lease.holder is not None and lease.holder.instance != own:
             raise Unavailable(f"{lease.holder.instance} is the designated primary by now; the copy is given up")
         self._progress(progress)
 
-    # --- for people -------------------------------------------------------------------------------------------
+    # --- status -------------------------------------------------------------------------------------------------
 
     def _report(self, status: ServerStatus, *, streaming: bool, replays: bool) -> None:
         if streaming or status.replayed_lsn != self._came[0]:

@@ -1,4 +1,4 @@
-"""Looks whether PostgreSQL of a standby still takes connections: see `decide/instance/frozen.py`."""
+"""Check whether a standby's PostgreSQL still accepts connections. See `decide/instance/frozen.py`."""
 
 from __future__ import annotations
 
@@ -8,8 +8,7 @@ from matriarch.decide.instance.frozen import KNOCK_EVERY, ProbeAttempt
 
 
 class ConnectionProbe:
-    """To be asked about twice a second. It waits for nothing, and every five seconds PostgreSQL has a connection to
-    take, from which nothing comes."""
+    """A non-blocking probe that is polled about twice a second. Every five seconds it opens an empty connection."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
@@ -17,7 +16,7 @@ class ConnectionProbe:
         self._begun = 0
 
     def look(self, now: int) -> int:
-        """Since when it is frozen (boot-time ns); 0 while it is not, and for who is no standby."""
+        """Return since when PostgreSQL has been frozen (boot-time ns), or 0 if it is not frozen or not a standby."""
         server = self._instance.server
         if self._instance.server_role != "standby":
             self._knock = None
@@ -25,7 +24,7 @@ class ConnectionProbe:
             self._knock = frozen.looked(self._knock, server.turns(), now)
         elif now - self._begun >= KNOCK_EVERY:
             self._begun = now
-            turns = server.turns()  # first, for it may answer at once
+            turns = server.turns()  # read this first, because the postmaster may respond immediately
             if turns is not None and server.knock():
                 self._knock = ProbeAttempt(turns, now, now)
         return frozen.frozen_since(self._knock)

@@ -1,4 +1,4 @@
-"""A standby's way to the holder's WAL: attach, rewind, or clone anew."""
+"""Make a standby follow the primary, by attaching, rewinding or re-cloning it."""
 
 from __future__ import annotations
 
@@ -34,24 +34,24 @@ from matriarch.postgres.timeline import WalPosition
 log = logging.getLogger(__name__)
 
 SILENT_STREAM = 10 * SECOND
-"""A standby that should stream and has had no receiver for so long looks at its way again."""
+"""A standby that should be streaming and has not for this long decides again how to follow the primary."""
 
 SLOTS_EVERY = 10 * SECOND
 PATIENCE = 10 * SECOND
-"""Others that are away for so long will not confirm anything."""
+"""Other voters that are unavailable for this long are no longer expected to confirm the new timeline."""
 
 
 class Follower:
-    """What one standby remembers between two looks."""
+    """The main loop's steps for a standby, and their state between iterations."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self.doctor = ReplicaRepair(instance, again=self._again, stop=self._stop_in_turn, clone=self._clone_anew)
         self._relay = Relay(instance)
         self._unready = OfflineWalPosition(instance)
-        self._copies_slots = True  # as it was when it was attached
+        self._copies_slots = True  # the setting at the time the standby was attached
         self._streamed = boottime()
-        self._made_from: Member | None = None  # a clone or rewind of it needs its WAL to become consistent
+        self._made_from: Member | None = None  # source of the last clone or rewind, whose WAL is needed for consistency
         self._slots_at = 0
         self._waiting_since = 0
         self._slots_task: asyncio.Task[None] | None = None
@@ -59,7 +59,7 @@ class Follower:
         self._takes_wal = True
 
     def first_upstream(self, lease: LeaseState) -> Upstream | None:
-        """Whom a standby may follow from its very start: only whom it was just made from."""
+        """Return the upstream to start with, which is allowed only right after a clone or rewind from it."""
         instance = self._instance
         address = instance.addresses.get(self._made_from.instance) if self._made_from else None
         if self._made_from is None or self._made_from != lease.holder or address is None:
@@ -70,7 +70,7 @@ class Follower:
         return self.upstream(self._made_from, address) if instance.promised <= lease.epoch else None
 
     async def step(self) -> float:
-        """One look; seconds until the next. Raises Unavailable when something does not answer in time."""
+        """Run one iteration, and return the seconds until the next. Raises Unavailable on a timeout."""
         instance = self._instance
         lease, me = instance.lease, instance.me
         assert lease is not None
@@ -98,8 +98,8 @@ class Follower:
         silent_since = 0 if streams else self._streamed
         self._relay.look(lease, status, silent_since=silent_since, still_since=self.doctor.receiver_still_since)
         _, source = self._relay.source(lease.holder, address)
-        # Not during a promotion: a history may be here of which no WAL has come yet, and who is asked for his position
-        # takes it for a dead branch.
+        # Do not re-attach during a promotion. A history file may have arrived before any WAL of its timeline, and
+        # querying the position would treat that timeline as abandoned.
         copies = self._copies_slots == self._shall_copy_slots or lease.promoting is not None
         attached = instance.following == (lease.holder, source) and copies
         if attached and boottime() - self._streamed < SILENT_STREAM:
@@ -114,20 +114,20 @@ class Follower:
                 self._slots_at = boottime()
                 if instance.cascades and not instance.copies_slots and await self._forget_copies():
                     return 0.0
-                # Beside the loop: the holder may be gone, and the loop must not wait for it.
+                # Run these in the background. The primary may be down, and the loop must not wait for it.
                 self._slots_task = asyncio.create_task(self._keep_slots(lease.holder))
                 self._warmth = asyncio.create_task(self._keep_warm(lease))
             return 1.0
         if why := await self._stays(status):
             instance.state, instance.reason = "running", why
-            instance.follows_line = True  # it is never elected, so all that it has came from a primary
+            instance.follows_line = True  # a delayed replica is never elected, so all of its WAL came from a primary
             await apply_config(instance, NOBODY, door=door_of_standby(instance))
             return 2.0
         return await self._decide(lease, me, lease.holder, address)
 
     async def _stays(self, status: ServerStatus) -> str:
-        """Why a delayed replica that does not stream is left as it is; empty when it is not."""
-        if self.doctor.held:  # PostgreSQL begins no stream then, and a rewind would bring the present
+        """Return why a delayed replica that is not streaming must be left alone, or an empty string."""
+        if self.doctor.held:  # PostgreSQL starts no stream while paused, and a rewind would bring in current data
             return "somebody paused its replay, so it stays as it is"
         if self._instance.delay and status.received_lsn is None and not await self._replayed_all():
             return "replays what it has, late as it should, before it streams"
@@ -135,21 +135,24 @@ class Follower:
 
     async def _replayed_all(self) -> bool:
         try:
-            with self._instance.wanted_stop():  # as instance.position()
+            with self._instance.wanted_stop():  # for the same reason as in Instance.position()
                 await self._instance.server.vote_position(timeout=0.5)
         except Unavailable:
             return False
         return True
 
     async def _not_ready(self, lease: LeaseState, me: Member, holder: Member) -> float:
-        """Some need the holder's WAL to take connections at all, so nobody waits for that (`postgres/waldump.py`)."""
+        """Handle a standby that does not accept connections yet.
+
+        Some need the primary's WAL before they ever do, so the end of WAL is found offline (`postgres/waldump.py`).
+        """
         instance = self._instance
         instance.state, instance.reason = "starting", "not consistent yet"
         address = instance.addresses.get(holder.instance)
         if address is None:
             return 0.5
         _, source = self._relay.source(holder, address)
-        if instance.following in ((holder, source), (holder, address)):  # one that cascades begins at the primary
+        if instance.following in ((holder, source), (holder, address)):  # a cascading replica starts at the primary
             self._unready.forget()
         elif (end := await self._unready.end()) is not None:
             return await self._decide(lease, me, holder, address, end=end)
@@ -158,7 +161,7 @@ class Follower:
     async def _decide(
         self, lease: LeaseState, me: Member, holder: Member, address: str, *, end: WalPosition | None = None
     ) -> float:
-        """`end`: how far the WAL here reaches, where PostgreSQL can't be asked."""
+        """Attach, rewind, re-clone or wait. `end` is the end of WAL if PostgreSQL cannot be queried."""
         instance = self._instance
         if instance.epoch_heard > lease.epoch:
             instance.reason = f"a peer knows epoch {instance.epoch_heard}, the Lease is at {lease.epoch}"
@@ -192,7 +195,7 @@ class Follower:
             case "rewind":
                 return 0.0 if await self._rewind(holder, address) else 5.0
             case "clone":
-                instance.state = "waiting"  # the doctor sees to it, in turn and with its limits
+                instance.state = "waiting"  # replica repair starts the clone, one at a time and rate-limited
                 return 1.0
             case "wait":
                 instance.state = "waiting"
@@ -200,7 +203,7 @@ class Follower:
 
     @property
     def _shall_copy_slots(self) -> bool:
-        """In a replica cluster there are none, and its designated primary stays the holder when it is promoted."""
+        """Whether to copy logical slots. A replica cluster has none, and its promotion does not change the holder."""
         lease = self._instance.lease
         return (lease is None or lease.mode != "follow") and self._instance.copies_slots
 
@@ -221,12 +224,12 @@ class Follower:
             newest = instance.lease
             bound = newest is not None and newest.mode != "follow" and instance.promised > newest.epoch
             if newest is None or newest.holder != holder or bound:
-                return  # overtaken while it waited for the lock
-            # One that takes no connections was rid of what is nobody's when it started.
+                return  # the Lease or the promise changed while waiting for the lock
+            # A standby that accepts no connections already had its abandoned timelines removed when it started.
             line = lease.lineage if lease.promoting is None and ready else ()
             source, at = self._relay.source(holder, address)
             self._copies_slots = self._shall_copy_slots
-            with instance.wanted_stop():  # a history that is nobody's may have to go, which restarts the standby
+            with instance.wanted_stop():  # removing an abandoned timeline's history restarts the standby
                 await instance.server.attach(self.upstream(source, at), line=line)
             instance.following = (holder, at)
             note(instance, "attach")
@@ -235,7 +238,7 @@ class Follower:
         log.info("following %s at epoch %d", source.instance, newest.epoch)
 
     async def _keep_slots(self, holder: Member) -> None:
-        """A standby keeps a slot for each other member too: whoever is elected has the WAL that the rest lack."""
+        """Keep slots for all other members on a standby too, so that an election winner has the WAL they lack."""
         instance = self._instance
         if instance.config is None or instance.space.state == "full":
             return
@@ -256,11 +259,13 @@ class Follower:
             log.info("slots: %s", e)
 
     async def _forget_copies(self) -> bool:
-        """Copies of logical slots, from before this replica cascaded: nothing moves them any more, so they would keep
-        WAL here and, by this server's feedback, dead rows on the primary, for ever. True: PostgreSQL was stopped.
+        """Remove logical slot copies from before this replica cascaded. Return True if PostgreSQL was stopped.
 
-        A delayed replica gives no feedback, and a restart would cost it the stream for all of its delay. PostgreSQL
-        gives up its copies when their rows or their WAL go.
+        Nothing advances those copies any more. They would retain WAL here forever and, through hot standby feedback,
+        dead rows on the primary.
+
+        A delayed replica is exempt. It sends no feedback, and a restart would interrupt its stream for its whole delay.
+        PostgreSQL invalidates its copies when their rows or WAL are removed.
         """
         instance = self._instance
         copies = [s.name for s in await instance.server.logical_slots() if s.copy and s.whole]
@@ -273,14 +278,14 @@ class Follower:
         return True
 
     async def _keep_warm(self, lease: LeaseState) -> None:
-        """Connections to the other voters are open before an election needs them: a handshake costs it 20 ms."""
+        """Keep connections to the other voters open, because a TLS handshake would add 20 ms to an election."""
         instance = self._instance
         others = [v.instance for v in lease.voters if v != instance.me]
         with contextlib.suppress(Unavailable, Refused):
             await asyncio.gather(*(instance.peers.get(other, "/v1/ping") for other in others))
 
     async def _confirmed(self, holder: Member) -> tuple[tuple[Member, ...] | None, tuple[Member, ...]]:
-        """Which voters the holder saw flush past its promotion record, None when it does not say; and who streams."""
+        """Return the voters that flushed past the promotion record (None if unknown), and the streaming members."""
         try:
             doc = await self._instance.peers.get(holder.instance, "/v1/status")
         except (Unavailable, Refused):
@@ -301,36 +306,37 @@ class Follower:
                 newest = instance.lease
                 bound = newest is not None and newest.mode != "follow" and instance.promised > newest.epoch
                 if bound or (newest is not None and newest.holder != holder):
-                    return True  # overtaken by an election while the source was asked
+                    return True  # an election happened while the source was being queried
                 instance.following = None
                 await self._stop()
             try:
                 result = await instance.server.rewind(self.upstream(holder, address))
-            except Unavailable as e:  # such as a recovery before it that takes too long, each time anew
+            except Unavailable as e:  # for example, the crash recovery before the rewind times out on every attempt
                 result = RewindResult(done=False, reason=str(e))
             log.info("rewind: %s", result)
             self.doctor.rewinds.note(result, boottime())
-            # After a needless one it replays what it has alone: more than was replayed may be here, and be nobody's.
+            # If no rewind was needed, replay without an upstream first. There may be unreplayed WAL here that belongs
+            # to an abandoned timeline.
             self._made_from = holder if result.done and not result.needless else None
             return result.done or result.refused
         finally:
             instance.busy = ""
 
     async def clone(self, lease: LeaseState, holder: Member) -> None:
-        """A base backup of the holder as a new incarnation. Raises Unavailable; what was begun is begun anew."""
+        """Clone the primary as a new incarnation. Raises Unavailable, and an interrupted clone starts over."""
         instance = self._instance
         address = instance.addresses.get(holder.instance)
         if address is None:
             raise Unavailable(f"no address of {holder.instance} is known")
         rest = [v for v in lease.voters if v != instance.me]
-        # A directory that a rewind left half done can't vote, so keeping it helps nobody.
+        # A data directory left by an unfinished rewind cannot vote, so there is no reason to keep it.
         if instance.me in lease.voters and len(rest) >= max(lease.k, 1) and await instance.server.kind() != "broken":
-            # What it holds may still be needed until the others are known to hold it (I8, S1).
+            # This volume's data may be needed until the other voters are known to have it (I8, S1).
             raise Unavailable(f"{holder.instance} must take this volume out of the voters first")
-        # Data of a system that a Restore replaced is nothing that a doctor would mend.
+        # Replacing the data of a system that a Restore superseded does not count as a repair.
         again = await instance.server.kind() != "none" and instance.system_identifier not in lease.replaced
         await self._assert_no_tablespaces(holder)
-        await _reachable(address)  # before the vote is given away
+        await _reachable(address)  # check before giving up this member's vote
         if again:
             await self.doctor.may_clone()
         if instance.server_role != "stopped":
@@ -346,12 +352,13 @@ class Follower:
             await instance.peers.post(
                 holder.instance, "/v1/join", {"member": [instance.me.instance, instance.me.incarnation]}, timeout=5.0
             )
-            source = self.doctor.source or await upstream.ask(instance, holder)  # nobody asked before a first start
+            # Before the first start, replica repair has not requested the primary's report yet.
+            source = self.doctor.source or await upstream.ask(instance, holder)
             await instance.server.clone(
                 self.upstream(holder, address), progress=self._progress, keep_old=self._both_fit(source)
             )
             self._made_from = holder
-            self.doctor.rewinds = Rewinds()  # they were of the data that went
+            self.doctor.rewinds = Rewinds()  # the failures referred to the old data
             log.info("cloned from %s as %s", holder.instance, instance.me)
             if again:
                 await self.doctor.cloned()
@@ -363,7 +370,7 @@ class Follower:
                 permit.cancel()
 
     async def _assert_no_tablespaces(self, holder: Member) -> None:
-        """Before anything here goes: a copy in place of data would fail. The first one on a new volume need not."""
+        """Refuse before any data is removed: a re-clone fails with tablespaces, though a first clone may work."""
         server, source = self._instance.server, self.doctor.source
         if source is not None and source.tablespaces and await server.kind() != "none":
             raise Unavailable(
@@ -373,11 +380,11 @@ class Follower:
         await server.assert_no_tablespaces()
 
     def _both_fit(self, source: PrimaryReport | None) -> bool:
-        """Whether the volume takes the copy beside what is there: as long as it does, a broken copy costs nothing."""
+        """Return whether the clone fits beside the existing data, in which case a failed clone loses nothing."""
         return source is None or not source.used_bytes or self._instance.space.free_bytes > source.used_bytes
 
     async def _again(self) -> None:
-        """What the timelines say and no more: to attach WAL that left the line would acknowledge what it lacks."""
+        """Attach again, but only if the timelines allow it. A diverged standby would acknowledge WAL that it lacks."""
         lease, me = self._instance.lease, self._instance.me
         address = self._instance.addresses.get(lease.holder.instance) if lease and lease.holder else None
         if lease is None or lease.holder is None or me is None or address is None:
@@ -391,7 +398,7 @@ class Follower:
         lease = self._instance.lease
         if lease is None or lease.holder is None or lease.holder == self._instance.me:
             raise Unavailable("no primary is known to copy from")
-        if why := self._instance.not_by_a_copy(lease):  # for the loop's own step `decide/ha/role.py` sees to it
+        if why := self._instance.not_by_a_copy(lease):  # `decide/ha/role.py` checks this for the loop's own clone step
             raise Unavailable(why)
         await self.clone(lease, lease.holder)
 
@@ -413,7 +420,7 @@ class Follower:
 
 
 async def _reachable(address: str) -> None:
-    """Raises Unavailable where no connection can be made: a copy could not begin either."""
+    """Raise Unavailable if PostgreSQL's port is unreachable, because a clone could not start either."""
     try:
         async with asyncio.timeout(3.0):
             _, writer = await asyncio.open_connection(address, 5432)

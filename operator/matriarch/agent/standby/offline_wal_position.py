@@ -1,7 +1,7 @@
-"""How far the WAL of a standby reaches that takes no connections: looked up beside the loop when its replay is at rest.
+"""Find the end of WAL of a standby that accepts no connections, in the background, once its replay is idle.
 
-From there on it is treated like any other (`decide/ha/attach.py`): it may hold WAL past the fork, and a WAL receiver
-begins by saying that all that was replayed is flushed.
+The usual rules then apply (`decide/ha/attach.py`). They matter because the standby may hold WAL past the fork, and a
+WAL receiver starts by reporting everything replayed as flushed.
 """
 
 from __future__ import annotations
@@ -17,28 +17,28 @@ from matriarch.postgres.timeline import WalPosition
 log = logging.getLogger(__name__)
 
 STILL_FOR = 2 * SECOND
-"""Replay that goes on is seen to work, or to want another file, within less."""
+"""Replay counts as idle after this long. Active replay is seen working or requesting another file sooner."""
 UNSEEN_FOR = 10 * SECOND
-"""After so long without a look, what was seen before counts for nothing."""
+"""Earlier observations are discarded after this long without a poll."""
 AGAIN_AFTER = 10 * SECOND
-"""Each try reads two WAL files or more."""
+"""The delay between attempts, each of which reads two or more WAL files."""
 
 
 class OfflineWalPosition:
-    """What is known from one look to the next."""
+    """The state of the search between polls."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._over: tuple[int, str] | None = None  # the startup process, and the WAL file that it sleeps over
+        self._over: tuple[int, str] | None = None  # the startup process's PID, and the WAL file that it waits for
         self._since = self._looked_at = self._tried_at = 0
         self._asking: asyncio.Task[WalPosition | None] | None = None
 
     def forget(self) -> None:
-        """It answers, or WAL may come from now on."""
+        """Discard the observations, because PostgreSQL now responds or new WAL may arrive."""
         self._over = self._asking = None
 
     async def end(self) -> WalPosition | None:
-        """One look; None while it is not known. Nothing is streamed any more when this has an answer."""
+        """Poll once, and return the end of WAL or None if it is not known yet. Streaming is stopped before a result."""
         instance, now = self._instance, boottime()
         over = instance.server.sleeps_over()
         known = self._over is not None and now - self._looked_at < UNSEEN_FOR

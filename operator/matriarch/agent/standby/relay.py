@@ -1,6 +1,4 @@
-"""A cascading replica's choice between its relay and the primary (`decide/instance/relay.py`): the relay is asked how
-it is.
-"""
+"""Poll a cascading replica's relay, and choose between it and the primary (`decide/instance/relay.py`)."""
 
 from __future__ import annotations
 
@@ -20,24 +18,22 @@ log = logging.getLogger(__name__)
 
 ASK_EVERY = 2 * SECOND
 BELIEVED_FOR = 5 * SECOND
-"""An answer counts for so long; each is asked for within a second."""
+"""How long a response stays valid. Each request has a timeout of one second."""
 
 
 class Relay:
-    """What it remembers between two looks."""
+    """The choice of upstream, and its state between polls."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self._way = relay.RelayState()
         self._name = ""
-        self._told: tuple[relay.RelayStatus, int, int] | None = (
-            None  # when it was asked, and how far the WAL here reached
-        )
+        self._told: tuple[relay.RelayStatus, int, int] | None = None  # (status, request time, local end of WAL then)
         self._asked_at = 0
         self._asking: asyncio.Task[None] | None = None
 
     def look(self, lease: LeaseState, status: ServerStatus, *, silent_since: int, still_since: int) -> None:
-        """Of a replica that does not cascade nothing is decided."""
+        """Update the choice of upstream. For a replica that is not cascading, only reset the state."""
         instance, now = self._instance, boottime()
         if instance.config is None or not instance.cascades:
             self._way, self._told = relay.RelayState(), None
@@ -67,13 +63,13 @@ class Relay:
 
     @property
     def reason(self) -> str:
-        """Why a cascading replica streams from the primary, for people; empty where nothing is in its way."""
+        """A message on why a cascading replica streams from the primary, or empty if nothing blocks the relay."""
         if self._way.relay is not None or not self._way.why:
             return ""
         return f"streams from the primary: {f'{self._name} {self._way.why}' if self._name else 'no replica votes'}"
 
     def source(self, holder: Member, address: str) -> tuple[Member, str]:
-        """Whom WAL is to come from, and where it is: the relay, or the primary."""
+        """Return the member to stream from, the relay or the primary, and its address."""
         chosen = self._way.relay
         if chosen is None or self._way.holder != holder or self._instance.following is None:
             return holder, address
@@ -81,7 +77,7 @@ class Relay:
         return (chosen, found) if found is not None else (holder, address)
 
     def _ask(self, lsn: int, now: int) -> None:
-        """Beside the loop: the relay may be gone, and the loop must not wait for it."""
+        """Poll the relay in the background. It may be down, and the loop must not wait for it."""
         busy = self._asking is not None and not self._asking.done()
         if self._name and not busy and now - self._asked_at >= ASK_EVERY:
             self._asked_at = now
@@ -95,6 +91,6 @@ class Relay:
                 member, int(said["epoch"]), str(said.get("upstream") or ""), parse_lsn(said["lsn"])
             )
         except (Unavailable, Refused, KeyError, ValueError):
-            return  # what it said before counts for a moment
+            return  # its previous response stays valid for a short time
         if name == self._name:
             self._told = (told, now, lsn)

@@ -1,7 +1,7 @@
-"""The replica doctor at work: takes a standby's signs, asks `decide/instance/replica_repair.py`, carries out the light
-remedies.
+"""Observe a standby, diagnose it with `decide/instance/replica_repair.py`, and carry out the simple repairs.
 
-Attaching and copying anew are the follower's; everything is said: in the log, in the status, as an Event.
+Attaching and re-cloning are delegated to `follow.py`. Every repair is reported in the log, in the status and as an
+Event.
 """
 
 from __future__ import annotations
@@ -34,11 +34,15 @@ log = logging.getLogger(__name__)
 LOOK_EVERY = SECOND
 ASK_EVERY, ASK_SICK_EVERY = 15 * SECOND, 3 * SECOND
 GIVE_UP_AFTER = 60 * SECOND
-"""A copy that was decided on and cannot begin for so long is given up, so that this member may vote again."""
+"""A planned re-clone that cannot start for this long is abandoned, so that this member can vote again."""
 
 
 class ReplicaRepair:
-    """`again`: attach once more. `stop`: PostgreSQL, for the loop to start. `clone`: a new copy, or Unavailable."""
+    """Diagnose and repair one standby.
+
+    The callback `again` re-attaches it. `stop` stops PostgreSQL so that the main loop restarts it. `clone` re-clones it
+    or raises Unavailable.
+    """
 
     def __init__(
         self,
@@ -58,27 +62,27 @@ class ReplicaRepair:
         self._source: PrimaryReport | None = None
         self._well_since = 0
         self._left_out_since = 0
-        self._startup = ("", 0.0)  # as last seen to get on: its title, and the seconds that it had computed
-        self._lsns = (0, 0)  # received, replayed, as last seen
-        self._goal = 0  # the holder's flush at the last answer: what should arrive here
-        self._config: ClusterConfig | None = None  # as it was at the last look
-        self._decided: tuple[Diagnosis, int] | None = None  # a new copy, since when
+        self._startup = ("", 0.0)  # the startup process's title and CPU seconds when it last made progress
+        self._lsns = (0, 0)  # the received and replayed LSNs at the last poll
+        self._goal = 0  # the primary's flush LSN in its last report, which this standby should reach
+        self._config: ClusterConfig | None = None  # the configuration at the last poll
+        self._decided: tuple[Diagnosis, int] | None = None  # a planned re-clone, and when it was decided
         self._case: RepairHistory | None = None
         self._said = ""
         self.rewinds = Rewinds()
-        self.waits = False  # see Signs
+        self.waits = False  # see StandbyObservation
 
     async def examine(self, status: ServerStatus | None) -> float | None:
-        """One look; None when there is nothing to do, else seconds until the next look, after a remedy or a wait.
+        """Poll once. Return None if there is nothing to do, or the seconds to pause after a repair or a wait.
 
-        Raises MatriarchError when a remedy could not be carried out.
+        Raises MatriarchError if a repair fails.
         """
         instance, now = self._instance, boottime()
         if instance.is_holder or instance.terminating or instance.stopping:
             self._decided = None
             instance.starved_since = None
             return None
-        if instance.config is not self._config:  # how often it ended says nothing of a start with other settings
+        if instance.config is not self._config:  # earlier crashes do not predict a start with different settings
             self._config = instance.config
             instance.ends = [e for e in instance.ends if e[1]]
         if now - self._looked_at < LOOK_EVERY and self._decided is None:
@@ -99,13 +103,14 @@ class ReplicaRepair:
         return await self._treat(found, case, now)
 
     def _pause_between_starts(self, now: int) -> float | None:
-        """A standby that ended again and again is not started again at once: nudges must make no spin of it."""
+        """Return the remaining back-off of a crashing standby, so that wake-ups cannot cause a restart loop."""
         if self._instance.server_role != "stopped":
             return None
         left = rules.start_pause([end for end, led in self._instance.ends if not led], now) / SECOND
         return left if left > 0 else None
 
     async def _see_well(self, case: RepairHistory, now: int) -> None:
+        """Record that the standby is healthy, and forget its crashes once it has stayed so."""
         if self._signs.server != "standby" or self._signs.no_stream_since:
             self._well_since = 0
             return
@@ -115,7 +120,7 @@ class ReplicaRepair:
             self._instance.ends = [e for e in self._instance.ends if e[1]]
 
     def unreadable(self, why: Corrupt) -> bool:
-        """Whether a data directory that cannot be read is given up: not at the first look, and never the holder's."""
+        """Return whether to give up on an unreadable data directory: never on the first poll or on the Lease holder."""
         now = boottime()
         since = self._signs.unreadable_since or now
         self._signs = replace(self._signs, now=now, unreadable_since=since)
@@ -124,7 +129,7 @@ class ReplicaRepair:
         self._tell_state(Diagnosis("DataUnreadable", str(why)), "clone", "")
         return True
 
-    # --- signs ------------------------------------------------------------------------------------------------
+    # --- observations -------------------------------------------------------------------------------------------
 
     async def _look(self, status: ServerStatus | None, now: int) -> None:
         instance, before = self._instance, self._signs
@@ -151,7 +156,7 @@ class ReplicaRepair:
             stands = title == self._startup[0] and 0 <= computed - self._startup[1] < rules.WORK
             still = before.start_still_since if stands and s.server == "starting" else now
             self._startup = self._startup if stands else (title, computed)
-            # A server that runs may miss a question as well, and one that is late on purpose sleeps over old WAL.
+            # A running server can also miss a query, and a delayed replica sleeps on old WAL on purpose.
             receives = server == "starting" and instance.server.receives()
             over = instance.server.sleeps_over() if server == "starting" and stands and not instance.delay else None
             self._signs = replace(
@@ -169,8 +174,8 @@ class ReplicaRepair:
             return
         received, replayed = status.position.lsn, status.replayed_lsn
         streaming = status.receiver is not None and status.receiver.status == "streaming"
-        # PostgreSQL begins to receive only when it has replayed all that is here: after a restart or a lost connection
-        # that may take long, and longer where it stays behind on purpose.
+        # PostgreSQL starts streaming only after it has replayed all local WAL. After a restart or a lost connection
+        # that can take long, and longer on a delayed replica.
         behind = instance.delay > 0
         paused, lacks, patience, works = before.paused_since, before.lacks, before.reader_patience, False
         held, at_end = before.held, False
@@ -182,9 +187,9 @@ class ReplicaRepair:
             held = replay.paused and behind and not lacks
             paused = (paused or now) if replay.paused and not held else 0
         has_more = status.received_lsn is None or replayed < received
-        moves = replayed > self._lsns[1] or (works and has_more)  # one record may take long: a database that is copied
+        moves = replayed > self._lsns[1] or (works and has_more)  # one record can take long, such as a database copy
         catches_up = status.receiver is None and moves
-        # A stream that ended in the middle of a record leaves more than is ever replayed.
+        # A stream that ended in the middle of a record leaves received WAL that is never replayed.
         excused = streaming or catches_up or (behind and has_more and not at_end)
         came, went = (
             received > self._lsns[0] or received >= self._goal,
@@ -208,7 +213,7 @@ class ReplicaRepair:
         )
 
     def _see_starved(self, now: int) -> None:
-        """The holder need not answer for this: see `decide/instance/replication_stall.py`."""
+        """Detect stalled replication without a response from the primary (`decide/instance/replication_stall.py`)."""
         instance, lease = self._instance, self._instance.lease
         holder = lease.holder if lease is not None else None
         if lease is None or holder is None:
@@ -217,7 +222,7 @@ class ReplicaRepair:
             now=now,
             waits=self._signs.no_stream_since > 0,
             renewed=instance.leases.renewal_seen,
-            # The write Service of a replica cluster leads nowhere.
+            # The write Service of a replica cluster has no endpoints.
             holder_serves=lease.mode == "follow" or instance.routing.leads_to("rw", holder.instance),
             has_readers=instance.routing.leads_to("ro", instance.env.instance),
         )
@@ -229,7 +234,7 @@ class ReplicaRepair:
             log.warning("%s serves, and no WAL has come from it for a minute", holder.instance)
 
     def _ask(self) -> None:
-        """The holder, beside the loop: it may be gone, and the loop must not wait for it."""
+        """Request the primary's report in the background. It may be down, and the loop must not wait for it."""
         s, now = self._signs, boottime()
         sick = s.no_stream_since or s.frozen_since or self._decided is not None or s.server != "standby"
         if now - self._asked_at < (ASK_SICK_EVERY if sick else ASK_EVERY) or (self._asking and not self._asking.done()):
@@ -245,14 +250,15 @@ class ReplicaRepair:
         self._source = found
         self._goal = found.flushed_lsn if found is not None else 0
 
-    # --- remedies ---------------------------------------------------------------------------------------------
+    # --- repairs ------------------------------------------------------------------------------------------------
 
     async def _treat(self, found: Diagnosis, case: RepairHistory, now: int) -> float | None:
+        """Choose and carry out the repair for a diagnosis. The result is as for `examine`."""
         instance = self._instance
         treatment = rules.treat(found, case, self._signs, time.time())
         self._tell_state(found, treatment.remedy, treatment.why)
         if treatment.remedy == "wait":
-            # What does not run stays down only while a full volume or a loop of crashes makes a start useless.
+            # A stopped server stays down only while a full volume or a crash loop makes a start pointless.
             if instance.server_role == "stopped" and found.ailment == "CrashLoop":
                 return 2.0
             return self._pause_between_starts(now)
@@ -267,6 +273,7 @@ class ReplicaRepair:
         return 0.5
 
     async def _light(self, remedy: Remedy) -> None:
+        """Carry out a repair that keeps the existing data."""
         instance, server = self._instance, self._instance.server
         match remedy:
             case "carry-on":
@@ -275,7 +282,7 @@ class ReplicaRepair:
                 await self._again()
             case "restart-receiver":
                 await server.restart_receiver()
-            case "new-slot":  # the holder makes it anew at its next look; this asks for that look
+            case "new-slot":  # the primary recreates the slot at its next check, which this request triggers
                 await self._join()
             case "resume-replay":
                 await server.resume_replay()
@@ -290,7 +297,7 @@ class ReplicaRepair:
                 raise AssertionError(remedy)
 
     async def _copy(self, now: int) -> float:
-        """Tries to begin the copy that was decided on; given up when that cannot be for long."""
+        """Try to start the planned re-clone, and abandon it after `GIVE_UP_AFTER`."""
         assert self._decided is not None
         found, since = self._decided
         if now - since > GIVE_UP_AFTER:
@@ -302,7 +309,7 @@ class ReplicaRepair:
             if self._signs.needed or self._signs.held:
                 self._decided = None
                 return 0.5
-            await self._stop()  # the holder takes a voter that does not stream out of the voters (S1)
+            await self._stop()  # the primary removes a voter that does not stream from the voter set (S1)
         try:
             await self._clone()
         except Unavailable as e:
@@ -313,10 +320,10 @@ class ReplicaRepair:
         await self._note(rules.noted(await self._known_case(), found, "clone", time.time()))
         return 0.0
 
-    # --- copies anew ------------------------------------------------------------------------------------------
+    # --- re-cloning ---------------------------------------------------------------------------------------------
 
     async def may_clone(self) -> None:
-        """Before a copy in place of data that is here. Raises Unavailable while it may not begin."""
+        """Check the rate limit and get a permit before replacing existing data. Raises Unavailable if it must wait."""
         left = rules.clone_pause(await self._known_case(), time.time())
         if left > 0:
             raise Unavailable(f"a new copy is due in {left:.0f} s: {rules.CLONES_A_DAY} a day, with pauses")
@@ -326,17 +333,17 @@ class ReplicaRepair:
         await self._notices.warn("ReplicaCopied", f"{name} is copied anew from the primary; its own data goes.")
 
     async def cloned(self) -> None:
-        """A copy in place of data that was here is whole."""
+        """Record that a clone which replaced existing data has completed."""
         self.rewinds = Rewinds()
         self._instance.ends = []
         self._signs = StandbyObservation(boottime(), "stopped", space=self._instance.space)
         with contextlib.suppress(MatriarchError):
-            await self._join(done=True)  # another may begin now and not only when the permit ends
+            await self._join(done=True)  # release the permit, so that another member need not wait for it to expire
         await self._note(rules.clone_finished(await self._known_case(), time.time()))
         await self._notices.tell("ReplicaCopied", f"{self._instance.env.instance} is a new copy of the primary.")
 
     async def keep_permit(self) -> None:
-        """During a copy: it is still under way. Until cancelled."""
+        """Renew the permit during a clone, until cancelled."""
         while True:
             await asyncio.sleep(upstream.PERMIT / SECOND / 4)
             with contextlib.suppress(MatriarchError):
@@ -348,12 +355,12 @@ class ReplicaRepair:
 
     @property
     def held(self) -> bool:
-        """See Signs."""
+        """Whether a user has paused the replay of this delayed replica. See `StandbyObservation`."""
         return self._signs.held
 
     @property
     def receiver_still_since(self) -> int:
-        """Since when nothing arrives although the holder has more (boot-time ns); 0 where that is not so."""
+        """Since when no WAL has arrived although the primary has more (boot-time ns), or 0."""
         return self._signs.receiver_still_since
 
     async def _join(self, *, again: bool = False, done: bool = False) -> None:
@@ -367,12 +374,12 @@ class ReplicaRepair:
         except MatriarchError as e:
             raise Unavailable(str(e)) from e
 
-    # --- what is remembered and said --------------------------------------------------------------------------
+    # --- repair history and reporting ---------------------------------------------------------------------------
 
     async def _known_case(self) -> RepairHistory:
         if self._case is None:
             self._case = _parse(await asyncio.to_thread(self._instance.files.doctor))
-        self._case = rules.by_now(self._case, time.time())  # each time, for a clock is set right while this runs, too
+        self._case = rules.by_now(self._case, time.time())  # every time, because the clock can be corrected at run time
         return self._case
 
     async def _note(self, case: RepairHistory) -> None:
@@ -402,7 +409,7 @@ class ReplicaRepair:
 
 
 def _parse(doc: dict[str, Any] | None) -> RepairHistory:
-    """What was written; anything else is a standby that nothing was tried on."""
+    """Parse the stored repair history. Treat anything invalid as an empty history."""
     try:
         doc = dict(doc or {})
         return RepairHistory(

@@ -1,4 +1,4 @@
-"""What one member remembers of rewinds that did not come about."""
+"""Track a member's failed and refused rewinds."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from matriarch.common.errors import Unavailable
 from matriarch.postgres.conninfo import Upstream
 
 FAILURES = 2
-"""A rewind that failed so often without touching a file is not tried again: a new copy follows."""
+"""After this many failed rewinds that modified no file, the member is re-cloned instead."""
 REFUSALS = 30
-"""So often a source that takes no connection fails nothing: clients that all come back after a failover may fill it."""
+"""This many refused connections are not failures. Clients that reconnect after a failover may fill the source."""
 PAUSE = 10 * SECOND
-"""Between two of those; the server runs meanwhile, and can vote."""
+"""The delay after a refused connection. The server keeps running and can vote in the meantime."""
 SOON = SECOND
-"""Until a source is asked again whether it has made its first checkpoint."""
+"""The delay before asking the source again whether it has completed its first checkpoint."""
 
 
 @dataclass(slots=True)
@@ -25,20 +25,20 @@ class Rewinds:
     failures: int = 0
     refusals: int = 0
     not_before: int = 0
-    why: str = ""  # the source refused the last one
+    why: str = ""  # why the source refused the last rewind
 
     @property
     def failed(self) -> bool:
         return self.failures >= FAILURES
 
     async def may_begin(self, server: Cloning, source: Upstream) -> bool:
-        """Whether the source is ready for one. To be asked while the server runs, which goes on where it is not."""
+        """Return whether the source is ready for a rewind. Call this first, so that the server keeps running if not."""
         try:
             why = await server.awaits_checkpoint(source)
         except Unavailable as e:
             self.note(RewindResult(done=False, refused=True, reason=str(e)), boottime())
             return False
-        if why:  # that is over soon, and fails nothing
+        if why:  # this ends soon and does not count as a failure
             self.why, self.not_before = why, boottime() + SOON
         return not why
 
@@ -51,5 +51,5 @@ class Rewinds:
             self.failures += FAILURES if result.unusable else 1
 
     def pause(self, now: int) -> float:
-        """Seconds until the next may begin."""
+        """Return the seconds until the next rewind may start."""
         return max(0, self.not_before - now) / SECOND

@@ -1,7 +1,7 @@
-"""The agent's side of `/run/matriarch/supervisor.sock`: what only PID 1 can do is asked of it here.
+"""The agent's client for `/run/matriarch/supervisor.sock`, for operations that only PID 1 can perform.
 
-Errors of every call: Unavailable when the supervisor does not answer in time (the outcome is unknown: ask `state`),
-Refused when it says no.
+Every call raises Refused if the supervisor rejects it, and Unavailable if the supervisor does not respond in time. In
+the latter case the outcome is unknown, and `state` shows it.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from matriarch.common.errors import Refused, Unavailable
 log = logging.getLogger(__name__)
 
 SOCKET = "/run/matriarch/supervisor.sock"
-_SIGN_OF_LIFE = 5.0  # seconds; an agent that says nothing for 30 s is ended and started again
+_SIGN_OF_LIFE = 5.0  # seconds between keep-alives; an agent that is silent for 30 s is killed and restarted
 
 
 @dataclass(frozen=True, slots=True)
 class ProcessExit:
-    """A child that the agent had started is gone. `status`: its exit code, or minus the signal that ended it."""
+    """A process started for the agent has exited. `status` is its exit code, or the negated signal number."""
 
     name: str
     pid: int
@@ -35,9 +35,9 @@ class ProcessExit:
 
 @dataclass(frozen=True, slots=True)
 class TerminationRequested:
-    """The kubelet wants this pod to end. At `deadline` (boot-time ns) the supervisor ends everything by itself.
+    """The kubelet is terminating this Pod. At `deadline` (boot-time ns) the supervisor kills all processes.
 
-    The agent stops postgres and exits with status 0 when it is done; the supervisor then ends the rest and itself.
+    The agent stops PostgreSQL and exits with status 0. The supervisor then kills the remaining processes and exits.
     """
 
     deadline: int
@@ -45,7 +45,7 @@ class TerminationRequested:
 
 @dataclass(frozen=True, slots=True)
 class SupervisorState:
-    """`postgres`: pid of the running postmaster. `deadline`: boot-time ns. `fences`: how often it ended all."""
+    """`postgres` is the postmaster's PID, `deadline` is in boot-time ns, and `fences` counts expired deadlines."""
 
     postgres: int | None
     last_exit: ProcessExit | None
@@ -56,7 +56,7 @@ class SupervisorState:
 
 
 class SupervisorClient:
-    """Use `await SupervisorClient.connect()`. Reconnects by itself; one instance per agent."""
+    """Create with `await SupervisorClient.connect()`, once per agent. The client reconnects automatically."""
 
     def __init__(self, path: str = SOCKET) -> None:
         self.events: asyncio.Queue[ProcessExit | TerminationRequested] = asyncio.Queue(maxsize=64)
@@ -70,7 +70,7 @@ class SupervisorClient:
 
     @classmethod
     async def connect(cls, path: str = SOCKET, *, timeout: float = 10.0) -> SupervisorClient:
-        """Raises Unavailable when nobody listens at `path` within `timeout` seconds."""
+        """Connect to `path`. Raises Unavailable if no process listens there within `timeout` seconds."""
         client = cls(path)
         if not await client._connection.wait_open(timeout):
             await client.close()
@@ -78,16 +78,16 @@ class SupervisorClient:
         return client
 
     async def start_postgres(self, argv: Sequence[str], env: Mapping[str, str], *, timeout: float = 5.0) -> int:
-        """Start the postmaster in its own session, at nice 5; its pid.
+        """Start the postmaster in its own session at nice 5, and return its PID.
 
-        Refused while one runs. A program that cannot be executed shows as a ProcessExit with status 127.
-        `env` is the whole environment of the child.
+        Raises Refused if one is already running. A program that cannot be executed produces a ProcessExit with status
+        127. `env` is the child's complete environment.
         """
         answer = await self._call({"op": "start", "name": "postgres", "argv": list(argv), "env": dict(env)}, timeout)
         return int(answer["pid"])
 
     async def state(self, *, timeout: float = 5.0) -> SupervisorState:
-        """What the supervisor knows now; it answers from memory."""
+        """Return the supervisor's current state, which it serves from memory."""
         answer = await self._call({"op": "state"}, timeout)
         last = answer["last_exit"]
         return SupervisorState(
@@ -100,10 +100,10 @@ class SupervisorClient:
         )
 
     async def end_others(self, timeout: float = 5.0) -> bool:
-        """SIGKILL every process but supervisor, heartbeat and this agent, until none is left.
+        """SIGKILL every process except the supervisor, the heartbeat process and this agent, until none is left.
 
-        False: some were left after `timeout` seconds (they wait for a disk), so nothing may be said about them.
-        Children of the agent itself are among the ended.
+        This includes the agent's own children. Return False if some remain after `timeout` seconds because they are
+        blocked on a disk. The caller must not report those as stopped.
         """
         try:
             await self._call({"op": "end-others", "timeout": timeout}, timeout + 2.0)
@@ -112,12 +112,15 @@ class SupervisorClient:
         return True
 
     async def arm(self, *, timeout: float = 5.0) -> None:
-        """From now on the heartbeat's deadline counts. Refused while no deadline in the future is known: then the
-        heartbeat has no state with `fence` yet (its view's `deadline` says when it has)."""
+        """Start enforcing the heartbeat process's fencing deadline.
+
+        Raises Refused if no future deadline is known, which means that the heartbeat process has no state with `fence`
+        yet. The `deadline` in its view shows when it has.
+        """
         await self._call({"op": "arm"}, timeout)
 
     async def disarm(self, *, timeout: float = 5.0) -> None:
-        """No deadline counts any more: nothing that may acknowledge or read runs. Forgets the deadline."""
+        """Stop enforcing the deadline and forget it, once no server that needs it can acknowledge or serve reads."""
         await self._call({"op": "disarm"}, timeout)
 
     async def close(self) -> None:
@@ -153,7 +156,7 @@ class SupervisorClient:
         message = json.loads(raw)
         match message:
             case {"event": "exit", "name": name, "pid": pid, "status": status}:
-                # with "again": the last one before this connection, which is news only after a reconnect
+                # "again" marks the last exit before this connection, which can be new only after a reconnect.
                 exited = ProcessExit(name, pid, status)
                 known = message.get("again", False) and (self._first or exited == self._last_exit)
                 self._last_exit = exited
@@ -170,7 +173,7 @@ class SupervisorClient:
 
     def _put(self, event: ProcessExit | TerminationRequested) -> None:
         if self.events.full():
-            self.events.get_nowait()  # nobody listens; the newest says most
+            self.events.get_nowait()  # the queue is not being read, and the newest event matters most
         self.events.put_nowait(event)
 
     def _lost(self) -> None:

@@ -1,8 +1,8 @@
-"""The supervisor's socket for the agent: whole JSON messages, never a wait.
+"""The non-blocking socket on which the supervisor and the heartbeat process serve the agent.
 
-One object per message, `{"id", "op", …}` → `{"id", "ok", …}`, and events without an id. Only processes of the same
-user get in. A connection that does not read is closed once its bounded outbox is full: the agent comes back and asks
-for the state.
+Each message is one JSON object. The supervisor answers a request `{"id", "op", …}` with `{"id", "ok", …}`, and its
+events have no `id`. Only processes of the same user may connect. A connection that is not being read is closed when its
+bounded outbox is full. The agent then reconnects and asks for the state.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Any
 
 from matriarch.agent.console import Console
 
-MAX_MESSAGE = 65536  # bytes: argv and environment of postgres
+MAX_MESSAGE = 65536  # bytes; must fit PostgreSQL's argv and environment
 MAX_CONNECTIONS = 8
 MAX_OUTBOX = 64  # messages
 
@@ -27,7 +27,7 @@ _CREDENTIALS = struct.Struct("iII")  # struct ucred: pid, uid, gid
 
 
 class Connection:
-    """One connection; `pid` of the process that made it."""
+    """One client connection. `pid` is the process that opened it."""
 
     def __init__(self, control: ControlSocket, connection: socket.socket, pid: int) -> None:
         self.pid = pid
@@ -47,15 +47,15 @@ class Connection:
 
     @property
     def idle(self) -> bool:
-        """Whether everything sent so far is in the kernel's hands."""
+        """Whether every message so far has been passed to the kernel."""
         return self.open and not self._outbox
 
     def keep_short(self) -> None:
-        """Let the kernel hold few messages for a reader that does not read."""
+        """Shrink the send buffer, so that the kernel queues few messages for a stalled reader."""
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 16384)
 
     def ready(self) -> None:
-        """The selector says that it can be read or written."""
+        """Handle a selector event: flush the outbox and serve one message."""
         if self._outbox:
             self._flush()
         if not self.open:
@@ -79,7 +79,7 @@ class Connection:
             return
         try:
             self._control.serve(self, message)
-        except Exception as error:  # noqa: BLE001 - no request may end PID 1, whatever is in it
+        except Exception as error:  # noqa: BLE001 - no request may crash PID 1
             self._control.close(self, f"its message could not be served: {error!r}")
 
     def _flush(self) -> None:
@@ -98,7 +98,7 @@ class Connection:
             self._control.selector.modify(self._socket, mask, self.ready)
 
     def shut(self) -> None:
-        """Only for Control.close."""
+        """Close the socket. Only `ControlSocket.close` may call this."""
         self.open = False
         with contextlib.suppress(KeyError, ValueError):
             self._control.selector.unregister(self._socket)
@@ -106,7 +106,7 @@ class Connection:
 
 
 class ControlSocket:
-    """Listens at `path`. `greet` runs for each new connection, `serve` for each message."""
+    """Listen at `path`. `greet` is called for each new connection, and `serve` for each message."""
 
     def __init__(
         self,
@@ -123,7 +123,7 @@ class ControlSocket:
         self._listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._listener.settimeout(0)
         with contextlib.suppress(FileNotFoundError):
-            os.unlink(path)  # noqa: PTH108 - PID 1 does without pathlib
+            os.unlink(path)  # noqa: PTH108 - PID 1 avoids importing pathlib
         self._listener.bind(path)
         self._listener.listen(MAX_CONNECTIONS)
         selector.register(self._listener, selectors.EVENT_READ, self._accept)

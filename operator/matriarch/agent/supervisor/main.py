@@ -1,13 +1,14 @@
-"""PID 1 of a database pod: starts, reaps and, past the deadline, ends everything else.
+"""PID 1 of a database Pod. It starts and reaps the other processes, and kills them at the fencing deadline.
 
-It keeps the promise that a primary without answers stops in time even when agent and postgres hang, so it does next
-to nothing: no disk and no network name is waited for after the start, and nothing here depends on the agent. It
-never exits because of a deadline (the kubelet would back off): it ends all children and starts again in place.
+It guarantees that an isolated primary stops in time, even if both the agent and PostgreSQL hang. It therefore
+does very little: after start-up it never waits for a disk or a DNS lookup, and it does not depend on the agent. When a
+deadline passes it kills all children and starts them again in place. It does not exit, because the kubelet would apply
+a restart back-off.
 
     locking ──taken──▶ running ──deadline──▶ ending ──none left──▶ locking …
-                          └──SIGTERM: the agent's work, or its time is up──▶ ending ──none left──▶ exit 0
+                          └──SIGTERM: the agent finishes or times out──▶ ending ──none left──▶ exit 0
 
-Messages: `docs/architecture.md`. Protocol: `docs/protocol.md`.
+The messages are described in `docs/architecture.md`, and the protocol in `docs/protocol.md`.
 """
 
 from __future__ import annotations
@@ -33,18 +34,18 @@ from matriarch.agent.supervisor.processes import ManagedProcess
 from matriarch.agent.supervisor.selector_loop import on_signals, turn
 from matriarch.postgres.volume_lock import VolumeLock
 
-_FARTHEST = 60 * SECOND  # a deadline beyond this is no deadline but a fault
-_LOCK_LIMIT = 60 * SECOND  # the former Pod's grace and kill
+_FARTHEST = 60 * SECOND  # a deadline further ahead than this is a fault and is ignored
+_LOCK_LIMIT = 60 * SECOND  # covers the previous Pod's grace period and kill
 _SWEEP = 10 * MILLISECOND
-_DECIDES = 10 * SECOND  # for an agent's word once PostgreSQL has ended; it says something every 5 s
-_STAY_LIMIT = 10 * SECOND  # killed processes that are still there wait for a disk
+_DECIDES = 10 * SECOND  # time for the agent to show life after PostgreSQL exits; it sends a keep-alive every 5 s
+_STAY_LIMIT = 10 * SECOND  # killed processes that remain for this long are blocked on a disk
 _POSTGRES_NICE = 5
 
 _NAME = "supervisor"
 
 
 class Settings:
-    """Where things are; the options of the command line are for tests."""
+    """Paths, ports and commands. The command-line options exist for tests."""
 
     def __init__(self, arguments: Sequence[str], environment: Mapping[str, str]) -> None:
         self.lock = "/var/lib/matriarch/lock"
@@ -62,12 +63,15 @@ class Settings:
         grace = float(self.grace)
         if not 0 < grace < 86400:
             raise ValueError(f"MATRIARCH_GRACE_SECONDS is {self.grace}; it must be above 0 and below a day")
-        # ends everything a little before the kubelet does, so that the last words get out
+        # Kill everything shortly before the kubelet does, so that the last log lines are written.
         self.termination_time = round((grace - min(2.0, grace / 10)) * SECOND)
 
 
 class Sweep:
-    """`end-others` under way. Twice in a row none must be left: a fork can hide behind one listing's cursor."""
+    """An `end-others` request in progress.
+
+    Two consecutive listings must be empty, because a single listing of /proc can miss a concurrent fork.
+    """
 
     def __init__(self, pid: int, until: int, answer: Callable[[bool], None]) -> None:
         self.pid, self.until, self.answer = pid, until, answer
@@ -75,7 +79,7 @@ class Sweep:
 
 
 class Supervisor:
-    """The state machine above, and everything that it holds."""
+    """The state machine shown in the module docstring, and its resources."""
 
     def __init__(self, settings: Settings, console: Console) -> None:
         self._settings, self._console = settings, console
@@ -85,12 +89,12 @@ class Supervisor:
         self._told_waiting = False
         self._ending_since = 0
         self._told_staying = 0
-        # a hung heartbeat is replaced in time for the new one to hear voters before the deadline
+        # A hung heartbeat process is replaced early enough for the new one to hear the voters before the deadline.
         self._heartbeat = ManagedProcess("heartbeat", longest_pause=SECOND, silence=600 * MILLISECOND)
         self._agent = ManagedProcess("agent", longest_pause=5 * SECOND, silence=30 * SECOND)
         self._postgres: int | None = None
         self._last_exit: dict[str, Any] | None = None
-        self._orphaned: set[int] = set()  # sessions of agents that died: their tools go with them
+        self._orphaned: set[int] = set()  # sessions of dead agents, whose remaining subprocesses must be killed
         self._armed = False
         self._deadline: int | None = None
         self._deadline_epoch = 0
@@ -144,7 +148,7 @@ class Supervisor:
             case "ending":
                 self._finish_ending(now)
 
-    # The lock
+    # The volume lock
 
     def _try_lock(self, now: int) -> None:
         if self._lock.take():
@@ -163,12 +167,12 @@ class Supervisor:
             self._told_waiting = True
             self._console.say(f"{self._settings.lock} is locked by another Pod on this volume: waiting for its end")
 
-    # The deadline
+    # The fencing deadline
 
     def _check_deadline(self, now: int) -> None:
         if not self._armed or self._deadline is None or now < self._deadline:
             return
-        self._read_deadlines()  # a newer one may lie there when this process was held up
+        self._read_deadlines()  # a newer deadline may be queued if this process was stalled
         if self._deadline > now:
             return
         late = (now - self._deadline) / MILLISECOND
@@ -192,16 +196,16 @@ class Supervisor:
                 self._heartbeat.sign_of_life(now)
                 if deadline is None or deadline > now + _FARTHEST:
                     continue
-                # A heartbeat that was started again knows an old renewal only: that takes nothing back.
+                # A restarted heartbeat process knows only an old renewal, which must not move the deadline back.
                 if epoch > self._deadline_epoch or deadline > (self._deadline or 0):
                     self._deadline, self._deadline_epoch = max(deadline, self._deadline or 0), epoch
 
     def _end_all(self, why: str) -> None:
-        os.kill(-1, signal.SIGKILL)  # first of all; -1 spares PID 1 itself
+        os.kill(-1, signal.SIGKILL)  # before anything else; -1 excludes PID 1 itself
         self._phase, self._ending_since, self._told_staying = "ending", boottime(), 0
         self._armed, self._deadline = False, None
         for sweep in self._sweeps:
-            sweep.answer(False)  # noqa: FBT003 - the answer is the outcome
+            sweep.answer(False)  # noqa: FBT003 - the argument is the result
         self._sweeps, self._sweep_at = [], None
         self._orphaned.clear()
         self._console.say(f"ending all processes: {why}")
@@ -213,7 +217,8 @@ class Supervisor:
             processes.kill(left)
             stayed = (now - self._ending_since) // _STAY_LIMIT
             if stayed > self._told_staying:
-                # exiting would drop the lock while they may still write, and the kernel would wait for them anyway
+                # Do not exit. That would release the lock while they may still write, and the kernel would wait for
+                # them anyway.
                 self._told_staying = stayed
                 self._console.say(
                     f"processes {left} do not end: they wait for a disk. The volume stays locked; "
@@ -227,11 +232,11 @@ class Supervisor:
         self._lock.drop()
         self._phase, self._give_up = "locking", now + _LOCK_LIMIT
 
-    # Children
+    # Child processes
 
     def _start_heartbeat(self, now: int) -> None:
         if self._deadlines is not None:
-            self._read_deadlines()  # the former's last word still counts
+            self._read_deadlines()  # the previous process's last deadline still counts
             self._selector.unregister(self._deadlines)
             self._deadlines.close()
         self._deadlines, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -243,7 +248,7 @@ class Supervisor:
         theirs.close()
 
     def _start_agent(self, now: int) -> None:
-        # What imports aiohttp reads all public authorities, 2 MB, and the agent trusts the cluster's own alone.
+        # Importing aiohttp loads all public CAs (2 MB), but the agent trusts only the cluster's own CA.
         env = {"SSL_CERT_FILE": os.devnull, **os.environ}
         self._agent.started(processes.spawn(json.loads(self._settings.agent), env), now)
 
@@ -255,7 +260,7 @@ class Supervisor:
                 self._postgres = None
                 self._last_exit = {"event": "exit", "name": "postgres", "pid": pid, "status": status}
                 self._control.tell_all(self._last_exit)
-                self._agent.expected(now + _DECIDES)  # voters wait for this member's word as long as it beats
+                self._agent.expected(now + _DECIDES)  # voters wait for the agent to act while heartbeats continue
             elif pid == self._agent.pid:
                 self._agent.ended(now)
                 self._agent_ended(pid, status, now)
@@ -270,7 +275,7 @@ class Supervisor:
         if self._terminate_at is not None and status == 0:
             self._end_all("the agent has finished its work for the termination")
             return
-        # a second base backup must not meet the first one's process
+        # Kill the agent's subprocesses, so that a new base backup does not run alongside the old one.
         self._orphaned.add(pid)
         self._sweep_at = now
         self._console.say(f"the agent ended with status {status} and is started again")
@@ -305,7 +310,7 @@ class Supervisor:
     # The agent's requests
 
     def _greet(self, connection: Connection) -> None:
-        """What a new connection may have missed."""
+        """Send a new connection the events that it may have missed."""
         if self._last_exit is not None:
             connection.send({**self._last_exit, "again": True})
         if self._terminate_at is not None:
@@ -390,11 +395,11 @@ def main() -> NoReturn:
 
 
 def _stay_in_memory() -> None:
-    """Best effort: a page that must be read from a hung disk would hold up the deadline."""
+    """Try to lock this process in memory. A page fault on a hung disk would delay the fencing deadline."""
     gc.collect()
     gc.freeze()
     if resource.getrlimit(resource.RLIMIT_MEMLOCK)[0] == resource.RLIM_INFINITY:
         import ctypes
 
         with contextlib.suppress(OSError, AttributeError):
-            ctypes.CDLL(None).mlockall(1 | 2 | 4)  # MCL_CURRENT, MCL_FUTURE, MCL_ONFAULT: as far as it is in use
+            ctypes.CDLL(None).mlockall(1 | 2 | 4)  # MCL_CURRENT, MCL_FUTURE, MCL_ONFAULT: lock only the pages in use

@@ -1,7 +1,8 @@
-"""PID 1's own TCP port: it accepts connections and holds them, nothing else.
+"""A TCP port on which PID 1 accepts connections and only holds them open.
 
-The kernel closes them when PID 1 goes, and the whole PID namespace goes with it: that is how peers learn within
-milliseconds that a Pod is dead while its node lives. So it is opened once and never closed in this process's life.
+When PID 1 exits, the kernel closes these connections and destroys the whole PID namespace. Peers thereby learn within
+milliseconds that a Pod is dead while its node is alive. The port is therefore opened once and stays open for the life
+of the process.
 """
 
 from __future__ import annotations
@@ -16,13 +17,13 @@ from matriarch.agent.console import Console
 
 PORT = 7432
 MAX_CONNECTIONS = 64
-MAX_PER_ADDRESS = 4  # a peer keeps one, and a second while it renews it
+MAX_PER_ADDRESS = 4  # a peer holds one connection, and a second while it replaces the first
 
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
 
 class PresencePort:
-    """Listens on every address of `family`; OSError when the port is taken."""
+    """Listen on all addresses of `family`. Raises OSError if the port is in use."""
 
     def __init__(self, selector: selectors.BaseSelector, console: Console, family: int, port: int = PORT) -> None:
         self._selector, self._console = selector, console
@@ -31,12 +32,12 @@ class PresencePort:
         self._listener = socket.socket(family, socket.SOCK_STREAM)
         self._listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         self._listener.settimeout(0)
-        self._listener.bind(("", port))  # every address: the kubelet asks too
+        self._listener.bind(("", port))  # all addresses, because the kubelet probes this port too
         self._listener.listen(MAX_CONNECTIONS)
         selector.register(self._listener, selectors.EVENT_READ, self._accept)
 
     def _accept(self) -> None:
-        for _ in range(8):  # a flood of connects must not hold up the loop
+        for _ in range(8):  # a flood of connections must not stall the loop
             try:
                 connection, address = self._listener.accept()
             except OSError:
@@ -47,7 +48,7 @@ class PresencePort:
         connection.settimeout(0)
         mine = self._held.setdefault(address, deque())
         if len(mine) >= MAX_PER_ADDRESS:
-            self._close(mine[0], address)  # a peer whose node vanished never said goodbye
+            self._close(mine[0], address)  # a peer whose node vanished never closed its connections
         elif self._count >= MAX_CONNECTIONS:
             self._console.say(f"presence: {MAX_CONNECTIONS} connections are held; one from {address} is turned away")
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
@@ -60,7 +61,7 @@ class PresencePort:
         self._selector.register(connection, selectors.EVENT_READ, lambda: self._readable(connection, address))
 
     def _readable(self, connection: socket.socket, address: str) -> None:
-        """The other side has closed, or says something: nobody has anything to say here."""
+        """Close a connection whose peer has closed it or has sent data, which no valid peer does."""
         with contextlib.suppress(BlockingIOError, InterruptedError):
             with contextlib.suppress(ConnectionError, TimeoutError):
                 connection.recv(64)

@@ -1,7 +1,8 @@
-"""Starting, listing and ending processes, for PID 1; and when one of its own is started again.
+"""Start, list and kill processes from PID 1, and decide when to restart the agent and the heartbeat process.
 
-Everything here returns at once: a child is forked and not waited for (posix_spawn and vfork would hold the caller
-until the program was read from disk), and /proc/PID/stat, unlike cmdline, takes no lock that a hung process holds.
+Nothing here blocks. A child is forked without waiting, because posix_spawn and vfork would block the caller until the
+program is read from disk. Listing reads /proc/PID/stat, which unlike cmdline takes no lock that a hung process could
+hold.
 """
 
 from __future__ import annotations
@@ -16,13 +17,14 @@ from matriarch.agent.clock import MILLISECOND, SECOND
 CANNOT_EXECUTE = 127
 """Exit status of a child whose program could not be executed, as in a shell."""
 
-_START_LIMIT = 30 * SECOND  # for a first sign of life: Python may be read from a slow disk
+_START_LIMIT = 30 * SECOND  # time allowed for the first keep-alive, as Python may load from a slow disk
 
 
 def spawn(argv: Sequence[str], env: Mapping[str, str], *, nice: int = 0, inherit: Sequence[int] = ()) -> int:
-    """Fork and execute `argv[0]` (found on PATH of `env`) in a session of its own; the child's pid.
+    """Fork and execute `argv[0]` in a new session, and return the child's PID.
 
-    stdin is /dev/null, stdout and stderr are the caller's; of the other descriptors only `inherit` stay open.
+    The program is looked up on the PATH in `env`. stdin is /dev/null, and stdout and stderr are inherited. Of the other
+    descriptors, only those in `inherit` stay open.
     """
     pid = os.fork()
     if pid:
@@ -35,10 +37,10 @@ def spawn(argv: Sequence[str], env: Mapping[str, str], *, nice: int = 0, inherit
         os.dup2(null, 0)
         for descriptor in inherit:
             os.set_inheritable(descriptor, True)  # noqa: FBT003 - positional only
-        for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, and what is ignored stays so
+        for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores these, and exec would keep them ignored
             signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
-        os.execvpe(argv[0], list(argv), dict(env))  # noqa: S606 - no shell is the point
+        os.execvpe(argv[0], list(argv), dict(env))  # noqa: S606 - deliberately without a shell
     except BaseException as error:  # noqa: BLE001 - nothing may unwind into the parent's code
         with contextlib.suppress(OSError):
             os.write(2, f"{argv[0]} cannot be started: {error}\n".encode())
@@ -46,7 +48,7 @@ def spawn(argv: Sequence[str], env: Mapping[str, str], *, nice: int = 0, inherit
 
 
 def living(*, session: int | None = None) -> list[int]:
-    """Pids of all processes of this PID namespace that still run, zombies left out; or only those of one session."""
+    """Return the PIDs of all running processes in this PID namespace, or only in `session`. Zombies are excluded."""
     pids = []
     for name in os.listdir("/proc"):  # noqa: PTH208 - plain names, many times a second
         if not name.isdigit():
@@ -61,7 +63,7 @@ def living(*, session: int | None = None) -> list[int]:
             continue
         finally:
             os.close(descriptor)
-        # pid (name) state ppid pgrp session …; the name may hold spaces and brackets
+        # The format is "pid (name) state ppid pgrp session …". The name may contain spaces and parentheses.
         fields = raw[raw.rfind(b")") + 2 :].split()
         if len(fields) > 3 and fields[0] not in {b"Z", b"X"} and (session is None or int(fields[3]) == session):
             pids.append(int(name))
@@ -69,14 +71,14 @@ def living(*, session: int | None = None) -> list[int]:
 
 
 def kill(pids: Collection[int]) -> None:
-    """SIGKILL each; one that is gone is fine."""
+    """Send SIGKILL to each process, ignoring those that have already exited."""
     for pid in pids:
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.kill(pid, signal.SIGKILL)
 
 
 def reap() -> tuple[list[tuple[int, int]], bool]:
-    """Collect every child that has ended: (pid, exit code or minus the signal) each, and whether any child is left."""
+    """Reap all exited children. Return (PID, exit code or negated signal) for each, and whether any child remains."""
     ended: list[tuple[int, int]] = []
     while True:
         try:
@@ -89,7 +91,7 @@ def reap() -> tuple[list[tuple[int, int]], bool]:
 
 
 class ManagedProcess:
-    """A process of our own that is started again whenever it ends or says nothing for `silence`: heartbeat, agent."""
+    """The agent or the heartbeat process. It is restarted when it exits or sends no keep-alive for `silence` ns."""
 
     def __init__(self, name: str, *, longest_pause: int, silence: int) -> None:
         self.name = name
@@ -108,19 +110,19 @@ class ManagedProcess:
         self.kill_at = now + self._silence
 
     def expected(self, by: int) -> None:
-        """A sign of life has to come by then, unless it has only begun."""
+        """Require a keep-alive by the time `by`, unless the process has only just started."""
         if by - self._started > _START_LIMIT:
             self.kill_at = min(self.kill_at, by)
 
     def hangs(self, now: int) -> bool:
-        """True once per silence."""
+        """Return whether the process has missed its keep-alive. The result is True once per period of silence."""
         if self.pid is None or now < self.kill_at:
             return False
         self.kill_at = now + max(self._silence, _START_LIMIT)
         return True
 
     def ended(self, now: int) -> None:
-        """The first restart is at once; one that does not stay up is restarted ever more slowly."""
+        """Schedule a restart: at once the first time, and with exponential back-off if the process keeps exiting."""
         self.pid = None
         if now - self._started > 10 * SECOND:
             self._pause = 0

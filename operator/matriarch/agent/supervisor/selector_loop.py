@@ -1,6 +1,6 @@
-"""One turn of a plain selector loop: what supervisor and heartbeat run on.
+"""The plain selector loop on which the supervisor and the heartbeat process run.
 
-No asyncio here: these two must stay small, start fast and wake at an instant.
+They do not use asyncio, because they must stay small, start fast and wake at precise times.
 """
 
 from __future__ import annotations
@@ -14,25 +14,26 @@ from collections.abc import Callable, Iterable
 from matriarch.agent.clock import SECOND, boottime
 
 LONGEST = SECOND // 5
-"""The selector's own clock stands still while the machine sleeps; so often at least the boot-time clock is read."""
+"""The longest wait before the boot-time clock is read again. The selector's own clock stops during a suspend."""
 
 
 def turn(selector: selectors.BaseSelector, wake_at: int | None, *, longest: int = LONGEST) -> None:
-    """Wait until something is ready or the boot-time clock reads `wake_at`, and run what is ready.
+    """Wait until a descriptor is ready or the boot-time clock reaches `wake_at`, and run the ready handlers.
 
-    What is registered carries its handler, called without arguments, as data. Without `wake_at` there is no limit.
+    The data of each registration is its handler, which is called without arguments. If `wake_at` is None, there is no
+    timeout.
     """
     timeout = None if wake_at is None else max(0, min(wake_at - boottime(), longest)) / SECOND
     for key, _ in selector.select(timeout):
         now_registered = selector.get_map().get(key.fd)
         if now_registered is None or now_registered.fileobj is not key.fileobj:
-            continue  # a handler of this same turn closed it
+            continue  # an earlier handler in this iteration closed it
         handler: Callable[[], None] = now_registered.data
         handler()
 
 
 def on_signals(selector: selectors.BaseSelector, handlers: Iterable[tuple[signal.Signals, Callable[[], None]]]) -> None:
-    """Run each handler as part of the turn in which its signal arrives, never in the middle of another."""
+    """Run signal handlers from the selector loop, so that they never interrupt another handler."""
     table = dict(handlers)
     pending: set[int] = set()
     reader, writer = socket.socketpair()
@@ -44,7 +45,7 @@ def on_signals(selector: selectors.BaseSelector, handlers: Iterable[tuple[signal
 
     def deliver() -> None:
         with contextlib.suppress(BlockingIOError):
-            reader.recv(4096)  # it only wakes; which signals came is in `pending`, where none is lost in a flood
+            reader.recv(4096)  # only a wake-up; the signals are in `pending`, where a flood cannot lose any
         for number in sorted(pending):
             pending.discard(number)
             table[signal.Signals(number)]()

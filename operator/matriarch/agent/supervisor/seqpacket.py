@@ -1,7 +1,7 @@
-"""An asyncio client of a UNIX SEQPACKET socket that comes back by itself.
+"""An asyncio client for a UNIX SEQPACKET socket that reconnects automatically.
 
-Supervisor and heartbeat both talk to the agent in whole messages; asyncio has no transport for that kind of socket,
-so this is the loop's own socket calls with a reconnect around them.
+The supervisor and the heartbeat process both exchange whole messages with the agent. asyncio has no transport for this
+socket type, so the client uses the event loop's low-level socket calls.
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ from collections.abc import Awaitable, Callable
 
 log = logging.getLogger(__name__)
 
-_FIRST_RETRY = 0.02  # seconds; the other side is restarted in about a tenth of a second
+_FIRST_RETRY = 0.02  # seconds; the server is restarted in about 0.1 s
 _LAST_RETRY = 1.0
 
 
 class SeqpacketClient:
-    """Keeps one connection to `path` open until `close`.
+    """Keep one connection to `path` open until `close` is called.
 
-    `on_open` runs after each connect, before anything is received; `on_message` with each message, in order;
-    `on_lost` after each loss. None of them may raise or take long. With `newest_only` a message that another one
-    already follows is passed over.
+    `on_open` runs after each connect, before any message is received. `on_message` runs for each message in order, and
+    `on_lost` after each disconnect. None of them may raise or take long. With `newest_only`, a message is skipped if a
+    newer one is already queued.
     """
 
     def __init__(
@@ -45,19 +45,19 @@ class SeqpacketClient:
         self._task = asyncio.create_task(self._run(), name=f"client of {path}")
 
     async def wait_open(self, timeout: float) -> bool:
-        """Whether there is a connection, after at most `timeout` seconds."""
+        """Wait up to `timeout` seconds for a connection, and return whether there is one."""
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._open.wait(), timeout)
         return self._open.is_set()
 
     async def send(self, message: bytes, timeout: float = 1.0) -> bool:
-        """Hand one message to the kernel. False when there is no connection or it was just lost."""
+        """Pass one message to the kernel. Return False if there is no connection or it was just lost."""
         connection = self._socket
         if connection is None:
             return False
         try:
             async with asyncio.timeout(timeout), self._sending:
-                # sock_sendall is whole messages here: a SEQPACKET send is all or nothing
+                # A SEQPACKET send is atomic, so sock_sendall never splits a message.
                 await asyncio.get_running_loop().sock_sendall(connection, message)
         except (OSError, TimeoutError):
             self._drop(connection)
@@ -82,7 +82,7 @@ class SeqpacketClient:
                 self._open.set()
                 delay = _FIRST_RETRY
                 ended = loop.create_future()
-                # not sock_recv, which for each message begins and ends to listen: this runs at every beat
+                # This runs on every heartbeat, so avoid sock_recv, which adds and removes a reader for each message.
                 loop.add_reader(connection, self._read, connection, ended)
                 await ended
             except OSError as error:
@@ -99,8 +99,10 @@ class SeqpacketClient:
             delay = min(delay * 2, _LAST_RETRY)
 
     def _read(self, connection: socket.socket, ended: asyncio.Future[None]) -> None:
-        """One message; with `newest_only` the last of all that are there: after a pause of this process the kernel
-        holds some of long ago, and what they said holds no more."""
+        """Deliver one message, or with `newest_only` the last one queued.
+
+        After this process has been paused, the kernel holds old messages whose content is out of date.
+        """
         message = b""
         try:
             while newer := connection.recv(self._max_message):

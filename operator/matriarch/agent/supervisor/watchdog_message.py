@@ -1,6 +1,6 @@
-"""The datagram by which the heartbeat moves the deadline that the supervisor keeps.
+"""The datagram with which the heartbeat process extends the supervisor's fencing deadline.
 
-It goes through a socketpair that the supervisor makes for each heartbeat it starts, so nobody else can send one.
+It travels over a socketpair that the supervisor creates for each heartbeat process, so no other process can send one.
 """
 
 from __future__ import annotations
@@ -8,18 +8,18 @@ from __future__ import annotations
 import struct
 
 ENVIRONMENT = "MATRIARCH_DEADLINE_FD"
-"""Name of the variable with the heartbeat's end of the pair."""
+"""The environment variable that holds the descriptor of the heartbeat process's end of the pair."""
 
 BYTES = 16
 _LAYOUT = struct.Struct("!QQ")
 
 
 def pack(epoch: int, deadline: int | None) -> bytes:
-    """`deadline`: boot-time ns; None for none, which still says that the heartbeat lives."""
+    """Encode a deadline in boot-time ns. None means no deadline, and the message is then only a keep-alive."""
     return _LAYOUT.pack(epoch, deadline or 0)
 
 
 def unpack(raw: bytes) -> tuple[int, int | None]:
-    """Epoch and deadline; struct.error when `raw` is none of ours."""
+    """Return the epoch and the deadline. Raises struct.error if `raw` is malformed."""
     epoch, deadline = _LAYOUT.unpack(raw)
     return epoch, deadline or None

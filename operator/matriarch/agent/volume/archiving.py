@@ -1,7 +1,7 @@
-"""Keeps the archiver running beside this agent, tells it whether this member leads, and remembers what it says.
+"""Run the WAL archiver process, inform it whether this member holds the Lease, and record its status.
 
-The archiver is a process of its own (see engines/postgresql/wal_archive/main.py for why). Nothing else of the agent
-waits for it: this task alone talks to it, and the loop and the elections know neither it nor the store.
+`engines/postgresql/wal_archive/main.py` explains why the archiver is a separate process. Only this task talks to it, so
+nothing else in the agent waits for it. The main loop and elections depend on neither the archiver nor the store.
 """
 
 from __future__ import annotations
@@ -27,30 +27,33 @@ from matriarch.repository.spec import ClusterIdentity, GcsStore, ObjectLock, S3S
 
 log = logging.getLogger(__name__)
 
-EVERY = 1.0  # seconds between two words with the archiver
+EVERY = 1.0  # seconds between status requests
 ANSWER = 5.0
-SILENCE = 60.0  # an archiver that says nothing for so long is started again
+SILENCE = 60.0  # seconds without a response after which the archiver is restarted
 LONGEST_PAUSE = 10.0
 AFTER_ITS_END = 3.0
-"""Seconds until it is started again. It ends with PostgreSQL, whose successor is promoted in that very moment, and a
-start takes a second or two of a processor that both may share."""
+"""Seconds before the archiver is restarted after it exits.
+
+It is killed together with PostgreSQL, just when a successor is being promoted. Its start takes a second or two on a CPU
+that both may share.
+"""
 WARNED_AFTER = 300.0  # seconds
-LAST_WORDS = 5.0  # when the Pod ends: for what PostgreSQL finished as it stopped
+LAST_WORDS = 5.0  # seconds at Pod termination to archive what PostgreSQL completed while stopping
 _LINE = 1 << 16
 
 
 class ArchiverProcess:
-    """One for each agent; `socket` is for tests."""
+    """Manage the archiver process. Each agent has one. `socket` exists for tests."""
 
     def __init__(self, instance: Instance, socket: str = SOCKET) -> None:
         self._instance, self._socket = instance, socket
         self._process: asyncio.subprocess.Process | None = None
         self._wish: ArchiveSettings | None = None
         self._woken: int | None = None
-        self._stored_last = ""  # the token of the demotion whose last segment is stored
+        self._stored_last = ""  # the token of the demotion whose last segment has been archived
 
     async def keep(self) -> None:
-        """Until cancelled."""
+        """Keep the archiver running and poll its status, until cancelled."""
         pause = EVERY
         heard = asyncio.get_running_loop().time()
         while True:
@@ -83,7 +86,7 @@ class ArchiverProcess:
             await rest(pause)
 
     def _warn(self) -> None:
-        """Of a replica, whose archive nobody looks at: it keeps each segment until that is stored by itself, too."""
+        """Warn if archiving fails on a replica. Nothing else reports that, and it too retains unarchived segments."""
         instance, said = self._instance, self._instance.archive or {}
         since = said.get("failing_since") if said.get("pending") else None
         if instance.is_holder or since is None or time.time() - float(since) < WARNED_AFTER:
@@ -92,10 +95,10 @@ class ArchiverProcess:
             instance.warnings["archive"] = f"cannot store its WAL, which fills its volume: {said.get('error')}"
 
     def _wake_checkpointer(self) -> None:
-        """Once for each start of a primary: archive_timeout counts from then on.
+        """Reload PostgreSQL once per start as primary, so that `archive_timeout` takes effect.
 
-        PostgreSQL's checkpointer starts before the recovery is over, when that limit is not in force yet, and then
-        sleeps for up to checkpoint_timeout (5 minutes) without it. A reload wakes it.
+        The checkpointer starts before recovery ends, when that timeout does not apply yet, and then sleeps for up to
+        `checkpoint_timeout` (5 minutes). A reload wakes it.
         """
         pid = self._instance.server.postmaster()
         if pid is not None and pid != self._woken and self._instance.server_role == "primary":
@@ -104,15 +107,15 @@ class ArchiverProcess:
             self._woken = pid
 
     async def close(self) -> None:
-        """The Pod ends, and PostgreSQL has: what it finished last is stored if that is quickly done."""
+        """When the Pod terminates, wait briefly for the stopped server's last segments, then stop the archiver."""
         with contextlib.suppress(OSError, ValueError, TimeoutError):
             async with asyncio.timeout(LAST_WORDS):
-                while self._process is not None and (await self._speak())["pending"]:  # noqa: ASYNC110 - in a process
+                while self._process is not None and (await self._speak())["pending"]:  # noqa: ASYNC110 - polls a process
                     await asyncio.sleep(0.1)
         await self.stop()
 
     async def stop(self) -> None:
-        """At once: whatever is under way is either stored or done again later."""
+        """Kill the archiver. An upload in progress has either completed or is repeated later."""
         process, self._process = self._process, None
         if process is not None and process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
@@ -129,8 +132,10 @@ class ArchiverProcess:
             raise Unavailable(f"the archiver cannot be started: {error}") from error
 
     async def _last_word(self) -> None:
-        """After a demotion: the beginning of the last segment, for a site that follows this archive. Again until it is
-        stored, or the cluster follows who took over."""
+        """After a demotion, archive the partial last segment for any site that follows this archive.
+
+        This is retried until it succeeds, or until the cluster follows the site that took over.
+        """
         instance, lease = self._instance, self._instance.lease
         text = lease.site.demoted if lease is not None and lease.mode == "follow" and lease.site is not None else ""
         if not text or text == self._stored_last or not instance.is_holder:
@@ -155,6 +160,7 @@ class ArchiverProcess:
                 writer.close()
 
     async def _speak(self) -> dict[str, Any]:
+        """Send this member's role to the archiver, and return the archiver's status."""
         told = json.loads(await self._ask(f"status {'leads' if self._instance.is_holder else 'follows'}"))
         if not isinstance(told, dict):
             raise TypeError("the archiver says no object")
@@ -164,7 +170,7 @@ class ArchiverProcess:
 def config_for(
     instance: Instance, wish: ArchiveSettings, socket: str = SOCKET, credentials: str = STORE_FOLDER
 ) -> ArchiveConfig:
-    """What the archiver is told. Credentials and keys are files of the Pod."""
+    """Build the archiver's configuration. Credentials and keys are files in the Pod."""
     env, paths = instance.env, instance.server.paths
     return ArchiveConfig(
         cluster=ClusterIdentity(

@@ -1,6 +1,7 @@
-"""Room on a full volume that nobody but the agent can use: the ballast, and a crumb for the agent's own small files.
+"""Reserve space that only the agent can free on a full volume: the ballast, and a small reserve for its own files.
 
-A promise must reach the disk also when PostgreSQL has taken the last block; without it a full replica could not vote.
+A promise must reach the disk even when PostgreSQL has used the last block. Otherwise a replica with a full volume could
+not vote.
 """
 
 from __future__ import annotations
@@ -18,19 +19,19 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 VOLUME = Path("/var/lib/matriarch")
-CRUMB = 1 << 20  # bytes
+CRUMB = 1 << 20  # size of the small reserve in bytes
 TRIES = 3
 
 
 class Ballast:
-    """Two files on `volume`, outside of PGDATA. All methods wait for the disk."""
+    """The two reserve files on `volume`, outside PGDATA. All methods block on the disk."""
 
     def __init__(self, volume: Path = VOLUME) -> None:
         self.ballast = volume / "ballast"
         self._crumb = volume / "member" / ".crumb"
 
     def look(self) -> tuple[int, int, int]:
-        """Bytes of the volume: all, free, and in the ballast."""
+        """Return the volume's total bytes, its free bytes and the size of the ballast."""
         found = os.statvfs(self.ballast.parent)
         try:
             kept = self.ballast.stat().st_size
@@ -39,7 +40,10 @@ class Ballast:
         return found.f_blocks * found.f_frsize, found.f_bavail * found.f_frsize, kept
 
     def is_read_only(self) -> bool:
-        """As the kernel makes it after errors of the disk. Tried, for not every kernel says so of the file system."""
+        """Return whether the volume is read-only, as the kernel makes it after disk errors.
+
+        This attempts a write, because not every kernel reports the state in the file system's flags.
+        """
         probe = self._crumb.with_name(".probe")
         try:
             probe.touch()
@@ -49,7 +53,7 @@ class Ballast:
         return False
 
     def make(self, size: int) -> None:
-        """A ballast of `size` bytes whose blocks are really taken. Raises OSError; then nothing is left of it."""
+        """Allocate a ballast of `size` bytes. On failure, remove the file and raise OSError."""
         try:
             _fill(self.ballast, size)
         except OSError:
@@ -57,11 +61,11 @@ class Ballast:
             raise
 
     def release(self) -> None:
-        """Give the ballast's room back."""
+        """Delete the ballast to free its space."""
         self.ballast.unlink(missing_ok=True)
 
     def keep_crumb(self) -> None:
-        """Take the room for the agent's own files, where there is room again."""
+        """Allocate the small reserve for the agent's own files, if there is enough free space."""
         try:
             _fill(self._crumb, CRUMB)
         except OSError as e:
@@ -69,7 +73,7 @@ class Ballast:
             log.debug("no room for the agent's own files: %s", e)
 
     def with_room(self, write: Callable[[], T]) -> T:
-        """`write`, again with the crumb's room when the volume is full. Raises what `write` raises in the end."""
+        """Call `write`. If the volume is full, free the small reserve and retry. Raises the last attempt's error."""
         for left in reversed(range(TRIES)):
             try:
                 return write()
@@ -77,7 +81,7 @@ class Ballast:
                 if e.errno not in (errno.ENOSPC, errno.EDQUOT) or not left:
                     raise
                 self._crumb.unlink(missing_ok=True)
-                time.sleep(0.005)  # PostgreSQL may have been faster; what it cannot use it gives back
+                time.sleep(0.005)  # PostgreSQL may have taken the space first, but it frees what it cannot use
         raise AssertionError
 
 

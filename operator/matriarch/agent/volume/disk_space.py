@@ -1,4 +1,4 @@
-"""Looks after the volume's room: the ballast, when writes stop, and who should lead instead."""
+"""Monitor the volume's free space: manage the ballast, stop writes, and switch over when the volume is full."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ ENDED_WITHIN = 300 * SECOND
 
 
 class DiskSpaceMonitor:
-    """`keep` runs beside the loop: a disk that hangs holds up nobody else."""
+    """The monitor. `keep` runs as a separate task, so that a hung disk blocks nothing else."""
 
     def __init__(self, instance: Instance, reserve: Ballast, notices: EventReporter) -> None:
         self._instance = instance
@@ -45,7 +45,7 @@ class DiskSpaceMonitor:
         self._stuck: asyncio.Future[Any] | None = None
 
     async def keep(self) -> None:
-        """Until cancelled. What fails is said in the log and tried again."""
+        """Poll until cancelled. Log failures and retry."""
         while True:
             try:
                 await self.look()
@@ -56,7 +56,7 @@ class DiskSpaceMonitor:
             await rest(rules.next_look(self._instance.space))
 
     async def look(self) -> None:
-        """One look, and what follows from it. Raises Unavailable, OSError."""
+        """Measure the free space once and act on it. Raises Unavailable or OSError."""
         instance, before = self._instance, self._instance.space
         instance.read_only = instance.server.postmaster() is None and await self._disk(self._reserve.is_read_only)
         now = rules.seen(before, *await self._disk(self._reserve.look))
@@ -83,7 +83,7 @@ class DiskSpaceMonitor:
             await self._hand_over()
 
     async def _disk(self, call: Callable[..., T], *args: Any, timeout: float = DISK) -> T:
-        """In a thread of its own, so that a disk that hangs takes no other's; Unavailable while it hangs."""
+        """Run `call` in its own thread, so that a hung disk blocks no shared one. Raises Unavailable while it hangs."""
         if self._stuck is not None and not self._stuck.done():
             raise Unavailable("the volume does not answer")
         self._stuck = asyncio.get_running_loop().run_in_executor(self._thread, partial(call, *args))
@@ -102,17 +102,17 @@ class DiskSpaceMonitor:
             instance.warnings.pop("volume", None)
         if now.writes_stopped == before.writes_stopped and now.state == before.state:
             return
-        instance.nudge()  # the loop writes the settings that follow
+        instance.nudge()  # the main loop applies the resulting settings
         log.warning("the volume: %s", said or "there is room again")
         name = instance.env.instance
-        # A ballast that went at the same look leaves no full volume to be seen, and writes are stopped all the same.
+        # If the ballast was released in this poll, the volume no longer looks full, but writes are still stopped.
         if (now.state == "full" and before.state != "full") or (now.writes_stopped and not before.writes_stopped):
             await self._notices.warn("VolumeFull", f"{name}: {said}")
         elif before.writes_stopped and not now.writes_stopped:
             await self._notices.tell("VolumeHasRoom", f"{name} takes writes again: its volume has room.")
 
     async def _hand_over(self) -> None:
-        """To a voter that has room; else writes stay stopped here."""
+        """Switch over to a voter with enough free space. If there is none, writes stay stopped here."""
         instance = self._instance
         lease = instance.lease
         if lease is None or lease.mode == "alone" or instance.door != "open" or instance.busy:
@@ -136,7 +136,11 @@ class DiskSpaceMonitor:
             log.warning("%s could not take over: %s", to, e)
 
     async def _passes(self) -> bool:
-        """The files first: what goes between the two looks is room by the second."""
+        """Return whether space will free itself when the temporary files of queries are deleted.
+
+        The files are measured first, so that any deleted between the two measurements count as free space in the
+        second.
+        """
         temporary = await self._disk(_temporary, self._instance.server.paths.pgdata)
         now = rules.seen(self._instance.space, *await self._disk(self._reserve.look))
         return rules.passes(now, temporary, (boottime() - self._stopped_since) / SECOND)
@@ -150,7 +154,7 @@ class DiskSpaceMonitor:
 
 
 async def park(instance: Instance) -> float:
-    """No room for more WAL: up and able to vote, but nobody's standby until there is room."""
+    """Stop streaming on a full volume. The standby keeps running and can vote, and resumes when there is free space."""
     if instance.following is not None:
         async with instance.control:
             await instance.server.cut_stream()
@@ -161,9 +165,10 @@ async def park(instance: Instance) -> float:
 
 
 def _temporary(pgdata: Path) -> int:
-    """Bytes in the temporary files of queries, as of large sorts."""
+    """Return the total size in bytes of the temporary files of queries, such as large sorts."""
     found = 0
-    for folder, _, names in os.walk(pgdata / "base" / "pgsql_tmp"):  # what goes meanwhile is left out, as pathlib can't
+    # Unlike pathlib, os.walk skips directories that vanish.
+    for folder, _, names in os.walk(pgdata / "base" / "pgsql_tmp"):
         for name in names:
             with contextlib.suppress(FileNotFoundError):
                 found += Path(folder, name).stat().st_size

@@ -1,6 +1,7 @@
-"""With which settings PostgreSQL last took connections on this volume.
+"""Remember the settings with which PostgreSQL last accepted connections on this volume.
 
-A start that fails with others is put down to them, and not to the data: a new copy would not start either.
+If a start with different settings fails, the settings are blamed and not the data, because a new clone would not start
+either.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ _STARTED_WITH = "started_with"
 
 
 def note(instance: Instance) -> None:
-    """PostgreSQL takes connections, so it does with the settings of its start."""
+    """Record the settings of the current start as working. Call this while PostgreSQL accepts connections."""
     settings = instance.server.started_with
     if settings is None or settings is instance.ran_with:
         return
@@ -23,10 +24,10 @@ def note(instance: Instance) -> None:
 
 
 async def changed(instance: Instance) -> tuple[str, ...]:
-    """The parameters that PostgreSQL was last started with, and never took connections with. Of those that need a
-    restart: others were in force before.
+    """Return the parameters of the last start that differ from the last working settings.
 
-    Empty also where nobody knows with which ones it ran, as on a new volume.
+    Only parameters that need a restart are included, because the others were already in force. The result is also empty
+    if no working settings are known, as on a new volume.
     """
     now = instance.server.started_with
     if now is None or now is instance.ran_with:
@@ -35,7 +36,7 @@ async def changed(instance: Instance) -> tuple[str, ...]:
     before = instance.ran_with or str((kept or {}).get(_STARTED_WITH) or "")
     if not before:
         return ()
-    from matriarch.postgres.config.catalogue import VERSIONS  # a list of all parameters, which is hardly ever needed
+    from matriarch.postgres.config.catalogue import VERSIONS  # the list of all parameters is rarely needed
     from matriarch.postgres.config.parameters import needs_restart
 
     return needs_restart(differing(before, now), VERSIONS[-1])

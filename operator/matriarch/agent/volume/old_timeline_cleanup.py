@@ -1,6 +1,4 @@
-"""Lets go of WAL of former timelines before it fills a small volume; `decide.instance.disk_space.sheds` says when and
-why.
-"""
+"""Remove WAL of old timelines before it fills a small volume. See `sheds` in `decide/instance/disk_space.py`."""
 
 from __future__ import annotations
 
@@ -15,13 +13,13 @@ log = logging.getLogger(__name__)
 
 EVERY = 20.0
 LONGEST = 600.0
-"""Seconds: where a slot or the archive holds the files back, trying again soon would only write more."""
+"""The longest back-off in seconds. If a slot or the archive retains the files, an early retry only writes more WAL."""
 BACKLOG = 2
-"""So many finished files may wait for the archive."""
+"""The most completed segments that may be waiting for the archiver when more are switched."""
 
 
 class OldTimelineCleanup:
-    """`keep` runs beside the loop."""
+    """The clean-up. `keep` runs as a separate task."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
@@ -29,7 +27,7 @@ class OldTimelineCleanup:
         self._in_vain = 0
 
     async def keep(self) -> None:
-        """Until cancelled. What fails is said in the log and tried again, each time a little later."""
+        """Poll until cancelled. Log failures and retry with exponential back-off."""
         while True:
             try:
                 await self.look()
@@ -39,8 +37,11 @@ class OldTimelineCleanup:
             await asyncio.sleep(self._pause)
 
     async def look(self) -> None:
-        """One look, and a checkpoint when it is time. PostgreSQL removes at a checkpoint what lies so far below it that
-        nothing keeps it, so a primary goes on some segments first; a standby follows with a restartpoint."""
+        """Check the WAL of old timelines once, and run a checkpoint if there is too much.
+
+        A checkpoint removes only segments that are so far behind it that nothing retains them, so a primary first
+        switches several segments ahead. A standby follows with a restartpoint.
+        """
         instance = self._instance
         role, total = instance.server_role, instance.space.total_bytes
         if role not in ("primary", "standby") or not total or instance.busy:
@@ -54,12 +55,16 @@ class OldTimelineCleanup:
         await instance.server.checkpoint()
         left = await instance.server.former_segments()
         log.info("WAL of former timelines: %d segments, %d after a checkpoint", former, left)
-        # What did not help is not done again before there is more: it writes, and others have to keep that.
+        # If switching segments did not help, repeat it only when the count changes. It writes WAL that others must
+        # keep.
         self._in_vain = 0 if left < former else left
         self._pause = EVERY if left < former else min(2 * self._pause, LONGEST)
 
     async def _go_on(self) -> None:
-        """Only where that helps, and costs nobody his slot: consumers and archive are near, and there is room."""
+        """Switch segments, but only if that helps and invalidates no slot.
+
+        Slot consumers and the archiver must be nearly caught up, and there must be enough free space.
+        """
         instance = self._instance
         pending = int((instance.archive or {}).get("pending") or 0)
         needed = await instance.server.kept_bytes()

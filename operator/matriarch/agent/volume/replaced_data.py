@@ -1,4 +1,4 @@
-"""Clears the volume of what Restores in place left: copies that were given up, and replaced data that is confirmed."""
+"""Delete what in-place Restores left on the volume: abandoned copies, and replaced data once the user confirms."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ EVERY = 10.0
 
 
 class ReplacedData:
-    """`keep` runs beside the loop: removing much takes its time."""
+    """The clean-up. `keep` runs as a separate task, because deleting much data is slow."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
 
     async def keep(self) -> None:
-        """Until cancelled. What fails is said in the log and tried again."""
+        """Poll until cancelled. Log failures and retry."""
         while True:
             try:
                 await self.look()
@@ -29,14 +29,14 @@ class ReplacedData:
             await asyncio.sleep(EVERY)
 
     async def look(self) -> None:
-        """One look. Nothing is removed by a copy on the volume: Lease and configuration must have been read anew."""
+        """Check once. Delete only if the Lease and the configuration came from the API server, not local copies."""
         instance = self._instance
         instance.kept_data = kept = await instance.server.kept()
         lease, config = instance.lease, instance.config
         if lease is None or config is None or not instance.leases.fresh or not instance.config_fresh:
             return
         if lease.filling is not None or lease.epoch == 0:
-            return  # what lies here is wanted, or may be
+            return  # the data here is, or may be, still needed
         waiting = await instance.server.brought()
         confirmed = sorted(set(kept) & set(config.forget))
         if not waiting and not confirmed:

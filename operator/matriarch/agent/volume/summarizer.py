@@ -1,11 +1,15 @@
-"""PostgreSQL's WAL summarizer, where it fails: it is switched off for a while, before a planned stop and a promotion.
+"""Turn off a failing WAL summarizer: for a while after repeated errors, and before a planned stop or a promotion.
 
-After an error it sleeps for ten seconds and hears no signal (walsummarizer.c of 17), and a fast stop waits for it: a
-switchover took six seconds by that. And what made it fail may stay. It begins with the oldest timeline of which there
-is WAL, so that one segment that a member lacks, after failovers in quick succession, keeps it there. It then goes on
-beyond the end of that timeline, for it remembers the end of another from before the error, fails at each try, and no
-WAL is removed until the volume is full. Switched off, it keeps nothing, checkpoints take the old WAL away, and it
-begins anew behind it. What it missed costs a full backup in place of an incremental one, as its failing does.
+After an error the summarizer sleeps for ten seconds and ignores signals (walsummarizer.c in PostgreSQL 17). A fast
+shutdown waits for it, which was seen to make a switchover take six seconds.
+
+The cause of the error can also persist. The summarizer starts at the oldest timeline for which WAL exists, so one
+segment that a member lacks after several quick failovers keeps it there. It then reads past the end of that timeline,
+because it remembers the end of another one from before the error. Every attempt fails, and no WAL is removed until the
+volume is full.
+
+While it is off it retains nothing, so checkpoints remove the old WAL and it later resumes after that. The gap turns the
+next incremental backup into a full one, which its failures would do as well.
 """
 
 from __future__ import annotations
@@ -21,11 +25,11 @@ from matriarch.common.errors import MatriarchError
 
 log = logging.getLogger(__name__)
 
-EVERY = 30.0  # s
+EVERY = 30.0  # seconds between polls
 FIRST_REST, LONGEST_REST = 360 * SECOND, 3600 * SECOND
-"""The first is a little more than PostgreSQL's default time between two checkpoints, which remove the WAL."""
+"""Bounds of the off period. The first is slightly above the default interval of checkpoints, which remove the WAL."""
 CALM = 600 * SECOND
-"""After so long without an error the next rest is a first one again."""
+"""After this long without an error, the off period is reset to `FIRST_REST`."""
 
 
 _DUTY = "summaries"
@@ -36,17 +40,17 @@ _SAID = (
 
 
 class Summarizer:
-    """`keep` runs beside the loop."""
+    """The summarizer's monitor. `keep` runs as a separate task."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self._failed = False
         self._rest = FIRST_REST
-        self._until = 0  # boot-time instant at which it is switched on again
+        self._until = 0  # boot time at which the summarizer is turned on again
         self._on_since = 0
 
     async def keep(self) -> None:
-        """Until cancelled."""
+        """Poll until cancelled."""
         while True:
             try:
                 await self.look()
@@ -55,7 +59,7 @@ class Summarizer:
             await asyncio.sleep(EVERY)
 
     async def look(self) -> None:
-        """Off when it failed at two looks in a row, and on again when its rest is over."""
+        """Turn the summarizer off if it has failed in two consecutive polls, and on again after the off period."""
         instance, now = self._instance, boottime()
         if self._until:
             if now >= self._until:
@@ -64,10 +68,10 @@ class Summarizer:
                 log.info("the WAL summarizer is switched on again")
                 instance.nudge()
             else:
-                instance.warnings[_DUTY] = _SAID  # again: an end of PostgreSQL clears them
+                instance.warnings[_DUTY] = _SAID  # set it again, because an exit of PostgreSQL clears the warnings
             return
         if instance.server_role not in ("primary", "standby") or instance.busy or not instance.summarizes:
-            return  # in the last case a planned stop is under way
+            return  # if `summarizes` is false here, a planned stop is in progress
         before, self._failed = self._failed, await instance.server.summarizer_failed()
         if not (before and self._failed and instance.summarizes):
             return
@@ -80,11 +84,11 @@ class Summarizer:
 
 
 async def set_aside(instance: Instance, promoting: ExitStack) -> None:
-    """Before a promotion: one that sleeps after an error is off from the next reload until `promoting` ends.
+    """Turn off a summarizer that sleeps after an error, from the next reload until `promoting` exits.
 
-    PostgreSQL ends recovery only when all WAL of the old timeline is summarized (xlog.c of 17.12). For one that fails
-    it waits a minute, and then it gives up and ends. One that is off stays so: an attempt before this one, which took
-    too long, may have put it aside. What fails here is logged.
+    PostgreSQL ends recovery only when all WAL of the old timeline is summarized (xlog.c in 17.12). It waits a minute
+    for a failing summarizer, and then gives up and exits. A summarizer that is already off stays off, because an
+    earlier attempt that timed out may have turned it off. Errors are only logged.
     """
     try:
         if instance.summarizes and await instance.server.summarizer_failed(timeout=0.5, or_off=True):
@@ -96,10 +100,10 @@ async def set_aside(instance: Instance, promoting: ExitStack) -> None:
 
 
 async def quiet(instance: Instance, names: str, stopping: ExitStack) -> None:
-    """Before a planned stop: a summarizer that sleeps after an error is switched off, and gone when this returns.
+    """Before a planned stop, turn off a summarizer that sleeps after an error, and wait for it to exit.
 
-    With `stopping`, when the server has stopped or the stop was given up, it may run again. What fails here is logged,
-    and costs the stop some seconds.
+    It may run again when `stopping` exits, that is, after the server has stopped or the stop was aborted. Errors are
+    only logged, and delay the stop by some seconds.
     """
     try:
         if instance.summarizes:

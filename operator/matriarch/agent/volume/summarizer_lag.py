@@ -1,8 +1,9 @@
-"""How far PostgreSQL's WAL summarizer is behind, for the controller.
+"""Measure the lag of PostgreSQL's WAL summarizer, for the controller.
 
-Nobody waits for the answer: by a status the controller sees whether this instance lives, and peers whom to elect,
-while the question takes a lock of the summarizer, a process that may hang. So a status has what was known last, and
-the question has a session of its own. One without an answer is not put again for a while: it may wait there still.
+The query takes a lock of the summarizer, which may hang. A status request must not wait for it, because the controller
+uses the status to judge liveness and peers use it to choose a primary. The status therefore reports the last known
+value, and the query runs in its own session. A query that got no response may still be blocked, so it is not repeated
+for a while.
 """
 
 from __future__ import annotations
@@ -14,13 +15,13 @@ from collections.abc import Awaitable, Callable
 from matriarch.common.errors import MatriarchError
 
 EVERY = 60.0
-"""Seconds between two questions."""
+"""Seconds between queries."""
 PAUSE = 300.0
-"""Seconds after a question without an answer."""
+"""Seconds to wait after a query that got no response."""
 
 
 class SummarizerLag:
-    """`ask` gives bytes, or None where the summarizer is off; raises Unavailable when there is no answer."""
+    """The cached lag. `ask` returns bytes, or None if the summarizer is off, and raises Unavailable on a timeout."""
 
     def __init__(self, ask: Callable[[], Awaitable[int | None]], clock: Callable[[], float] = time.monotonic) -> None:
         self._ask, self._clock = ask, clock
@@ -30,7 +31,7 @@ class SummarizerLag:
         self._asking: asyncio.Task[None] | None = None
 
     def behind(self) -> int | None:
-        """What was known last, None when that is nothing; has it looked at anew when it is time."""
+        """Return the last known lag in bytes, or None. Start a refresh in the background if one is due."""
         now = self._clock()
         if now >= self._next and (self._asking is None or self._asking.done()):
             self._next = now + EVERY
@@ -38,7 +39,7 @@ class SummarizerLag:
         return self._known
 
     async def _look(self) -> None:
-        """One question without an answer changes nothing: an alert that waits for its time would begin anew."""
+        """Refresh the value. Keep it after one failed query, so that a pending alert does not restart its timer."""
         try:
             self._known = await self._ask()
         except MatriarchError:
@@ -48,7 +49,7 @@ class SummarizerLag:
             self._silent = False
 
     async def close(self) -> None:
-        """Give up on what is being asked."""
+        """Cancel the query in progress."""
         if self._asking is not None:
             self._asking.cancel()
             await asyncio.gather(self._asking, return_exceptions=True)
