@@ -1,1 +1,1 @@
-"""What runs in a pooler's Pod: PgBouncer, and beside it a process that pauses it whenever the primary changes."""
+"""The process that runs next to PgBouncer in a pooler Pod and pauses it whenever the primary changes."""

@@ -1,4 +1,7 @@
-"""PgBouncer's local socket: its console (the simple query protocol is all that it speaks) and a first login."""
+"""A client for PgBouncer's Unix socket: the admin console, and a warm-up login.
+
+The console supports only the simple query protocol.
+"""
 
 from __future__ import annotations
 
@@ -10,15 +13,15 @@ from pathlib import Path
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.postgres.config.pgbouncer import CONSOLE_DATABASE, CONSOLE_USER, LOOKUP_DATABASE
 
-_PROTOCOL = 196608  # 3.0
-_LONGEST = 1 << 24  # bytes of one message
-_FIRST_LOGIN = 5.0  # seconds: kube-proxy is late by one or two
+_PROTOCOL = 196608  # protocol version 3.0
+_LONGEST = 1 << 24  # maximum message size in bytes
+_FIRST_LOGIN = 5.0  # seconds; kube-proxy can lag by one or two
 
 Row = dict[str, str]
 
 
 class Console:
-    """One connection. Commands come one after the other; a failure closes it, and the next one opens another."""
+    """One connection to the admin console. Commands run one at a time, and reconnect after a connection failure."""
 
     def __init__(self, socket: Path) -> None:
         self._socket = socket
@@ -26,11 +29,11 @@ class Console:
         self._turn = asyncio.Lock()
 
     async def query(self, command: str, *, timeout: float = 2.0) -> list[Row]:
-        """The rows of one command.
+        """Run one command and return its rows.
 
         Raises:
-            Refused: PgBouncer's own word against it.
-            Unavailable: it does not answer within `timeout` seconds.
+            Refused: PgBouncer returned an error.
+            Unavailable: The connection failed, or PgBouncer did not respond within `timeout` seconds.
         """
         try:
             async with asyncio.timeout(timeout), self._turn:
@@ -45,7 +48,7 @@ class Console:
             raise Unavailable(f"PgBouncer's console: {command}: {type(e).__name__} {e}") from e
 
     def close(self) -> None:
-        """Let go of the connection; a PAUSE that still waits on it is given up by PgBouncer."""
+        """Close the connection. PgBouncer abandons a PAUSE that is still pending on it."""
         streams, self._streams = self._streams, None
         if streams is not None:
             streams[1].close()
@@ -63,7 +66,7 @@ class Console:
         self._streams[1].write(kind + struct.pack("!i", len(body) + 4) + body)
 
     async def _answer(self) -> list[Row]:
-        """Everything up to the next ReadyForQuery."""
+        """Read messages up to the next ReadyForQuery, and return the rows."""
         assert self._streams is not None
         reader = self._streams[0]
         columns: list[str] = []
@@ -92,10 +95,10 @@ class Console:
 
 
 async def first_login(socket: Path) -> None:
-    """Come as a client until PgBouncer asks for a password, and leave. To be called when servers are back.
+    """Connect as a client until PgBouncer asks for a password, then disconnect.
 
-    It remembers that it could not log in there to look clients up, and tries again only once it has refused one for
-    that, however much later he comes.
+    Call this when the servers become available again. PgBouncer remembers that its login for `auth_query` failed, and
+    retries only after it has rejected one client for that reason, however much later that client arrives.
     """
     with contextlib.suppress(OSError, EOFError, TimeoutError):
         async with asyncio.timeout(_FIRST_LOGIN):
@@ -119,7 +122,7 @@ def _columns(body: bytes) -> list[str]:
     for _ in range(count):
         end = body.index(0, at)
         names.append(body[at:end].decode())
-        at = end + 19  # the name's end and six numbers
+        at = end + 19  # skip the name's terminator and six numeric fields
     return names
 
 

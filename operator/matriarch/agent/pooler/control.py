@@ -1,4 +1,4 @@
-"""What others may ask of a pooler: agents a pause before a switchover (mutual TLS), the kubelet how it is."""
+"""The pooler's HTTP endpoints: pause and resume for agents (mutual TLS), and probes for the kubelet."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MOST = 30.0
 
 
 class Control:
-    """`ready` says whether new clients should come here."""
+    """The pooler's HTTP servers. `ready` returns whether this Pod should receive new clients."""
 
     def __init__(self, cluster: str, gate: Gate | None, tls: Tls, ready: Callable[[], bool]) -> None:
         self._cluster = cluster
@@ -48,7 +48,7 @@ class Control:
         return cluster == self._cluster and number.isdecimal()
 
     async def pause(self, request: web.Request) -> web.StreamResponse:
-        """`{"seconds": 3}` → `{"paused": true}`; false when transactions still run after so long."""
+        """Handle `{"seconds": 3}`. Respond with `{"paused": true}`, or false if transactions outlast that time."""
         if not self._may(request):
             return web.json_response({"reason": "Forbidden"}, status=403)
         try:

@@ -1,11 +1,14 @@
-"""Holds clients back while the primary changes, and lets them go on with the new one.
+"""Hold clients while the primary changes, and release them to the new primary.
 
-    open --pause asked--------------> held, until another server (or another life of this one) takes writes
-    open --sentinel lost------------> held, until any server takes writes
-    open --the Service moved--------> held likewise, and whoever waits for an answer of the old primary is cut off
+The gate keeps an idle session with the primary, called the sentinel. Three events start a hold:
 
-Held means PAUSE: connections are closed as their transactions end, and whatever clients send waits. Every hold has an
-end: at its limit PgBouncer is resumed whatever the state, and its own time limits decide for each client.
+- An agent requests a pause. The hold lasts until a different server, or the same one after a restart, accepts writes.
+- The sentinel is lost. The hold lasts until any server accepts writes.
+- The Service's endpoints change. The hold is the same, and clients that are waiting for a response from the old primary
+  are disconnected.
+
+A hold is PgBouncer's PAUSE: server connections close as their transactions end, and new queries wait. Every hold has a
+time limit. At the limit PgBouncer is resumed unconditionally, and its own timeouts then apply to each client.
 """
 
 from __future__ import annotations
@@ -23,19 +26,24 @@ from matriarch.common.errors import MatriarchError, Refused, Unavailable
 log = logging.getLogger(__name__)
 
 HOLD = 30.0
-"""Seconds after which a hold ends by itself, and a pause that was asked for comes before them. A failover that takes
-longer is no failover any more."""
+"""Maximum length of a hold in seconds, in addition to the time that a pause request allows for transactions to end. An
+outage longer than this is no longer treated as a failover.
+"""
 AGAIN, LATER, PATIENCE = 0.03, 0.25, 2.0
-"""Seconds between two looks for the successor, first and after `PATIENCE` seconds."""
+"""Seconds between probes for the new primary: `AGAIN` at first, and `LATER` after `PATIENCE` seconds."""
 SHORTEST, LONGEST = 0.25, 2.0
-"""Seconds for one look: short at first, for what was sent to an address that is gone is lost; then ever longer, for a
-machine at its limit takes long to answer."""
+"""Bounds of the probe timeout in seconds. It starts short, because packets sent to a dead address are lost. It then
+grows, because an overloaded machine responds slowly.
+"""
 RECOVER = 1.0
-"""Seconds between two attempts to meet the primary while nothing is held."""
+"""Seconds between attempts to connect to the primary while there is no hold."""
 
 
 class Gate:
-    """`meet` opens a session with the server that takes writes within so many seconds, or raises Unavailable."""
+    """Pauses and resumes PgBouncer around a change of primary.
+
+    `meet` must open a session with a writable server within the given number of seconds, or raise Unavailable.
+    """
 
     def __init__(self, socket: Path, meet: Callable[[float], Awaitable[Sentinel]]) -> None:
         self._socket = socket
@@ -44,7 +52,7 @@ class Gate:
         self._meet = meet
         self._sentinel: Sentinel | None = None
         self._held: asyncio.Task[None] | None = None
-        self._leaving: Identity | None = None  # the primary that the latest hold was asked for
+        self._leaving: Identity | None = None  # the outgoing primary of the latest hold
         self._released = asyncio.Event()
         self._problem = ""
 
@@ -54,11 +62,11 @@ class Gate:
 
     @property
     def sees(self) -> str | None:
-        """The instance that the sentinel is with."""
+        """The name of the instance that the sentinel is connected to."""
         return self._sentinel.identity.instance if self._sentinel is not None else None
 
     async def run(self) -> None:
-        """Keeps the sentinel. Ends only by cancellation."""
+        """Keep a sentinel connected, and start a hold when it is lost. Runs until cancelled."""
         while True:
             if self.held:
                 assert self._held is not None
@@ -83,14 +91,18 @@ class Gate:
                 self._sentinel = None
 
     async def pause(self, seconds: float) -> bool:
-        """Before the primary stops: True once no transaction runs; False when some still do after `seconds`."""
+        """Hold clients before the primary stops.
+
+        Return True once no transaction is running, or False if some are still running after `seconds`.
+        """
         if self._sentinel is None and not self.held:
-            with contextlib.suppress(Unavailable):  # who must be another before anybody goes on
+            # Identify the current primary, because the hold must last until there is a different one.
+            with contextlib.suppress(Unavailable):
                 self._keep(await self._meet(seconds))
         if not self.held:
             self._hold(self._sentinel.identity if self._sentinel is not None else None, seconds + HOLD)
         end = asyncio.get_running_loop().time() + seconds
-        nap = 0.002  # most transactions are over at once, and clients wait from now on
+        nap = 0.002  # Poll quickly, because most transactions end at once and clients are already waiting.
         while self.held and (left := end - asyncio.get_running_loop().time()) > 0:
             try:
                 if not await self._busy(timeout=left):
@@ -102,11 +114,11 @@ class Gate:
         return False
 
     def resume(self) -> None:
-        """The change was called off."""
+        """End the hold because the switchover was cancelled."""
         self._released.set()
 
     async def close(self) -> None:
-        """Let go of everything: whoever is held goes on."""
+        """Release any held clients and close all connections."""
         if self._held is not None:
             self._held.cancel()
             await asyncio.wait([self._held])
@@ -115,13 +127,15 @@ class Gate:
         self.console.close()
 
     async def moved(self, addresses: Collection[str]) -> None:
-        """The write Service leads to `addresses` now: nobody gets an answer of the old primary any more."""
+        """Handle a change of the write Service's endpoints, so that no client gets a response from the old primary."""
         sentinel = self._sentinel
         if sentinel is not None and not sentinel.lost.is_set():
             if sentinel.address in addresses:
-                return  # late news: clients are with the new one already
+                return  # a late event: clients are already using the new primary
             if self.held and sentinel.identity == self._leaving:
-                return  # ahead of a switchover: its stop ends what still runs there, unless that is called off
+                # The Service moves ahead of a switchover. The old primary's shutdown will end its remaining sessions,
+                # unless the switchover is cancelled.
+                return
         self._forget()
         if not self.held:
             self._hold(None, HOLD)
@@ -135,11 +149,11 @@ class Gate:
         waiting = [c["id"] for c in await self.console.query("SHOW CLIENTS") if c["ptr"] in links] if links else []
         await self.console.query("RECONNECT")
         for client in waiting:
-            with contextlib.suppress(Refused):  # it is gone by itself
+            with contextlib.suppress(Refused):  # the client has already disconnected
                 await self.console.query(f"KILL_CLIENT {client}")
 
     async def _busy(self, *, timeout: float) -> bool:
-        """Whether it is not paused yet, or a connection to the server is still in a transaction."""
+        """Return whether PgBouncer is not yet paused, or still has a server connection in a transaction."""
         state = {row["key"]: row["value"] for row in await self.console.query("SHOW STATE", timeout=timeout)}
         return state.get("paused") != "yes" or bool(await self.console.query("SHOW SERVERS", timeout=timeout))
 
@@ -152,7 +166,8 @@ class Gate:
         pause = asyncio.create_task(self._pause(seconds))
         loop = asyncio.get_running_loop()
         began = loop.time()
-        limit = SHORTEST if before is None else 2 * SHORTEST  # an heir keeps the look at its door until it opens
+        # A switchover target keeps the probe waiting at its connection gate until that opens, so allow more time.
+        limit = SHORTEST if before is None else 2 * SHORTEST
         try:
             while loop.time() - began < seconds:
                 await self._while_there(before)
@@ -164,12 +179,13 @@ class Gate:
                 except Unavailable:
                     if loop.time() - asked >= limit:
                         limit = min(limit * 2, LONGEST)
-                        continue  # it has waited enough
+                        continue  # the timeout has already served as the delay
                 else:
                     if found.identity != before and not found.lost.is_set():
                         self._forget()
                         self._sentinel = found
-                        if before is not None:  # whose disk may hang, so that nothing ends its connections
+                        # The old primary's disk may be hung, in which case it never closes its connections.
+                        if before is not None:
                             with contextlib.suppress(MatriarchError):
                                 await self._drop_servers()
                         break
@@ -184,8 +200,11 @@ class Gate:
             log.info("clients were held for %.0f ms", (loop.time() - began) * 1000)
 
     async def _while_there(self, before: Identity | None) -> None:
-        """Until the primary that leaves has ended the sentinel: a look before that is one more login there, at the cost
-        of the stop that clients wait for. No longer than `LATER`, for one whose disk hangs ends nothing."""
+        """Wait until the outgoing primary closes the sentinel, or the hold is released.
+
+        An earlier probe would be one more login on that server, and would slow down the shutdown that clients are
+        waiting for. The wait is limited to `LATER`, because a primary with a hung disk closes nothing.
+        """
         sentinel = self._sentinel
         if sentinel is None or sentinel.identity != before or sentinel.lost.is_set():
             return
@@ -207,7 +226,7 @@ class Gate:
             try:
                 await self.console.query("RESUME")
             except Refused:
-                return  # it was not paused
+                return  # PgBouncer was not paused
             except Unavailable as e:
                 log.warning("RESUME: %s", e)
                 await asyncio.sleep(0.1)
@@ -217,7 +236,7 @@ class Gate:
     def _keep(self, found: Sentinel) -> None:
         if self._sentinel is None:
             self._sentinel = found
-        else:  # somebody else here met it first
+        else:  # another task connected first
             found.close()
 
     def _forget(self) -> None:

@@ -1,6 +1,6 @@
-"""PID 1 of a pooler's Pod, `python -m matriarch.agent.pooler.main`: starts PgBouncer and follows the primary.
+"""PID 1 of a pooler Pod, run as `python -m matriarch.agent.pooler.main`. Starts PgBouncer and tracks the primary.
 
-PgBouncer works by itself: nothing here is in the way of a query. When either of the two ends, the container does.
+Queries pass through PgBouncer only, never through this process. The container exits when either process does.
 """
 
 from __future__ import annotations
@@ -33,13 +33,15 @@ PROGRAM = "/usr/sbin/pgbouncer"
 SETTINGS = Path("/etc/matriarch/pooler")
 SOCKET = Path("/run/matriarch/.s.PGSQL.5432")
 LOOK = 5.0
-"""Seconds between two looks at the mounted files."""
+"""Seconds between checks of the mounted files."""
 UNKNOWN = 2.0
-"""Seconds between the end of readiness and of new connections: the Service must have forgotten this Pod by then."""
+"""Seconds between failing the readiness probe and refusing new connections, for the Service to drop this Pod."""
 LEAVE = 40.0
-"""Seconds that clients have to go by themselves. PgBouncer's own wait for them would count our console too."""
+"""Seconds to wait for clients to disconnect. PgBouncer's own wait would count this process's console session."""
 ENDS = ((signal.SIGINT, 10.0), (signal.SIGQUIT, 2.0), (signal.SIGKILL, 2.0))
-"""Then transactions are waited for, then nothing: seconds each, below the Pod's grace in all."""
+"""Signals sent after that, each with its timeout in seconds. SIGINT waits for transactions and the others do not. The
+total is less than the Pod's termination grace period.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +68,7 @@ class Environment:
 
 
 class Mounted:
-    """Files that the kubelet brings anew. Whoever reads them again may fail, and is asked again at the next look."""
+    """Calls `read` when the kubelet updates the files. A failed call is retried at the next poll."""
 
     def __init__(self, files: list[Path], read: Callable[[], Awaitable[None]]) -> None:
         self._files = files
@@ -84,7 +86,7 @@ class Mounted:
 
 
 class Pooler:
-    """The Pod's process."""
+    """The main process of a pooler Pod."""
 
     def __init__(self, env: Environment) -> None:
         self.env = env
@@ -97,14 +99,15 @@ class Pooler:
         self.ending = asyncio.Event()
         self.up = False
         self.led: frozenset[str] | None = None
-        """Where the Service led when the servers were last told of it."""
+        """The Service's endpoint addresses as of the last change that was applied to PgBouncer."""
 
     async def run(self) -> int:
-        """The exit code: 0 after SIGTERM."""
+        """Run until PgBouncer exits or a signal arrives. Return the exit code, which is 0 after SIGTERM."""
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self.ending.set)
-        # A file for each client and connection: some runtimes begin with 1024, and PgBouncer raises nothing itself.
+        # Every client and server connection needs a file descriptor. Some runtimes set a soft limit of 1024, and
+        # PgBouncer does not raise it.
         _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
         child = await asyncio.create_subprocess_exec(PROGRAM, str(self.env.settings))
@@ -160,7 +163,7 @@ class Pooler:
             await asyncio.sleep(1.0 if self.up else 0.1)
 
     async def _files(self) -> None:
-        """Settings and certificates that were mounted anew are read again; nobody is disconnected by that."""
+        """Reload the settings and certificates when their mounted files change. This disconnects no client."""
         while True:
             await asyncio.sleep(LOOK)
             await self.mounted.look()
@@ -171,7 +174,7 @@ class Pooler:
         log.info("settings or certificates were read again")
 
     async def _service(self) -> None:
-        """Where the Service leads: for writes a failover, for reads a replica that came or went."""
+        """Watch the Service's endpoints. A change means a new primary for `rw`, or a changed set of replicas."""
         async for kind, obj in self.kube.watch("EndpointSlice", self.env.namespace, name=self.env.service):
             now = frozenset(a for e in obj.get("endpoints") or () for a in e.get("addresses") or ())
             if kind == "DELETED" or now == self.led:
@@ -186,7 +189,7 @@ class Pooler:
                 await self.console.query("RECONNECT")
                 if now:
                     await first_login(SOCKET)
-            self.led = now  # not before it was carried out: who failed begins anew, and meets the difference
+            self.led = now  # Updated last, so that after a failure the restarted watch sees the difference again.
 
 
 def main() -> None:

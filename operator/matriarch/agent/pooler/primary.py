@@ -1,6 +1,7 @@
-"""A session with the primary, by the very way that pooled connections take: its loss is the first sign of a failover.
+"""An idle session with the primary, whose loss is the first sign of a failover.
 
-It comes as the pooler's role, which the primary lets in exactly while it lets clients in.
+It takes the same network path as pooled connections. It logs in as the pooler's role, which the primary admits exactly
+when it admits clients.
 """
 
 from __future__ import annotations
@@ -23,14 +24,14 @@ _ERRORS = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError,
 
 
 class Identity(NamedTuple):
-    """Which server, and which life of it: after a restart it is another one."""
+    """Identifies one run of a server. The identity changes when the server restarts."""
 
     instance: str
     started: str
 
 
 class Sentinel:
-    """An idle session. `lost` is set when it ended, however it did."""
+    """An idle session. `lost` is set when it ends for any reason."""
 
     def __init__(self, connection: asyncpg.Connection[asyncpg.Record], identity: Identity, address: str) -> None:
         self.identity = identity
@@ -42,13 +43,13 @@ class Sentinel:
             self.lost.set()
 
     def close(self) -> None:
-        """End it; whoever waits for its loss is told."""
+        """Close the session and wake any task that is waiting on `lost`."""
         self.lost.set()
         self._connection.terminate()
 
 
 async def meet(host: str, tls: Path, seconds: float, *, port: int = 5432) -> Sentinel:
-    """A new session, made within so many seconds, with a server that takes writes. Raises Unavailable."""
+    """Open a session with a writable server within `seconds`. Raise Unavailable on failure or if it is a standby."""
     connection = None
     try:
         async with asyncio.timeout(seconds):

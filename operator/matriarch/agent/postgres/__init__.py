@@ -1,1 +1,1 @@
-"""One PostgreSQL server of this pod: its data directory, its processes, its settings, its part in an election."""
+"""Operations on this Pod's PostgreSQL server: its data directory, processes, settings and role in elections."""

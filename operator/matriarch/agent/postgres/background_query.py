@@ -1,9 +1,9 @@
-"""One statement in a session of its own, whose answer nobody waits for: it is read in the asker's next turn.
+"""Run one statement in its own session without waiting for the result, which the caller polls later.
 
-What is asked twice a second for ever must not wake the agent four times each. So all is said at once: who we are, the
-statement, goodbye. The server does one after the other and hangs up, and the kernel keeps its answer. That works over
-the local socket alone, where the server asks the kernel who we are (`postgres/config/hba.py`) and us nothing. The
-layout is in PostgreSQL's manual, "Message Formats".
+A query that runs twice a second should not wake the agent four times per run. The startup message, the query and the
+Terminate message are therefore sent at once. The server processes them in order and disconnects, and the kernel buffers
+the response. This works only over the Unix socket, where peer authentication needs no exchange with the client
+(`postgres/config/hba.py`). See "Message Formats" in the PostgreSQL manual for the wire format.
 """
 
 from __future__ import annotations
@@ -15,43 +15,47 @@ import struct
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-_PROTOCOL = 196608  # 3.0
+_PROTOCOL = 196608  # protocol version 3.0
 _GOODBYE = b"X\0\0\0\x04"
 _NO_IDS = b"C54000"
 _ANSWERS = {b"C53300", _NO_IDS}
-"""Errors (a field with their SQLSTATE) that another primary would answer with as well: too_many_connections, and
-program_limit_exceeded, which is the end of the transaction IDs (manual, 24.1.5): VACUUM cures it, if it may go on."""
+"""SQLSTATE fields of errors that a failover would not fix: too_many_connections, and program_limit_exceeded. The latter
+means that transaction IDs are exhausted (PostgreSQL manual, 24.1.5), which VACUUM fixes if it is left to run.
+"""
 
 _NO_FORK = re.compile(rb"E[^\0]")
-"""The postmaster's own word, in the protocol of before 3.0, where a text comes at once and no length: it could start no
-process for this connection, since there are too many or too little memory. Those who are connected go on."""
+"""Matches the error that the postmaster sends when it cannot fork, for lack of processes or memory. It uses the format
+from before protocol 3.0, where the text follows without a length. Existing sessions are not affected.
+"""
 
 
 class BackgroundQuery:
-    """Begins at once, and never blocks. `words`: user, database and settings of the session.
+    """A query that starts immediately and never blocks.
 
-    Raises OSError when nobody listens at `path`.
+    `words` are the startup parameters: user, database and session settings. The constructor raises OSError if no server
+    is listening at `path`.
     """
 
     def __init__(self, path: Path, words: Mapping[str, str], statement: str) -> None:
         hello = struct.pack("!i", _PROTOCOL) + b"".join(f"{k}\0{v}\0".encode() for k, v in words.items()) + b"\0"
         self._heard = bytearray()
-        self.out_of_ids = False  # PostgreSQL has no transaction IDs left: it answers, and writes nothing
+        self.out_of_ids = False  # set if the server responds but cannot write, for lack of transaction IDs
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             self._socket.settimeout(0)
             self._socket.connect(str(path))
-            with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # it hung up already, and said why
+            # The server may already have sent an error and disconnected.
+            with contextlib.suppress(BrokenPipeError, ConnectionResetError):
                 self._socket.sendall(_sized(hello) + b"Q" + _sized(statement.encode() + b"\0") + _GOODBYE)
         except OSError:
             self._socket.close()
             raise
 
     def outcome(self) -> bool | None:
-        """Whether the statement was done, which for a commit means that it is on the disk; None while nothing is known.
+        """Return whether the statement succeeded, or None if there is no result yet.
 
-        A server that is full of connections or processes, or out of transaction IDs, answers, and so counts as one that
-        did it.
+        For a commit, success means that it is on disk. A server that is out of connections, processes or transaction
+        IDs is still responsive, so those errors count as success.
         """
         over = False
         with contextlib.suppress(BlockingIOError):
@@ -73,17 +77,17 @@ class BackgroundQuery:
         return False if over else None
 
     def close(self) -> None:
-        """Let go of it, whatever becomes of the statement."""
+        """Close the socket, whether or not the statement has finished."""
         self._socket.close()
 
 
 def _sized(content: bytes) -> bytes:
-    """With its length in front, which counts itself."""
+    """Prefix `content` with a length field that includes its own four bytes."""
     return struct.pack("!i", len(content) + 4) + content
 
 
 def _messages(heard: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Kind and content of each that is whole."""
+    """Yield the type and the body of each complete message."""
     at = 0
     while at + 5 <= len(heard):
         end = at + 1 + int.from_bytes(heard[at + 1 : at + 5], "big")

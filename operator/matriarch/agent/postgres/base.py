@@ -1,4 +1,4 @@
-"""What all parts of `Server` share: where things are, who we are, the settings, the postmaster, the sessions."""
+"""State shared by all parts of `Server`: paths, identity, settings, the postmaster process and SQL sessions."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-DISK = 5.0  # seconds for small files; a disk that takes longer is a reason to fail over
+DISK = 5.0  # Timeout in seconds for small file operations. A slower disk is a reason to fail over.
 
 
 class ServerBase:
@@ -33,36 +33,38 @@ class ServerBase:
         self._supervisor = supervisor
         self._sessions = Sessions(paths.socket_dir)
         self._settings: ServerSettings | None = None
-        self.held_up = False  # the files hold more than is wanted: to be written again, see settings.held_up
-        self._stream: StreamSettings | None = None  # as in the file; None: not read yet
+        # True while the files have higher limits than the spec and must be rewritten later (see `settings.held_up`).
+        self.held_up = False
+        self._stream: StreamSettings | None = None  # cached content of the stream file; None until read
         self._stream_turn = asyncio.Lock()
         self._stream_files = threading.Lock()
-        self._written: StreamSettings | None = None  # what this process wrote last; None: in doubt
+        self._written: StreamSettings | None = None  # what this process last wrote; None if uncertain
         self._stream_sequence = 0
         self._main = ""  # matriarch.conf as last written
-        self._started_with: str | None = None  # matriarch.conf of the running server's start; None: another agent's
+        # matriarch.conf as of the last start, or None if an earlier agent process started the server.
+        self._started_with: str | None = None
         self._process: processes.Process | None = None
         self._version_checked = False
         self._static: tuple[processes.Process | None, asyncpg.Record] | None = None
-        self._as_primary = False  # how the running server was started, or became
-        # The postmaster whose new sessions show these names, and the names.
+        self._as_primary = False  # whether the running server was started as a primary or promoted
+        # The `synchronous_standby_names` that new sessions were confirmed to show, and for which postmaster.
         self._shown: tuple[processes.Process | None, str] | None = None
-        # The postmaster, and whether its clients wait at a closed door.
+        # Cached result of `clients_wait()`, and the postmaster that it applies to.
         self._doorkeeper: tuple[processes.Process | None, bool] | None = None
-        self._timeline: int | None = None  # canonical timeline of the last WAL, as last seen
+        self._timeline: int | None = None  # canonical timeline of the newest WAL, as last observed
 
     @property
     def leads(self) -> bool:
-        """Whether the running server was started as a primary, or became one."""
+        """Whether the running server was started as a primary or has been promoted."""
         return self._as_primary
 
     @property
     def started_with(self) -> str | None:
-        """matriarch.conf of the last start, whatever became of it; None where that was another agent's."""
+        """matriarch.conf as of the last start, successful or not. None if an earlier agent started the server."""
         return self._started_with
 
     def postmaster(self) -> int | None:
-        """Its pid, or None when it is not there. Looks at the kernel, never at the disk."""
+        """Return the postmaster's PID, or None if it is not running. Reads only /proc, never the disk."""
         if self._process is not None and not processes.alive(self._process):
             self._process = None
         return None if self._process is None else self._process.pid
@@ -74,12 +76,12 @@ class ServerBase:
         return [p.pid for p in processes.children(postmaster) if wanted(processes.title(p.pid))]
 
     async def reload(self) -> None:
-        """Makes the postmaster read its files again. Nothing happens when none runs."""
+        """Make the postmaster reload its configuration. Do nothing if it is not running."""
         if (pid := self.postmaster()) is not None:
             os.kill(pid, signal.SIGHUP)
 
     async def close(self) -> None:
-        """Ends the agent's own sessions; the server runs on."""
+        """Close the agent's own sessions and leave the server running."""
         await self._sessions.close()
 
     def _tool(self, name: str) -> str:
@@ -93,7 +95,10 @@ class ServerBase:
         return pid
 
     async def _stream_settings(self) -> StreamSettings:
-        """As they are on disk. A damaged file counts as the strictest one: nobody is followed, nobody suffices."""
+        """Return the replication settings stored in the stream file.
+
+        A damaged file yields the strictest settings: no upstream, and a quorum that no standby can satisfy.
+        """
         if self._stream is None:
             try:
                 text = await files.in_thread(DISK, (self.paths.pgdata / STREAM_FILE).read_text)
@@ -108,24 +113,26 @@ class ServerBase:
     async def _change_stream(
         self, change: Callable[[StreamSettings], StreamSettings], *, key: bool | None = None
     ) -> bool:
-        """Changes the stream's settings, and puts (`key`=True) or takes away what a receiver needs to connect.
+        """Apply `change` to the stream file and return whether the file changed.
 
-        True if the settings changed. Nothing is reloaded. Not flushed: each start writes them anew, and an election
-        has no time for a disk.
+        `key=True` also installs the credentials that a WAL receiver needs to connect, and `key=False` removes them. The
+        server is not reloaded. The file is not fsynced, because every start rewrites it and an election cannot wait for
+        the disk.
         """
         async with self._stream_turn:
             before = await self._stream_settings()
             wanted = change(before)
             if key is None and wanted == before == self._written:
-                return False  # asked at every look, and nobody else writes the file
-            self._stream = self._written = None  # unknown until it is written: a write that was given up may yet land
+                return False  # the common case on every poll; no other process writes the file
+            # The content is unknown until the write returns, because a write that timed out may still complete.
+            self._stream = self._written = None
             self._stream_sequence += 1
             changed = await files.in_thread(DISK, self._write_stream, self._stream_sequence, wanted, key)
             self._stream = self._written = wanted
             return changed
 
     def _write_stream(self, sequence: int, wanted: StreamSettings, key: bool | None) -> bool:
-        # A write that hung while its caller gave up must not come after a newer one: a promise would be undone.
+        # A write that hung until its caller timed out must not overwrite a newer one. That could undo a promise.
         with self._stream_files:
             if sequence != self._stream_sequence:
                 return False
@@ -136,7 +143,7 @@ class ServerBase:
             return files.write_durably(self.paths.pgdata / STREAM_FILE, render_stream(wanted), flush=False)
 
     async def _wait_gone(self, process: processes.Process, timeout: float) -> bool:
-        """True once it is gone; False after `timeout` seconds."""
+        """Wait for the process to exit. Return False if it is still running after `timeout` seconds."""
         end = asyncio.get_running_loop().time() + timeout
         while processes.alive(process):
             if asyncio.get_running_loop().time() >= end:

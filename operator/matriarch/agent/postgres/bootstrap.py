@@ -1,6 +1,7 @@
-"""The roles and the database that a new cluster begins with.
+"""Create the roles and the application database of a new cluster.
 
-Every statement can be run again: an agent that dies half way starts over. Passwords go to the server as verifiers.
+Every statement is idempotent, so an agent that crashes halfway can start over. Passwords are sent to the server only as
+SCRAM verifiers.
 """
 
 from __future__ import annotations
@@ -21,13 +22,15 @@ _ROLES = {
     STREAM_ROLE: "LOGIN REPLICATION",
     CLONE_ROLE: "LOGIN REPLICATION",
     REWIND_ROLE: "LOGIN",
-    # pg_dump refuses tables with row security to anybody else; a physical backup keeps its WAL by a temporary slot
+    # pg_dump needs BYPASSRLS for tables with row security. A physical backup needs REPLICATION to retain its WAL with a
+    # temporary slot.
     BACKUP_ROLE: "LOGIN BYPASSRLS REPLICATION",
     POOLER_ROLE: "LOGIN",
     SOURCE_ROLE: "LOGIN REPLICATION",
 }
 
-# One verifier at a time, by its name, and none that leads to more than an application's rights.
+# The function behind PgBouncer's `auth_query`. It returns one verifier at a time, by role name, and never that of a
+# superuser, a replication role or a Matriarch role.
 _LOOKUP = (
     f"CREATE SCHEMA IF NOT EXISTS {LOOKUP_SCHEMA}",
     f"REVOKE ALL ON SCHEMA {LOOKUP_SCHEMA} FROM PUBLIC",
@@ -40,12 +43,12 @@ _LOOKUP = (
         WHERE rolname = login AND rolcanlogin AND NOT rolsuper AND NOT rolreplication
           AND rolname !~ '^matriarch_' AND (rolvaliduntil IS NULL OR rolvaliduntil > now())
     $$
-    """,  # noqa: S608 - names of our own
+    """,  # noqa: S608 - only constants are interpolated
     f"REVOKE ALL ON FUNCTION {LOOKUP}(text) FROM PUBLIC",
     f"GRANT EXECUTE ON FUNCTION {LOOKUP}(text) TO {POOLER_ROLE}",
 )
 
-# What pg_rewind calls on its source (PostgreSQL's documentation, pg_rewind, Notes).
+# The functions that pg_rewind calls on its source (PostgreSQL manual, pg_rewind, Notes).
 _REWIND_FUNCTIONS = (
     "pg_ls_dir(text, boolean, boolean)",
     "pg_stat_file(text, boolean)",
@@ -53,24 +56,25 @@ _REWIND_FUNCTIONS = (
     "pg_read_binary_file(text, bigint, bigint, boolean)",
 )
 
-# What a physical backup calls. Without pg_read_server_files, pg_read_file ends at the data directory, whose content the
-# role reads anyway.
+# The functions that a physical backup calls. Without pg_read_server_files, pg_read_file is limited to the data
+# directory, which the role can read anyway.
 _BACKUP_FUNCTIONS = ("pg_backup_start(text, boolean)", "pg_backup_stop(boolean)", "pg_read_file(text)")
 
 
-# For where somebody took it from PUBLIC. Backups read every database, the others meet in `postgres`.
+# Grants CONNECT where it has been revoked from PUBLIC. The backup role needs every database, and the other roles need
+# only `postgres`.
 _ADMIT = f"""
 SELECT format('GRANT CONNECT ON DATABASE %I TO %I', d.datname, r.rolname) FROM pg_database d CROSS JOIN pg_roles r
  WHERE d.datallowconn AND d.datname NOT IN ('template0', 'template1')
    AND NOT has_database_privilege(r.oid, d.oid, 'CONNECT')
    AND (r.rolname = '{BACKUP_ROLE}' OR
         d.datname = 'postgres' AND r.rolname IN ('{STREAM_ROLE}', '{REWIND_ROLE}', '{POOLER_ROLE}', '{SOURCE_ROLE}'))
-"""  # noqa: S608 - names of our own
+"""  # noqa: S608 - only constants are interpolated
 
 
 class Bootstrap(ExternalSource):
     async def admit(self, *, timeout: float = 10.0) -> None:
-        """Lets our own roles connect where they have to, also in databases that were made or closed since."""
+        """Grant CONNECT to Matriarch's roles wherever they lack it, including in new or newly restricted databases."""
         async with self._sessions.new("rights to connect", timeout) as session:
             for (statement,) in await session.fetch(_ADMIT):
                 await session.execute(statement)
@@ -85,22 +89,25 @@ class Bootstrap(ExternalSource):
         opened: bool = False,
         timeout: float = 60.0,
     ) -> str:
-        """Makes roles and owner where they are missing, and sets passwords that differ.
+        """Create missing roles and the database owner, and update passwords that differ.
 
-        The database is made once: one that is missing later was renamed or dropped, and an empty one in its place would
-        take the application's writes. `opened`: clients were let in, so it has been there.
-        `superuser_password` None: nobody logs in as postgres by password. Returns the database that the data was made
-        with, where an empty one of another name was made beside it now; else nothing.
+        The database is created only once. If it is missing later, it was renamed or dropped, and an empty replacement
+        would silently take the application's writes. `opened` means that the cluster has already admitted clients, so
+        the database has existed. If `superuser_password` is None, password login as `postgres` is disabled.
+
+        If this call created an empty database next to the differently named one that the data was bootstrapped with,
+        return the name of that earlier database. Otherwise return an empty string.
         """
         async with self._sessions.new("bootstrap", timeout) as session:
             for role, rights in _ROLES.items():
                 await _ensure_role(session, role, f"{rights} NOSUPERUSER NOCREATEDB NOCREATEROLE PASSWORD NULL")
-                # One for logins may fail, wait, or write, which most of these roles can't: they would not get in.
+                # A login trigger could lock these roles out by failing, blocking or writing. Most cannot write.
                 await session.execute(f"ALTER ROLE {role} SET event_triggers = off")
-                # No standby answers a query at `serializable`, which somebody may have made the default.
+                # A user may have made `serializable` the default, and standbys reject queries at that level.
                 await session.execute(f"ALTER ROLE {role} SET default_transaction_isolation = 'read committed'")
-            # Who streams to members has 5 s (`matriarch.postgres.config.settings`), and PostgreSQL looks up no role's
-            # settings for him. Consumers of logical slots are silent for as long as they apply what they have.
+            # Physical WAL senders ignore role settings, so members keep the 5 s timeout from
+            # `matriarch.postgres.config.settings`. Logical consumers need longer, because they send nothing while they
+            # apply changes.
             await session.execute("ALTER ROLE ALL SET wal_sender_timeout = '60s'")
             for function in _REWIND_FUNCTIONS:
                 await session.execute(
@@ -112,7 +119,8 @@ class Bootstrap(ExternalSource):
             )
             for function in _BACKUP_FUNCTIONS:
                 await session.execute(f"GRANT EXECUTE ON FUNCTION pg_catalog.{function} TO {BACKUP_ROLE}")
-            # Large objects know no right to read them all; and whoever can read them so could write them so.
+            # No privilege grants read access to all large objects. This setting does, but it also allows writes, so the
+            # role defaults to read-only transactions.
             await session.execute(f"ALTER ROLE {BACKUP_ROLE} SET lo_compat_privileges = on")
             await session.execute(f"ALTER ROLE {BACKUP_ROLE} SET default_transaction_read_only = on")
             for statement in _LOOKUP:
@@ -122,7 +130,7 @@ class Bootstrap(ExternalSource):
             await _ensure_password(session, "postgres", superuser_password)
             exists, former = await _ensure_database(session, database, owner, opened=opened)
         await self.admit(timeout=timeout)
-        # Rights on a catalog are each database's own; template1 hands them on to databases made later.
+        # Catalog privileges are per database. Databases created later inherit them from template1.
         for each in dict.fromkeys(("postgres", "template1", *([database] if exists else []))):
             async with self._sessions.new("bootstrap", timeout, database=each) as session:
                 await session.execute(f"GRANT SELECT ON pg_catalog.pg_authid TO {BACKUP_ROLE}")
@@ -140,10 +148,11 @@ async def _ensure_role(session: asyncpg.Connection[asyncpg.Record], role: str, r
 async def _ensure_database(
     session: asyncpg.Connection[asyncpg.Record], database: str, owner: str, *, opened: bool
 ) -> tuple[bool, str]:
-    """Whether it is there, and which was before it.
+    """Create the database unless it was created before. Return whether it exists, and its predecessor's name, if any.
 
-    That it was made is noted in the data, and so goes with each copy and backup of it; where there is no note, as in
-    data of earlier releases, `opened` says it."""
+    The creation is recorded in a comment on the backup role, so the record is part of every clone and backup. Data from
+    earlier releases has no such comment, and `opened` decides instead.
+    """
     note, former = f"{_MADE}{database}", ""
     noted = await session.fetchval(
         "SELECT shobj_description(oid, 'pg_authid') FROM pg_roles WHERE rolname = $1", BACKUP_ROLE

@@ -34,8 +34,11 @@ _BEGINS_WITH = re.compile(r"^START WAL LOCATION: \S+ \(file ([0-9A-F]{24})\)", r
 
 
 def keep(pg_wal: Path, folder: Path) -> frozenset[str]:
-    """Gives every WAL file another name in `folder`, on the same volume. Where there are no second names none is kept:
-    most rewinds need none. Returns those that wait for the archive."""
+    """Hard-link every WAL segment into `folder`, and return the names of those not yet archived.
+
+    `folder` must be on the same volume. If the file system has no hard links, no segments are saved, which is enough
+    for most rewinds.
+    """
     files.remove_tree(folder)
     folder.mkdir(0o700)
     try:
@@ -47,10 +50,11 @@ def keep(pg_wal: Path, folder: Path) -> frozenset[str]:
 
 
 def put_back(pgdata: Path, folder: Path, waiting: frozenset[str] = frozenset()) -> tuple[str, ...]:
-    """Those that the rewound directory needs and has not, of which all is the source's history as well; their names.
+    """Restore saved WAL segments that the rewound directory needs but lacks, and return their names.
 
-    So do those that are `waiting` for the archive: the source may have got its copy when they were there already, and
-    would have nobody store them. pg_rewind takes what it says of them along.
+    Only segments that lie entirely within the source's history qualify. Segments in `waiting` (not yet archived) are
+    also restored and marked `.ready` again. pg_rewind replaces their archive status, and the source may have been
+    cloned after they were written, in which case no other instance would archive them.
     """
     pg_wal = pgdata / "pg_wal"
     begins = _BEGINS_WITH.search((pgdata / "backup_label").read_text())
@@ -73,27 +77,30 @@ def put_back(pgdata: Path, folder: Path, waiting: frozenset[str] = frozenset()) 
 
 
 def ask_again(pgdata: Path) -> None:
-    """In a new copy: pg_basebackup notes all WAL that came along as archived, which nobody knows. The archiver finds
-    out what is stored already."""
+    """Mark all WAL in a new clone as not yet archived.
+
+    pg_basebackup marks the WAL that it streams as archived, although it may not be. The archiver detects which segments
+    are already stored.
+    """
     for mark in (pgdata / "pg_wal" / STATUS).glob("*.done"):
         mark.rename(mark.with_suffix(".ready"))
 
 
 def _segments(folder: Path) -> list[str]:
-    return [name for name in os.listdir(folder) if len(name) == 24]  # noqa: PTH208 - names are all that is wanted
+    return [name for name in os.listdir(folder) if len(name) == 24]  # noqa: PTH208 - only the names are needed
 
 
-_PROGRESS = re.compile(r"(\d+)/(\d+) kB")  # both tools: `12345/67890 kB (18%)`
+_PROGRESS = re.compile(r"(\d+)/(\d+) kB")  # both tools print `12345/67890 kB (18%)`
 
 Progress = Callable[[CloneProgress], None]
 
-_REMOVAL = 120.0  # seconds, for a folder of many files
-_READY_WITHIN = 30.0  # seconds; then it is looked whether it still replays
-_REST = 2.0  # seconds between two looks that must see the same
-_ANSWER = 2.0  # seconds that a source has for a question before a rewind
-_CHECKPOINT = 5.0  # seconds that a member waits for its source's
-_HURRY = 60.0  # seconds between two requests for one: who asks goes, and the request stays until it is done
-_NO_CONNECTION = 2  # psql's exit status
+_REMOVAL = 120.0  # seconds to remove a directory with many files
+_READY_WITHIN = 30.0  # seconds to wait for connections before checking whether replay is still running
+_REST = 2.0  # seconds between the two polls that must agree for replay to count as idle
+_ANSWER = 2.0  # seconds for the source to answer a query before a rewind
+_CHECKPOINT = 5.0  # seconds that a member waits for a checkpoint on its source
+_HURRY = 60.0  # seconds between checkpoint requests; a request stays active after the client disconnects
+_NO_CONNECTION = 2  # psql's exit status for a failed connection
 
 _HAS_BEGUN = """
 SELECT CASE WHEN pg_is_in_recovery() THEN true
@@ -103,17 +110,20 @@ SELECT CASE WHEN pg_is_in_recovery() THEN true
 
 
 class Cloning(WalDump):
-    _hurried = ("", 0.0)  # the source that is still at a checkpoint which was asked for, and until when it is not again
+    # The source whose requested checkpoint is still running, and the earliest time for another request.
+    _hurried = ("", 0.0)
 
     async def clone(
         self, source: Upstream, *, progress: Progress | None = None, keep_old: bool = True, stall: float = 120.0
     ) -> None:
-        """A base backup of `source`, checked against its manifest, in place of the present directory.
+        """Replace the data directory with a base backup of `source`, verified against its manifest.
 
-        A member's slot must exist there already: it keeps the WAL that this copy will ask for. Starting over is safe
-        at any moment. The present directory stays until the copy is good, or goes first with keep_old=False, where a
-        volume cannot hold both. Refused while a server runs; Unavailable after `stall` seconds without progress;
-        Corrupt when the copy is not what the source sent.
+        The member's slot must already exist on the source, because it retains the WAL that the clone will request. The
+        call can be restarted safely at any point. The current directory is kept until the clone is verified. With
+        `keep_old=False`, for volumes that cannot hold both, it is removed first.
+
+        Raise Refused while a server is running, Unavailable after `stall` seconds without progress, and Corrupt if the
+        clone differs from what the source sent.
         """
         await self._assert_stopped("clone")
         await self.assert_no_tablespaces()
@@ -128,7 +138,7 @@ class Cloning(WalDump):
             await files.in_thread(stall, self._remove_data)
         async with _removed_if_it_fails(new, stall):
             await self._copy_into(new, source, conninfo, stall, progress)
-        # pg_basebackup has synced it all; from this rename on the copy counts
+        # pg_basebackup has synced all files, so this rename is the commit point of the clone.
         await files.in_thread(DISK, files.rename_durably, new, self._folder("ready"))
         self._stream = None
         self._as_primary = False
@@ -137,17 +147,19 @@ class Cloning(WalDump):
     async def _copy_into(
         self, new: Path, source: Upstream, conninfo: str, stall: float, progress: Progress | None
     ) -> None:
-        # No checksums of pages: one bad page on the source would fail every copy, after all of it was sent. What
-        # arrives is proved by the manifest, and physical backups check the pages.
+        # Page checksums are not verified, because one bad page on the source would fail every clone after the whole
+        # transfer. The manifest verifies the transfer, and physical backups verify the pages.
         copy = [
             self._tool("pg_basebackup"), f"--pgdata={new}", f"--dbname={conninfo}", "--wal-method=stream",
             "--checkpoint=fast", "--no-verify-checksums", "--progress", "--no-password",
             f"--label=clone of {self.identity.instance}",
         ]  # fmt: skip
-        # By the member's own slot: it ends where the copy's WAL does, and not where it was made hours ago.
+        # Stream through the member's own slot. That advances it to the end of the clone's WAL, instead of leaving it
+        # where it was created, possibly hours earlier.
         slot = [f"--slot={source.slot}"] if source.slot else []
         done = await tools.run([*copy, *slot], stall=stall, on_line=_reporter("copy", progress))
-        if slot and done.status != 0 and "replication slot" in done.err:  # gone, or still held by a dead stream
+        # the slot is missing, or held by a dead stream
+        if slot and done.status != 0 and "replication slot" in done.err:
             await files.in_thread(stall, files.remove_tree, new)
             done = await tools.run(copy, stall=stall, on_line=_reporter("copy", progress))
         if done.status != 0:
@@ -161,7 +173,10 @@ class Cloning(WalDump):
         await files.in_thread(DISK, ask_again, new)
 
     async def assert_no_tablespaces(self) -> None:
-        """pg_basebackup puts a tablespace where the source has it, and only into an empty folder."""
+        """Raise Unavailable if the data directory has tablespaces.
+
+        pg_basebackup writes a tablespace to the same path as on the source, and requires that directory to be empty.
+        """
         if await self.has_tablespaces():
             msg = (
                 "the data here has a tablespace, whose files would be in the way of a new copy, so it stays: when the"
@@ -170,16 +185,19 @@ class Cloning(WalDump):
             raise Unavailable(msg)
 
     def _remove_data(self) -> None:
-        """Under a name that nothing starts from: what a crash leaves of it could pass for a whole directory."""
+        """Remove the data directory. Rename it first, so that what a crash leaves cannot be mistaken for valid data."""
         new = self._folder("new")
-        files.remove_tree(self._folder("old"))  # settle() would put what is left of it in the place that becomes free
+        files.remove_tree(self._folder("old"))  # Otherwise settle() would rename a leftover `pgdata.old` to `pgdata`.
         files.remove_tree(new)
         if self.paths.pgdata.exists():
             files.rename_durably(self.paths.pgdata, new)
             files.remove_tree(new)
 
     async def _assert_copied_by(self, source: Upstream, conninfo: str) -> None:
-        """Before the only data here goes: that the source lets a copy begin, and has a sender left for it."""
+        """Check that the source accepts a replication connection and has a free WAL sender.
+
+        This runs before the only local copy of the data is removed.
+        """
         ask = [self._tool("psql"), "--no-psqlrc", "--no-password", "--command=IDENTIFY_SYSTEM"]
         done = await tools.run([*ask, f"--dbname={conninfo} replication=true"], timeout=30.0)
         if done.status != 0:
@@ -187,9 +205,10 @@ class Cloning(WalDump):
             raise Unavailable(msg)
 
     async def fill(self, make: Callable[[Path], Awaitable[None]]) -> None:
-        """As clone(), with a copy that `make` puts into the empty folder that it is given, and syncs.
+        """Replace the data directory as `clone()` does, with a copy that `make` produces.
 
-        Whatever it starts works in that folder, so that the next agent finds and ends it.
+        `make` receives an empty directory, and must fill and sync it. Processes that it starts must use that directory
+        as their working directory, so that a restarted agent can find and kill them.
         """
         await self._assert_stopped("fill")
         await self._end_strays()
@@ -204,11 +223,11 @@ class Cloning(WalDump):
         await files.in_thread(_REMOVAL, self._complete_renames)
 
     async def rewind(self, source: Upstream, *, timeout: float = 300.0) -> RewindResult:
-        """Takes back what was written here past the point where the source's timeline began.
+        """Use pg_rewind to undo the changes made here after the source's timeline forked.
 
-        pg_rewind is tried dry first; once it has begun to change files, anything but its success leaves a directory
-        that no start accepts, and that must be cloned. Refused while a server runs. `timeout`: seconds for the recovery
-        before it, and then without any progress.
+        A dry run comes first. If the real run fails after it has started to change files, the directory can never be
+        started and must be re-cloned. `timeout` is the limit in seconds for the preceding recovery, and then for each
+        period without progress. Raise Refused while a server is running.
         """
         await self._assert_stopped("rewind")
         await self._end_strays()
@@ -245,13 +264,15 @@ class Cloning(WalDump):
         return result
 
     async def awaits_checkpoint(self, source: Upstream) -> str:
-        """Why no rewind from `source` may begin yet: its first checkpoint since its promotion is not done. It is asked
-        to hurry. Empty when one may. To be asked while the server still runs, for it can vote meanwhile.
+        """Return why a rewind from `source` must wait, or an empty string if it can start.
 
-        Until then the rewound directory would begin with the last restartpoint of its source (pg_rewind.c of 17,
-        perform_rewind), and that one removes the WAL for it with that very checkpoint. Empty also where the role may
-        not ask or hurry it: a rewind that begins too early may be lucky. Unavailable when the source takes no
-        connection now.
+        A rewind must wait for the source's first checkpoint after its promotion, and this method requests an immediate
+        one. An earlier rewind would start recovery at the source's last restartpoint (`perform_rewind` in pg_rewind.c
+        of PostgreSQL 17), and that checkpoint removes the WAL it needs. Call this while the local server is still
+        running, so that it can vote in the meantime.
+
+        The result is also empty if the role may not query or request the checkpoint, because an early rewind can still
+        succeed. Raise Unavailable if the source does not currently accept connections.
         """
         await files.in_thread(DISK, tls_files.copy_tls, self.paths)
         conninfo = await self._conninfo(source, role=REWIND_ROLE, database="postgres", purpose="rewind")
@@ -264,7 +285,7 @@ class Cloning(WalDump):
                 return early
             try:
                 done = await tools.run([*ask, "--command=CHECKPOINT"], timeout=_CHECKPOINT)
-            except Unavailable:  # the source goes on with it all the same
+            except Unavailable:  # the checkpoint continues on the source
                 self._hurried = (source.instance, now + _HURRY)
                 return early
         if done.status == _NO_CONNECTION and not any(words in done.err for words in _FOR_GOOD):
@@ -280,7 +301,7 @@ class Cloning(WalDump):
         )
 
     async def _source_keys(self) -> tuple[str, ...]:
-        """What there is to open the source with, copied anew. Raises Unavailable for what cannot be used."""
+        """Copy the source's credentials again and return their file names. Raise Unavailable if they are invalid."""
         try:
             present, _ = await files.in_thread(DISK, tls_files.copy_source_keys, self.paths)
         except ValueError as e:
@@ -288,7 +309,10 @@ class Cloning(WalDump):
         return present
 
     async def _make_clean(self, timeout: float) -> bool:
-        """pg_rewind needs a directory that was shut down in order: replay what is there, as a standby of nobody."""
+        """Bring the directory to the clean shutdown state that pg_rewind requires, and return whether that worked.
+
+        If necessary, start a standby without an upstream to replay the local WAL, then stop it.
+        """
         control = await self.control_data()
         if control is None:
             msg = f"there is no database in {self.paths.pgdata} to rewind"
@@ -306,7 +330,7 @@ class Cloning(WalDump):
         return control is not None and control.clean
 
     async def _at_rest(self, timeout: float) -> None:
-        """Until all that is here is replayed: by what is here it may never take connections (`unasked`)."""
+        """Wait until all local WAL has been replayed. The standby may never accept connections (see `waldump`)."""
         end, before = asyncio.get_running_loop().time() + timeout, None
         while self.postmaster() is not None:
             over = self.sleeps_over()
@@ -322,7 +346,7 @@ class Cloning(WalDump):
 
 @asynccontextmanager
 async def _removed_if_it_fails(new: Path, timeout: float) -> AsyncIterator[None]:
-    """A copy that failed at its very end is as large as a whole one, and the next needs the room."""
+    """Remove the new directory on failure. It may be as large as a complete clone, and the retry needs the space."""
     try:
         yield
     except (Unavailable, Corrupt):
@@ -332,9 +356,10 @@ async def _removed_if_it_fails(new: Path, timeout: float) -> AsyncIterator[None]
 
 
 async def _rewound(argv: Sequence[str], stall: float) -> RewindResult:
-    """What came of pg_rewind. One that stands still has failed as well: it would again.
+    """Run pg_rewind and classify the outcome. A stall counts as a failure, because a retry would stall too.
 
-    Whether the source took no connection is known by its words: it makes its only one before it looks at a file.
+    A refused connection is recognized from the error text. pg_rewind opens its only connection before it touches any
+    file.
     """
     try:
         done = await tools.run(argv, stall=stall)
@@ -348,7 +373,9 @@ async def _rewound(argv: Sequence[str], stall: float) -> RewindResult:
 
 
 _FOR_GOOD = ("no pg_hba.conf entry", "authentication failed", "permission denied", "does not exist")
-"""Of a source that is not full, but lets this role in never: pg_rewind then fails, and a copy follows."""
+"""Errors which show that the source rejects this role permanently, rather than being out of connections. The rewind
+then fails, and the instance is re-cloned.
+"""
 
 
 def _reporter(step: str, progress: Progress | None) -> Callable[[str], None] | None:

@@ -1,7 +1,8 @@
-"""The data directory while no server runs on it: made, completed after a crash, read.
+"""Create the data directory, repair it after a crash, and inspect it without a running server.
 
-A directory called `pgdata` is always whole. It is made as `pgdata.new`, a finished clone waits as `pgdata.ready`,
-and what it replaces is `pgdata.old` for a moment. `pgdata.rewinding` marks one that pg_rewind was let loose on.
+A directory named `pgdata` is always complete. It is built as `pgdata.new`, a finished clone waits as `pgdata.ready`,
+and the directory being replaced is briefly `pgdata.old`. The file `pgdata.rewinding` marks a directory that pg_rewind
+has started to modify.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ log = logging.getLogger(__name__)
 _INITDB = (
     "--username=postgres",
     "--encoding=UTF8",
-    # Sort order by code point and case rules of Unicode, from PostgreSQL itself: an index never depends on the
-    # version of the image's C library or ICU. Other collations remain available by name.
+    # The builtin provider sorts by code point and uses Unicode case rules, so indexes never depend on the image's
+    # version of the C library or ICU. Other collations remain available by name.
     "--locale-provider=builtin",
     "--builtin-locale=C.UTF-8",
     "--locale=C.UTF-8",
@@ -38,9 +39,9 @@ _INITDB = (
 
 class DataDirectory(ServerBase):
     async def settle(self, *, timeout: float = 600.0) -> None:
-        """The first call after the agent's start: finishes or undoes what a crash left half done.
+        """Finish or undo any operation that a crash interrupted. Call this first after the agent starts.
 
-        A postmaster that outlived the agent is found again; then nothing else is touched.
+        If a postmaster has outlived the previous agent, adopt it and change nothing else.
         """
         if await files.in_thread(DISK, self._find_postmaster):
             return
@@ -48,7 +49,7 @@ class DataDirectory(ServerBase):
         await files.in_thread(timeout, self._complete_renames)
 
     async def initdb(self, *, timeout: float = 120.0) -> str:
-        """A new, empty data directory; its system identifier. Refused where there is one."""
+        """Create an empty data directory and return its system identifier. Raise Refused if one already exists."""
         if await files.in_thread(DISK, self._anything_here):
             msg = f"{self.paths.pgdata} holds a database already; it is never initialised again"
             raise Refused(msg, reason="DataDirectoryExists")
@@ -59,7 +60,7 @@ class DataDirectory(ServerBase):
         if done.status != 0:
             msg = f"initdb failed: {done.complaint}"
             raise Unavailable(msg)
-        # initdb has synced all below it; the rename is the moment at which there is a database
+        # initdb has synced all files, so this rename is the commit point.
         await files.in_thread(DISK, files.rename_durably, new, self.paths.pgdata)
         self._stream = None
         control = await self.control_data()
@@ -67,7 +68,7 @@ class DataDirectory(ServerBase):
         return control.system_identifier
 
     async def control_data(self, *, timeout: float = 10.0) -> ControlData | None:
-        """What the control file says; None without a data directory. Corrupt when it cannot be read."""
+        """Return the control file's content, or None without a data directory. Raise Corrupt if it is unreadable."""
         if not await files.in_thread(DISK, (self.paths.pgdata / "global" / "pg_control").exists):
             if await files.in_thread(DISK, self.paths.pgdata.exists):
                 msg = f"{self.paths.pgdata} has no control file: it is damaged and must be cloned or restored"
@@ -80,12 +81,16 @@ class DataDirectory(ServerBase):
         return parse_controldata(done.out)
 
     async def holds(self) -> dict[str, int]:
-        """What lies here and needs room at a start, by the setting that limits it: with less PostgreSQL ends."""
+        """Return the number of slots and prepared transactions on disk, keyed by the setting that limits each.
+
+        PostgreSQL fails to start if a setting is lower than this number.
+        """
         return await files.in_thread(DISK, self._holds)
 
     def _holds(self) -> dict[str, int]:
         slots = [p for p in (self.paths.pgdata / "pg_replslot").glob("*") if p.suffix != ".tmp"]
-        # How far each subscription got: a number, 16 bytes for each, a checksum. The slots' limit is theirs, too.
+        # This file has a 4-byte magic number, 16 bytes per replication origin and a 4-byte checksum. Each subscription
+        # has an origin, and `max_replication_slots` limits origins too.
         origins = self.paths.pgdata / "pg_logical" / "replorigin_checkpoint"
         subscriptions = (origins.stat().st_size - 8) // 16 if origins.exists() else 0
         return {
@@ -94,7 +99,7 @@ class DataDirectory(ServerBase):
         }
 
     async def kind(self) -> Literal["none", "primary", "standby", "broken"]:
-        """What the directory would start as; `broken`: a rewind did not finish, it must be cloned anew."""
+        """Return the role that the directory would start in. `broken` means an unfinished rewind: re-clone it."""
         return await files.in_thread(DISK, self._kind)
 
     def _kind(self) -> Literal["none", "primary", "standby", "broken"]:
@@ -106,7 +111,7 @@ class DataDirectory(ServerBase):
         return "standby" if any((self.paths.pgdata / s).exists() for s in signs) else "primary"
 
     async def has_tablespaces(self) -> bool:
-        """Whether there are any beside PostgreSQL's own two. Their files lie outside the data directory."""
+        """Return whether there are user-defined tablespaces, whose files are outside the data directory."""
         return await files.in_thread(DISK, self._has_tablespaces)
 
     def _has_tablespaces(self) -> bool:
@@ -114,17 +119,17 @@ class DataDirectory(ServerBase):
         return folder.is_dir() and any(folder.iterdir())
 
     async def history(self, *, timeout: float = 5.0) -> list[Switch]:
-        """The line of the newest real timeline in pg_wal, oldest first; empty on timeline 1."""
+        """Return the history of the newest real timeline in pg_wal, oldest switch first. It is empty on timeline 1."""
         return list(await files.in_thread(timeout, wal_files.newest_line, self._pg_wal))
 
     async def former_segments(self) -> int:
-        """How many WAL files of timelines that were left lie here."""
+        """Return the number of segments in pg_wal that belong to earlier timelines."""
         return await files.in_thread(DISK, wal_files.former_segments, self._pg_wal)
 
     async def prune_tombstones(self, newest_real: int | None = None) -> None:
-        """Removes tombstones above the newest real history: a server that starts with one never gets consistent.
+        """Remove tombstones above the newest real timeline, which would keep a server from becoming consistent.
 
-        Every start does it; `newest_real` may name a higher one than lies here.
+        Every start does this. `newest_real` can name a real timeline higher than any in pg_wal.
         """
         pruned = await files.in_thread(DISK, wal_files.prune, self._pg_wal, newest_real)
         if pruned:
@@ -142,13 +147,13 @@ class DataDirectory(ServerBase):
 
     def _complete_renames(self) -> None:
         files.remove_tree(self._folder("new"))
-        files.remove_tree(self._folder("wal"))  # of a rewind that did not finish
+        files.remove_tree(self._folder("wal"))  # left by an unfinished rewind
         ready, old, marker = self._folder("ready"), self._folder("old"), self._folder("rewinding")
         if ready.exists():
             if self.paths.pgdata.exists():
                 files.remove_tree(old)
                 files.rename_durably(self.paths.pgdata, old)
-            files.remove_durably(marker)  # it spoke of what is `old` now
+            files.remove_durably(marker)  # the marker referred to the directory that is now `old`
             files.rename_durably(ready, self.paths.pgdata)
             log.info("a finished clone took its place")
         elif old.exists() and not self.paths.pgdata.exists():
@@ -156,7 +161,7 @@ class DataDirectory(ServerBase):
         files.remove_tree(old)
 
     def _find_postmaster(self) -> bool:
-        """Finds the postmaster that runs on the directory, whoever started it."""
+        """Adopt the postmaster running on the data directory, if there is one, and return whether there is."""
         try:
             pid = int((self.paths.pgdata / "postmaster.pid").read_text().split("\n", 1)[0])
         except (FileNotFoundError, ValueError):
@@ -169,7 +174,7 @@ class DataDirectory(ServerBase):
         return True
 
     async def _end_strays(self) -> None:
-        """Ends the tools of an agent that died: two of them must never write to one folder."""
+        """Kill the tools that a crashed agent left running, so that two never write to the same directory."""
         for pid in processes.strays(self.paths.pgdata):
             log.warning("ending process %s, which an agent before this one left behind", pid)
             stray = processes.look(pid)
@@ -180,7 +185,7 @@ class DataDirectory(ServerBase):
                 raise Unavailable(msg)
 
     async def _assert_stopped(self, what: str) -> None:
-        """Raises Refused while a server, or a process of one that crashed, still works on the directory."""
+        """Raise Refused while a server, or an orphan of a crashed server, is still using the data directory."""
         orphans = await files.in_thread(DISK, processes.working_in, self.paths.pgdata)
         if self.postmaster() is not None or orphans:
             msg = f"processes of PostgreSQL still work on {self.paths.pgdata}; end them before you {what}"

@@ -1,6 +1,6 @@
-"""What the server that a replica cluster follows says about itself, by the replication protocol alone.
+"""Query the source server of a replica cluster, using only the replication protocol.
 
-A role that may replicate needs no right on any database there, and these commands work the same on any PostgreSQL.
+A replication role needs no privileges on any database for these commands, and they work on any PostgreSQL server.
 """
 
 from __future__ import annotations
@@ -16,7 +16,10 @@ from matriarch.postgres.timeline import parse_history
 
 class ExternalSource(Cloning):
     async def identify(self, source: Upstream, *, timeout: float = 15.0) -> SourceStatus:
-        """The system, and the line of its present timeline. Raises Unavailable, with the server's or libpq's words."""
+        """Return the source's system identifier, current timeline and timeline history.
+
+        Raise Unavailable with the error message from the server or libpq.
+        """
         present = await self._source_keys()
         conninfo = replication_conninfo(source, purpose="look", folder=str(self.paths.source_keys), present=present)
         words = (await self._ask(conninfo, "IDENTIFY_SYSTEM", source, timeout)).split("|")

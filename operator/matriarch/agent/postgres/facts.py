@@ -1,6 +1,6 @@
-"""What the agent learns from its PostgreSQL and what it tells it: plain values, no behaviour.
+"""Plain values that the agent passes to or reads from its PostgreSQL server.
 
-All LSNs are byte offsets (`matriarch.postgres.lsn`), all times are seconds unless a name says otherwise.
+LSNs are byte offsets (see `matriarch.postgres.lsn`). Times are in seconds unless the name gives another unit.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from matriarch.postgres.timeline import Switch, WalPosition
 
 @dataclass(frozen=True, slots=True)
 class Paths:
-    """Where things are in a database pod; tests put them elsewhere."""
+    """File locations in a database Pod. Tests override them."""
 
     volume: Path = Path("/var/lib/matriarch")
     run: Path = Path("/run/matriarch")
-    secret: Path = Path("/etc/matriarch/tls")  # tls.crt, tls.key, ca.crt as Kubernetes mounts them
+    secret: Path = Path("/etc/matriarch/tls")  # the mounted Secret: tls.crt, tls.key and ca.crt
     bin: Path = Path("/usr/lib/postgresql/17/bin")
-    source: Path = Path("/etc/matriarch/source")  # a replica cluster's: what opens the server that it follows
-    source_store: Path = Path("/etc/matriarch/source-store")  # and the archive
+    source: Path = Path("/etc/matriarch/source")  # replica clusters: credentials for the source server
+    source_store: Path = Path("/etc/matriarch/source-store")  # replica clusters: credentials for the source's archive
     source_key: Path = Path("/etc/matriarch/source-key")
 
     @property
@@ -48,7 +48,7 @@ class Paths:
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """Who this member is. `pod_ip` is only told to people; PostgreSQL listens where its settings say."""
+    """The identity of this member. `pod_ip` is informational; the settings determine where PostgreSQL listens."""
 
     cluster: str
     namespace: str
@@ -59,7 +59,7 @@ class Identity:
 
 @dataclass(frozen=True, slots=True)
 class ReceiverStatus:
-    """The WAL receiver as its own view shows it. That it is absent here proves nothing (S4)."""
+    """A row of `pg_stat_wal_receiver`. A missing row does not prove that no receiver is running (S4)."""
 
     status: str
     sender_host: str
@@ -70,7 +70,7 @@ class ReceiverStatus:
 
 @dataclass(frozen=True, slots=True)
 class PendingRestart:
-    """A setting that waits for a restart."""
+    """A setting whose new value takes effect only after a restart."""
 
     running: str
     wanted: str
@@ -78,12 +78,14 @@ class PendingRestart:
 
 @dataclass(frozen=True, slots=True)
 class ServerStatus:
-    """One look at the running server.
+    """The result of one status query against the running server.
 
-    `timeline` is that of the last WAL written, or received or replayed. `flushed_lsn` is 0 on a standby;
-    `received_lsn` is None until a receiver has run since the start, and `replayed_lsn` is 0 on a primary.
-    `lag_seconds`: how long ago the last replayed transaction was committed, None when all that was received is
-    replayed, or nothing was. `last_commit`: when that was, in any case.
+    - `timeline` is the timeline of the last WAL written, received or replayed.
+    - `flushed_lsn` is 0 on a standby, and `replayed_lsn` is 0 on a primary.
+    - `received_lsn` is None until a WAL receiver has run since the server started.
+    - `lag_seconds` is the time since the last replayed transaction committed. It is None if all received WAL has been
+      replayed, or if no transaction has been replayed yet.
+    - `last_commit` is the commit time of that transaction, whether or not the standby is lagging.
     """
 
     in_recovery: bool
@@ -102,20 +104,20 @@ class ServerStatus:
 
     @property
     def position(self) -> WalPosition:
-        """How far its WAL reaches. For elections ask vote_position(), which waits for what this cannot see."""
+        """The end of this server's WAL. Elections use `vote_position()`, which also covers WAL not visible here."""
         lsn = max(self.received_lsn or 0, self.replayed_lsn) if self.in_recovery else self.flushed_lsn
         return WalPosition(self.timeline, lsn)
 
 
 @dataclass(frozen=True, slots=True)
 class WalSender:
-    """One row of pg_stat_replication. `slot` is the one it holds; `address` is None for the local socket."""
+    """A row of `pg_stat_replication`. `slot` is the slot in use, and `address` is None for the Unix socket."""
 
     pid: int
     role: str
     application_name: str
     address: str | None
-    state: str  # startup, catchup, streaming, backup, stopping
+    state: str  # startup, catchup, streaming, backup or stopping
     sent_lsn: int
     flush_lsn: int
     replay_lsn: int
@@ -125,9 +127,12 @@ class WalSender:
 
 @dataclass(frozen=True, slots=True)
 class Slot:
-    """A physical slot of ours. `restart_lsn` is None while it keeps nothing; `lost`: its WAL is gone.
+    """A physical replication slot that Matriarch manages.
 
-    `rows`: it keeps dead rows for a member's readers; `stale`: on a standby, from a time when that streamed from here.
+    - `restart_lsn` is None while the slot retains no WAL.
+    - `lost` means that WAL which the slot needs has been removed.
+    - `rows` means that the slot has an `xmin` or `catalog_xmin`, and so retains dead rows for a member's queries.
+    - `stale` means that the slot retains rows on a standby, left over from when its member streamed from this server.
     """
 
     name: str
@@ -140,7 +145,10 @@ class Slot:
 
 @dataclass(frozen=True, slots=True)
 class LogicalSlot:
-    """One that is to survive failovers. `copy`: a standby's; `whole`: it can be used after a promotion."""
+    """A logical slot with `failover` enabled.
+
+    `copy` is true for a synchronized copy on a standby. `whole` is true if the slot is usable after a promotion.
+    """
 
     name: str
     pid: int | None
@@ -151,7 +159,11 @@ class LogicalSlot:
 
 @dataclass(frozen=True, slots=True)
 class Promotion:
-    """The server is a primary on `timeline`, which left `parent` at `switch_lsn`; `lsn` is on the new timeline."""
+    """The result of a promotion.
+
+    The server is now the primary on `timeline`, which forked from `parent` at `switch_lsn`. `lsn` is a position on the
+    new timeline.
+    """
 
     timeline: int
     parent: int
@@ -162,10 +174,13 @@ class Promotion:
 
 @dataclass(frozen=True, slots=True)
 class RewindResult:
-    """`done`: the data directory is a standby's of the source. `unusable`: it must be cloned anew; else as before.
+    """The outcome of a rewind.
 
-    `refused`: the source took no connection, which says nothing about the data. `needless`: all that was replayed here
-    is the source's; what was received and not replayed is not looked at, and may lie past the fork.
+    - `done`: the data directory can start as a standby of the source.
+    - `unusable`: the data directory must be re-cloned. Any other failure leaves it as it was.
+    - `refused`: the source did not accept the connection, which implies nothing about the data.
+    - `needless`: all WAL replayed here is part of the source's history. WAL that was received but not replayed is not
+      checked, and may extend past the fork point.
     """
 
     done: bool
@@ -177,7 +192,7 @@ class RewindResult:
 
 @dataclass(frozen=True, slots=True)
 class CloneProgress:
-    """`step` is copy, verify or sync; `total` is an estimate, 0 when unknown."""
+    """Progress of a clone. `step` is `copy` or `verify`. `total_bytes` is an estimate, or 0 if unknown."""
 
     step: str
     done_bytes: int

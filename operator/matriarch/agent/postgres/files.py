@@ -1,6 +1,7 @@
-"""Files that survive a crash as the old content or the new one, and never wait longer than the caller.
+"""Atomic, durable file operations, and timeouts for them.
 
-Everything here blocks on a disk; `in_thread` keeps that out of the event loop and gives it an end.
+After a crash, a file has either its old content or its new content. The file functions block on the disk, so call them
+through `in_thread`, which keeps them off the event loop and applies a timeout.
 """
 
 from __future__ import annotations
@@ -20,12 +21,14 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 RESERVE: Ballast | None = None
-"""The agent's own room on the volume, once it has said where that is: its small files fit on a full one too."""
+"""The ballast that reserves space on the volume, so that small files can still be written when the volume is full. None
+until the agent sets it.
+"""
 
 
 @asynccontextmanager
 async def ends_within(timeout: float, otherwise: str) -> AsyncIterator[None]:
-    """Bounds the block; past `timeout` seconds it raises Unavailable with `otherwise`."""
+    """Limit the block to `timeout` seconds, then raise Unavailable with `otherwise` as the message."""
     try:
         async with asyncio.timeout(timeout):
             yield
@@ -35,16 +38,16 @@ async def ends_within(timeout: float, otherwise: str) -> AsyncIterator[None]:
 
 
 async def in_thread(timeout: float, call: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-    """`call(*args)` off the event loop. Raises Unavailable after `timeout` s; the thread itself cannot be ended."""
+    """Run `call` in a worker thread. Raise Unavailable after `timeout` seconds; the thread keeps running."""
     async with ends_within(timeout, "the disk did not answer"):
         return await asyncio.to_thread(call, *args, **kwargs)
 
 
 def write_durably(path: Path, content: str | bytes, mode: int = 0o600, *, flush: bool = True) -> bool:
-    """Atomic and durable; False without touching the file when it holds `content` already.
+    """Write a file atomically and durably. Return False, without writing, if it already has this content and mode.
 
-    Without `flush` the file is whole for whoever reads it, and a crash of the machine may leave the old content or an
-    empty file: only for what is written anew before it counts again.
+    With `flush=False` readers still see a complete file, but a machine crash may leave the old content or an empty
+    file. Use that only for files that are rewritten before they are next used.
     """
     if RESERVE is None:
         return _write_once(path, content, mode, flush=flush)
@@ -74,7 +77,7 @@ def _write_once(path: Path, content: str | bytes, mode: int, *, flush: bool) -> 
 
 
 def remove_durably(path: Path) -> bool:
-    """False when it was not there."""
+    """Remove a file and fsync its directory. Return False if the file did not exist."""
     try:
         path.unlink()
     except FileNotFoundError:
@@ -89,14 +92,14 @@ def rename_durably(old: Path, new: Path) -> None:
 
 
 def remove_tree(path: Path) -> None:
-    """Nothing happens when it is not there; a half-removed tree can be removed again."""
+    """Remove a directory tree if it exists. Safe to call again on a partly removed tree."""
     if path.exists():
         shutil.rmtree(path, onerror=_unless_gone)
         fsync_folder(path.parent)
 
 
 def _unless_gone(_call: object, _path: str, raised: tuple[type[BaseException], BaseException, object]) -> None:
-    """A process that is ending may remove its own files meanwhile."""
+    """Ignore missing files, because an exiting process may be removing its own files at the same time."""
     if not isinstance(raised[1], FileNotFoundError):
         raise raised[1]
 

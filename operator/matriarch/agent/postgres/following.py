@@ -1,7 +1,8 @@
-"""A standby's part in an election: whom it follows, how it stops, and how far its WAL reaches.
+"""A standby's part in an election: change its upstream, stop streaming, and find the end of its WAL.
 
-A promise means that no byte of an older epoch is received, and so acknowledged, any more. That is a statement about
-processes and keys; neither the setting nor the view can make it (S4, measured).
+A promise means that the standby receives, and therefore acknowledges, no more WAL from an older epoch. Tests show that
+neither `primary_conninfo` nor `pg_stat_wal_receiver` can guarantee this (S4). The agent instead removes the receiver's
+credentials and checks the processes.
 """
 
 from __future__ import annotations
@@ -26,9 +27,9 @@ from matriarch.postgres.timeline import Switch, WalPosition, dead_branches
 log = logging.getLogger(__name__)
 
 _POLL = 0.005
-_RELOADS = 0.05  # seconds in which a postmaster reads its files again
+_RELOADS = 0.05  # seconds allowed for the postmaster to reload its configuration
 
-# The startup process waits like this when it has replayed all WAL that is here; with a receiver it waits for that.
+# Wait events of a startup process that has replayed all local WAL, without and with a WAL receiver.
 WAITS_FOR_WAL = ("RecoveryRetrieveRetryInterval", "RecoveryWalStream")
 
 _POSITION = """
@@ -44,7 +45,7 @@ SELECT count(pg_terminate_backend(pid)) AS ended
   FROM pg_stat_activity
  WHERE backend_type = 'client backend' AND NOT (application_name = '{AGENT_APPLICATION}' AND client_addr IS NULL
        AND usename = 'postgres')
-"""  # noqa: S608 - a constant of ours
+"""  # noqa: S608 - only a constant is interpolated
 
 
 _SEND_AWAY = """
@@ -52,7 +53,7 @@ SELECT pid, CASE WHEN backend_type IN ('client backend', 'walsender') AND datid 
                   AND coalesce(usename, '') <> 'postgres' AND coalesce(usename, '') !~ '^matriarch_'
                  THEN pg_terminate_backend(pid) END AS ended
   FROM pg_stat_activity
-"""  # a walsender of a database can run statements, one of none can't
+"""  # A WAL sender that is connected to a database can run SQL, so it counts as a client. A physical one cannot.
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,10 +67,10 @@ class _Position:
 
 class Following(Lifecycle):
     async def attach(self, upstream: Upstream, *, line: Sequence[Switch] = (), timeout: float = 30.0) -> None:
-        """Follows `upstream` from now on, without a restart.
+        """Start following `upstream`, normally without a restart.
 
-        `line`: the line of the timeline to follow, where it is known. A history here that is neither of it nor of
-        any WAL here is taken away, and that does restart the standby.
+        `line` is the history of the timeline to follow, if known. History files that belong neither to it nor to any
+        local WAL are removed, which does restart the standby.
         """
         self._running("follow anybody")
         async with files.ends_within(timeout, f"PostgreSQL was not told to follow {upstream.instance}"):
@@ -87,9 +88,10 @@ class Following(Lifecycle):
             await self.reload()
 
     async def cut_stream(self, *, timeout: float = 2.0) -> None:
-        """Nothing is received, and no receiver can begin to, when this returns; Unavailable if that is not so.
+        """Stop streaming. On return, no WAL receiver is running and no new one can connect.
 
-        A restart decides anew whom to follow, by the promise.
+        Raise Unavailable if this cannot be ensured. After a restart, the stored promise determines which upstream the
+        standby may follow.
         """
         await self._change_stream(
             lambda s: replace(s, primary_conninfo="", primary_slot_name="", restore_command=""), key=False
@@ -97,8 +99,8 @@ class Following(Lifecycle):
         if (postmaster := self.postmaster()) is None:
             return
         await self.reload()
-        # A child that was forked before the key went may have read it, also one that has not yet said what it is.
-        # Those forked later cannot connect, but are ended too, so that the last look finds none at all.
+        # A child forked before the key was removed may already have read it, even if it has not set its title yet.
+        # Receivers forked later cannot connect, but they are terminated too, so that the final check finds none.
         unnamed = processes.title(postmaster)
         suspects = [p for p in processes.children(postmaster) if processes.title(p.pid) in (unnamed, "")]
         end = asyncio.get_running_loop().time() + timeout
@@ -106,7 +108,8 @@ class Following(Lifecycle):
             suspects = [p for p in suspects if processes.alive(p) and processes.title(p.pid) in (unnamed, "")]
             titles = {p.pid: processes.title(p.pid) for p in processes.children(postmaster)}
             receivers = [pid for pid, title in titles.items() if processes.is_walreceiver(title)]
-            # The worker acknowledges nothing, but one that waits for a dead primary would hold up a promotion.
+            # The slot sync worker acknowledges nothing, but it would delay a promotion while it waits for a dead
+            # primary.
             workers = [pid for pid, title in titles.items() if processes.is_slot_worker(title)]
             for pid in (*receivers, *workers):
                 with suppress(ProcessLookupError):
@@ -119,11 +122,13 @@ class Following(Lifecycle):
             await asyncio.sleep(_POLL)
 
     async def vote_position(self, *, timeout: float = 10.0) -> WalPosition:
-        """How far the WAL reaches that this instance holds, received or replayed, on its canonical timeline.
+        """Return the end of this instance's WAL, whether received or replayed, on its canonical timeline.
 
-        After a start without an upstream nothing counts as received, so the WAL here is replayed to its end first.
-        Call it after cut_stream(): a history of which nothing arrived is taken away, with a restart.
-        Unavailable when it is not known in time, as on an instance that is not consistent yet.
+        After a start without an upstream PostgreSQL reports no received LSN, so this waits until all local WAL has been
+        replayed. Call it after `cut_stream()`: if a timeline has a history file here but no WAL, the file is removed
+        and the standby restarts.
+
+        Raise Unavailable if the position is not known in time, for example because the standby is not yet consistent.
         """
         self._running("say how far its WAL reaches")
         async with files.ends_within(timeout, "the WAL that is here was not replayed"):
@@ -133,12 +138,14 @@ class Following(Lifecycle):
             return end
 
     async def reaches(self, lsn: int) -> bool:
-        """Whether the WAL files here hold the byte before `lsn`. Raises Unavailable when the disk does not answer."""
+        """Return whether the local WAL contains the byte before `lsn`. Raise Unavailable if the disk times out."""
         return await files.in_thread(DISK, wal_files.reaches, self._pg_wal, lsn)
 
     async def replayed_all(self, *, timeout: float = 10.0) -> None:
-        """Returns when the archive that was followed gives nothing more, and all that it gave is replayed. It must give
-        nothing any more when this is called. Raises Unavailable."""
+        """Wait until all WAL fetched from the source's archive has been replayed.
+
+        The archive must already have stopped delivering WAL. Raise Unavailable on a timeout.
+        """
         self._running("replay what it was given")
         async with files.ends_within(timeout, "the WAL of the source's archive was not replayed"):
             before = None
@@ -147,16 +154,19 @@ class Following(Lifecycle):
                 await asyncio.sleep(_POLL)
 
     async def end_client_sessions(self, *, timeout: float = 2.0) -> int:
-        """Ends everybody's sessions but the agent's; how many. A reader can hold up replay, and with it a promotion."""
+        """Terminate all client sessions except the agent's, and return their number.
+
+        A query on a standby can block replay, and therefore a promotion.
+        """
         row = await self._sessions.fetchrow("end client sessions", _END_SESSIONS, timeout=timeout)
         return int(row["ended"])
 
     async def send_clients_away(self, *, timeout: float = 2.0) -> None:
-        """At a closed door: returns when no session is left but the cluster's own. Nothing to do for a server that does
-        not run.
+        """Terminate client sessions until only Matriarch's own and the superuser's remain.
 
-        A session is in pg_stat_activity only after it has passed the door, so whoever was forked before it closed and
-        is not there yet is waited for. Raises Unavailable when somebody did not end in time.
+        The connection gate must already be closed. A backend appears in `pg_stat_activity` only after it has passed the
+        gate, so this also waits for backends that were forked earlier and are not listed yet. Do nothing if the server
+        is not running. Raise Unavailable if a session does not end in time.
         """
         if (postmaster := self.postmaster()) is None:
             return
@@ -178,12 +188,15 @@ class Following(Lifecycle):
             await asyncio.sleep(_POLL)
 
     async def _end_of_wal(self) -> WalPosition | None:
-        """None while it cannot be known: WAL that is here was neither received since the start nor replayed yet."""
+        """Return the end of the local WAL, or None while it is unknown.
+
+        It is unknown if nothing has been received since the start and replay has not yet reached the end.
+        """
         row = await self._position()
         if not row.in_recovery:
             return await self._locate(row.lsn)
         if not row.received:
-            # twice the same, for the wait is also entered between two tries
+            # Require two equal readings, because the startup process also enters this wait between retries.
             await asyncio.sleep(_POLL)
             again = await self._position()
             if not (row.at_end and again.at_end and row.lsn == again.lsn):
@@ -211,10 +224,10 @@ class Following(Lifecycle):
         )
 
     async def _drop_dead_branches(self, here: WalPosition, line: Sequence[Switch], timeout: float) -> bool:
-        """Removes histories that neither the WAL here nor `line` has anything of; True if that took a restart.
+        """Remove history files that belong neither to the local WAL nor to `line`. Return whether there were any.
 
-        PostgreSQL may have chosen such a timeline as its target while it ran, and forgets it only by a restart.
-        `here` must be the end of all WAL that is here.
+        Removing them restarts the standby. PostgreSQL may already have chosen such a timeline as its recovery target,
+        and only a restart resets that. `here` must be the end of all local WAL.
         """
         dead = dead_branches(await files.in_thread(DISK, wal_files.histories, self._pg_wal), here, line)
         if not dead:

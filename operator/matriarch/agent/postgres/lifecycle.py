@@ -1,7 +1,7 @@
-"""Configured, started, stopped: the server as a process.
+"""Configure, start and stop the PostgreSQL server.
 
-Whether it runs as a primary or a standby is decided by the caller at every start and by nothing that lies on the
-disk: the signal file, the upstream and the rule for commits are all written anew before the postmaster exists.
+The caller decides at every start whether the server runs as a primary or a standby. Nothing on disk decides that: the
+signal file, the upstream and `synchronous_standby_names` are all rewritten before the postmaster starts.
 """
 
 from __future__ import annotations
@@ -39,23 +39,23 @@ from matriarch.postgres.version import check_version, parse_version
 log = logging.getLogger(__name__)
 
 _SIGNALS = {"smart": signal.SIGTERM, "fast": signal.SIGINT, "immediate": signal.SIGQUIT}
-_LAST_LOOK = 0.02  # s, between two looks at who keeps a stop from its end
-_LATE_SENDERS = 0.5  # s that a stop waits for those that need not have everything
+_LAST_LOOK = 0.02  # seconds between checks for processes that delay a shutdown
+_LATE_SENDERS = 0.5  # seconds that a shutdown waits for WAL senders whose standbys need not receive all WAL
 _PREPARED = "max_prepared_transactions"
 _AUTO_CONF = "# ALTER SYSTEM is switched off.\n"
 
 
 def _text(file: Path) -> str:
-    """Empty where there is none: Debian's packages keep a server's configuration outside of its data."""
+    """Return the file's text, or "" if it is missing. Debian keeps the configuration outside the data directory."""
     return file.read_text() if file.exists() else ""
 
 
 class Lifecycle(Replacing):
     async def configure(self, settings: ServerSettings, *, timeout: float = 10.0) -> bool:
-        """Writes the files for `settings` and has a running server read them again; True if something changed.
+        """Write the configuration files for `settings`, reload the server, and return whether anything changed.
 
-        While none runs it remembers them for the start, which cannot be without. `settings.standby_names` is what the
-        next start begins with; the rule that a running server follows is changed by set_standby_names() alone.
+        If the server is not running, only store the settings, which every start requires. `settings.standby_names`
+        applies to the next start. Use `set_standby_names()` to change the quorum of a running server.
         """
         self._settings = settings
         self._sessions.port = settings.port
@@ -69,10 +69,11 @@ class Lifecycle(Replacing):
         return changed
 
     async def set_door(self, door: Door, *, timeout: float = 5.0) -> None:
-        """Whether anybody but the cluster itself may get in from here on: a part of configure().
+        """Set the connection gate, which controls whether clients other than Matriarch's own roles can connect.
 
-        Sessions that are there stay. Whoever logs in at a closed door waits, or is refused where the image lacks the
-        library for it. Refused before the first configure().
+        This applies one part of `configure()`. Existing sessions are not affected. While the gate is closed, new
+        clients wait, or are rejected if the image lacks the `matriarch_door` library. Raise Refused before the first
+        `configure()`.
         """
         if self._settings is None:
             msg = "the settings of PostgreSQL are not known yet; call configure() first"
@@ -82,17 +83,17 @@ class Lifecycle(Replacing):
             await self.reload()
 
     async def reload_tls(self) -> bool:
-        """Copies the mounted certificate where it differs, and reloads; True if so."""
+        """Copy the mounted certificate and reload the server if it has changed. Return whether it had."""
         changed = await files.in_thread(DISK, tls_files.copy_tls, self.paths)
         if changed:
             await self.reload()
         return changed
 
     async def start_primary(self, *, timeout: float = 60.0) -> None:
-        """Starts as a primary, with crash recovery if needed; returns when it accepts connections.
+        """Start as a primary, with crash recovery if needed, and wait until the server accepts connections.
 
-        Refused for a copy that was never completed. Unavailable when it ended, or is not ready in time: then it
-        goes on starting.
+        Raise Refused for a clone that has never reached consistency. Raise Unavailable if the server exits or is not
+        ready in time. After a timeout the server continues to start.
         """
         await self._prepare(primary=True, timeout=timeout)
         if await files.in_thread(DISK, (self.paths.pgdata / "backup_label").exists):
@@ -106,11 +107,13 @@ class Lifecycle(Replacing):
     async def start_standby(
         self, upstream: Upstream | None, *, line: Sequence[Switch] = (), timeout: float = 60.0
     ) -> None:
-        """Starts as a standby of `upstream` or of nobody; returns when it is consistent and accepts connections.
+        """Start as a standby, and wait until the server is consistent and accepts connections.
 
-        `line`: the line of the timeline to follow. Histories outside it that no WAL file here belongs to are removed:
-        they may be anybody's, and PostgreSQL would take the newest as its own target.
-        Unavailable when it ended, or is not ready in time: then it goes on starting.
+        With `upstream=None` the standby does not stream. `line` is the history of the timeline to follow. History files
+        that belong neither to it nor to any local WAL are removed, because they could come from any branch and
+        PostgreSQL would choose the newest as its recovery target.
+
+        Raise Unavailable if the server exits or is not ready in time. After a timeout the server continues to start.
         """
         await self._prepare(primary=False, timeout=timeout, line=line)
         await files.in_thread(DISK, self._write_signal, standby=True)
@@ -125,12 +128,14 @@ class Lifecycle(Replacing):
         late: Collection[int] = (),
         final: bool = False,
     ) -> bool:
-        """False: it still runs after `timeout` seconds. True also when none ran.
+        """Stop the server. Return False if it is still running after `timeout` seconds, and True otherwise.
 
-        A fast stop waits until every WAL sender has sent all and heard that it is flushed. `late`: the pids of those
-        that are ended where that takes long. With `final` it returns as soon as nothing is left to write or to send.
-        Whoever calls waits for the rest (`ended`): the archiver begins one more command, and the postmaster writes what
-        extensions keep, such as the history of pg_stat_statements.
+        A fast shutdown waits until every WAL sender has sent all WAL and its standby has confirmed the flush. `late`
+        lists the PIDs of senders that are terminated if this takes too long.
+
+        With `final`, return as soon as no WAL remains to be written or sent. The caller must then wait for the exit
+        with `ended()`, because the archiver still runs one more command and the postmaster saves extension state such
+        as that of pg_stat_statements.
         """
         await self._sessions.close()
         if self.postmaster() is None:
@@ -155,7 +160,7 @@ class Lifecycle(Replacing):
         return True
 
     async def ended(self, timeout: float) -> bool:
-        """Whether a server that was told to stop is gone, at the latest after `timeout` seconds."""
+        """Wait up to `timeout` seconds for a stopping server to exit, and return whether it did."""
         process, end = self._process, asyncio.get_running_loop().time() + timeout
         while process is not None and not await self._wait_gone(process, _LAST_LOOK):
             if asyncio.get_running_loop().time() >= end:
@@ -164,11 +169,14 @@ class Lifecycle(Replacing):
         return True
 
     def _end_rejected(self, postmaster: processes.Process) -> bool:
-        """Ends whoever is only there to be told that the server stops, once nobody else is. Whether that is so.
+        """Terminate the children that exist only to reject a connection during shutdown.
 
-        PostgreSQL waits for them too, up to `authentication_timeout`: clients that connect again and again keep it up,
-        and one that says nothing holds up a switchover for a minute. The checkpointer and the WAL senders are gone by
-        then, so the data is final. A child has its parent's title until it knows what it is.
+        Do so, and return True, only when no other child except the archiver remains. The checkpointer and the WAL
+        senders have exited by then, so the data is final.
+
+        PostgreSQL waits up to `authentication_timeout` for these children. Clients that keep reconnecting would keep
+        the server up, and a silent client would delay a switchover by a minute. Such a child is recognized because it
+        still has the postmaster's process title.
         """
         unnamed = processes.title(postmaster.pid)
         children = {p.pid: processes.title(p.pid) for p in processes.children(postmaster.pid)}
@@ -200,12 +208,12 @@ class Lifecycle(Replacing):
         await files.in_thread(DISK, self._forget_foreign_histories, control, tuple(line))
         await self.prune_tombstones()
         floors = await self._floors(None if primary else control)
-        if primary and control.state != "shut down":  # the WAL alone may know of transactions that were prepared
+        if primary and control.state != "shut down":  # Prepared transactions may exist only in the WAL.
             floors[_PREPARED] = control.critical[_PREPARED]
         await files.in_thread(timeout, self._write_files, floors)
-        # Stale for certain: no process works here. In a container their pid may be anybody's by now, also a thread's,
-        # and PostgreSQL refuses to start while there is one. The socket's lies outside the volume, and outlives a
-        # container in its Pod.
+        # No process is using the directory, so the lock files are certainly stale. In a container their PID may have
+        # been reused by any process or thread, and PostgreSQL would then refuse to start. The socket's lock file is
+        # outside the volume, and survives a container restart within the Pod.
         await files.in_thread(DISK, files.remove_durably, self.paths.pgdata / "postmaster.pid")
         await files.in_thread(DISK, self._remove_sockets)
 
@@ -219,8 +227,10 @@ class Lifecycle(Replacing):
             self._version_checked = True
 
     async def _floors(self, control: ControlData | None) -> dict[str, int]:
-        """The least that the next start needs of some settings: room for what the data holds, and on a standby what its
-        primary had by `control`."""
+        """Return the minimum values of the limits that the next start needs.
+
+        They must cover what the data directory contains and, on a standby, the primary's values in `control`.
+        """
         held, shared = await self.holds(), control.critical if control is not None else {}
         return {name: max(held.get(name, 0), shared.get(name, 0)) for name in {*held, *shared}}
 
@@ -255,7 +265,7 @@ class Lifecycle(Replacing):
         raise Unavailable(msg)
 
     def _says_ready(self) -> bool:
-        """The postmaster's own word in postmaster.pid, as pg_ctl reads it: asking by connecting fills the log."""
+        """Read the ready state from postmaster.pid, as pg_ctl does. Polling by connecting would flood the log."""
         try:
             lines = (self.paths.pgdata / "postmaster.pid").read_text().splitlines()
         except FileNotFoundError:
@@ -277,7 +287,7 @@ class Lifecycle(Replacing):
         )
 
     def _first_names(self, present: StreamSettings) -> str:
-        """What an instance starts with is what its settings say, never what a crash or a copy left (I5)."""
+        """Return the initial `synchronous_standby_names`: from the settings, never left by a crash or clone (I5)."""
         return present.standby_names if self._settings is None else self._settings.standby_names
 
     def _write_signal(self, *, standby: bool) -> None:
@@ -289,11 +299,15 @@ class Lifecycle(Replacing):
             files.remove_durably(signal_file)
 
     def _write_door(self) -> bool:
-        """True when a running server must read its files again. Nothing is flushed: each start writes it anew."""
+        """Write the connection gate's files, and return whether a running server needs a reload.
+
+        The files are not fsynced, because every start rewrites them.
+        """
         assert self._settings is not None
         door, closed = self._settings.door, self.paths.pgdata / CLOSED
-        kept = self.clients_wait()  # by the library, in place of pg_hba.conf
-        shut = door == "closed" or (kept and door != "open")  # a restore looks at it, too, before it replaces anything
+        kept = self.clients_wait()  # the library enforces the gate instead of pg_hba.conf
+        # A restore also checks this file before it replaces any data.
+        shut = door == "closed" or (kept and door != "open")
         if shut:
             files.write_durably(closed, door if door in ("refuses", "closed") else "", flush=False)
         text = render_hba(superuser_access=self._settings.superuser_access, clients=door == "open" or kept)
@@ -303,8 +317,10 @@ class Lifecycle(Replacing):
         return changed
 
     def clients_wait(self) -> bool:
-        """Whether the server that runs, or the next one, keeps clients at a closed door. What runs may be older than
-        the settings, so it is asked for what it has loaded."""
+        """Return whether the running server, or else the next one, makes clients wait at a closed connection gate.
+
+        A running server may predate the current settings, so its loaded libraries are checked instead.
+        """
         pid = self.postmaster()
         if pid is None:
             return self._settings is not None and DOOR in self._settings.preload
@@ -331,7 +347,7 @@ class Lifecycle(Replacing):
             ),
             files.write_durably(pgdata / MAIN_FILE, self._main),
             files.write_durably(pgdata / "postgresql.auto.conf", _AUTO_CONF),
-            # last: until it is here, nothing of the above is in force
+            # Written last, because none of the files above takes effect without it.
             files.write_durably(pgdata / "postgresql.conf", include_main(_text(pgdata / "postgresql.conf"))),
         ]
         return any(changed)

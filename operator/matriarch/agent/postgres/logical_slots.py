@@ -1,7 +1,7 @@
-"""Logical slots that survive a failover: their copies on standbys, and whose flush their consumers wait for.
+"""Manage logical slots that survive a failover: their copies on standbys, and `synchronized_standby_slots`.
 
-A standby's worker copies the slots that were made with `failover`; the copy is usable once the standby holds the WAL
-and the catalogue's rows that it needs. PostgreSQL's documentation: 29.3 and 47.2.3.
+A standby's slot sync worker copies the slots that were created with `failover`. A copy becomes usable once the standby
+has the WAL and the catalog rows that it needs. See sections 29.3 and 47.2.3 of the PostgreSQL manual.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _CONSUMERS = "SELECT active_pid AS pid FROM pg_replication_slots WHERE slot_type
 
 class Logical(Slots):
     async def logical_slots(self, *, timeout: float = 2.0) -> list[LogicalSlot]:
-        """Those that are to survive failovers: on a primary the slots themselves, on a standby the copies."""
+        """Return the failover slots on a primary, or their copies on a standby."""
         rows = await self._sessions.fetch("logical slots", _LOGICAL, timeout=timeout)
         return [
             LogicalSlot(
@@ -53,14 +53,15 @@ class Logical(Slots):
         ]
 
     async def every_logical_slot(self, *, timeout: float = 2.0) -> list[str]:
-        """Names, also of those that end with this server."""
+        """Return the names of all logical slots, including those that would not survive a failover."""
         query = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' ORDER BY 1"
         return [str(r["slot_name"]) for r in await self._sessions.fetch("all logical slots", query, timeout=timeout)]
 
     async def set_standby_slots(self, names: Sequence[str], *, timeout: float = 5.0) -> None:
-        """Consumers wait for the flush of these physical slots, which must exist; returns when new sessions show it.
+        """Set `synchronized_standby_slots`, and wait until a new session shows it.
 
-        Also where the file says so already: a server that lacked a slot when it read the file kept its old list.
+        Logical consumers then wait for these physical slots, which must exist. The server is reloaded even if the file
+        is unchanged, because it keeps its old list if a slot was missing when it last read the file.
         """
         await self._change_stream(lambda s: replace(s, standby_slots=tuple(names)))
         if self.postmaster() is None:
@@ -85,19 +86,24 @@ class Logical(Slots):
         late: Collection[int] = (),
         final: bool = False,
     ) -> bool:
-        """Without consumers of logical slots: one that is slow would hold up a fast stop for a minute."""
+        """Stop the server. Terminate logical consumers first, because a slow one delays a fast stop by a minute."""
         if mode == "fast" and self.postmaster() is not None:
             with suppress(MatriarchError):
                 await self.end_consumers(timeout=1.0)
         return await super().stop(mode, timeout, late=late, final=final)
 
     async def end_consumers(self, *, timeout: float = 5.0) -> int:
-        """Ends who reads from a logical slot, and sees them gone; how many. They come back."""
+        """Terminate the processes that are reading from logical slots, wait for them to exit, and return their number.
+
+        The consumers are expected to reconnect.
+        """
         users = [r["pid"] for r in await self._sessions.fetch("consumers", _CONSUMERS, timeout=timeout)]
         found = [p for pid in users if (p := processes.look(pid)) is not None]
         end = asyncio.get_running_loop().time() + timeout
         while left := [p for p in found if processes.alive(p)]:
-            for process in left:  # more than once: the first time it would tell a client that does not read, and wait
+            # Signal repeatedly. After the first signal the process can block while it sends the error to a client that
+            # is not reading.
+            for process in left:
                 with suppress(ProcessLookupError):
                     os.kill(process.pid, signal.SIGTERM)
             if asyncio.get_running_loop().time() >= end:
@@ -107,7 +113,10 @@ class Logical(Slots):
         return len(users)
 
     async def wake_slot_worker(self) -> None:
-        """On a standby whose worker ended: the postmaster starts another when something wakes it (measured: 60 s)."""
+        """Reload a standby whose slot sync worker has exited, so that it starts a new one.
+
+        The postmaster restarts the worker only when something wakes it, which was measured to take 60 s otherwise.
+        """
         postmaster = self.postmaster()
         if postmaster is None or not (await self._stream_settings()).primary_conninfo:
             return
@@ -115,8 +124,11 @@ class Logical(Slots):
             await self.reload()
 
     async def remove_copies(self, names: Sequence[str]) -> None:
-        """On a standby that is stopped: PostgreSQL drops no copy while it runs. At its next start it removes what is
-        called so, as after a crash while a slot was being dropped."""
+        """Remove synchronized slots from a stopped standby, because PostgreSQL cannot drop them while it runs.
+
+        Each slot directory is renamed to `*.tmp`. PostgreSQL deletes those at its next start, as it does after a crash
+        during a slot drop.
+        """
         await self._assert_stopped("remove copies of logical slots")
         for name in names:
             slot = self.paths.pgdata / "pg_replslot" / name
@@ -124,9 +136,10 @@ class Logical(Slots):
                 await files.in_thread(DISK, files.rename_durably, slot, slot.with_name(f"{name}.tmp"))
 
     async def drop_leftovers(self, *, timeout: float = 5.0) -> list[str]:
-        """On a standby: its own slots of a time as primary, which keep the worker from copying those of that name.
+        """Drop the failover slots that a standby has left from its time as primary, and return their names.
 
-        A slot with `failover` can only be made on a primary, so on a standby whatever is no copy is such a remnant.
+        They keep the sync worker from copying slots with the same names. A failover slot can be created only on a
+        primary, so on a standby any that is not a synchronized copy is a leftover.
         """
         left = [s.name for s in await self.logical_slots(timeout=timeout) if not s.copy and s.pid is None]
         dropped = []

@@ -1,7 +1,8 @@
-"""PostgreSQL's processes as the kernel knows them.
+"""Inspect PostgreSQL's processes through /proc.
 
-Whether a WAL receiver exists is a question about processes: the view shows one only after it has connected, and a
-startup process that waits for a reader's lock leaves a receiver running that no setting asks for any more (S4).
+Only the process list shows reliably whether a WAL receiver exists (S4). `pg_stat_wal_receiver` shows a receiver only
+after it has connected. And a startup process that is waiting for a query's lock leaves the receiver running even after
+`primary_conninfo` has been cleared.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ _WRITERS = ("initdb", "pg_basebackup", "pg_rewind", "pg_verifybackup")
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """`started` (clock ticks since boot) tells a process from a later one with its pid."""
+    """A process. `started` (clock ticks since boot) distinguishes it from a later process with the same PID."""
 
     pid: int
     parent: int
@@ -28,8 +29,8 @@ class Process:
 
 
 def look(pid: int) -> Process | None:
-    """None when there is no such process. A zombie is there, with state Z."""
-    try:  # the plain calls: several times a second, and pathlib takes as long again as the kernel
+    """Return the process with this PID, or None if there is none. A zombie is returned with state Z."""
+    try:  # This runs several times a second, and pathlib would double its cost.
         descriptor = os.open(f"/proc/{pid}/stat", os.O_RDONLY | os.O_CLOEXEC)
     except (FileNotFoundError, ProcessLookupError):
         return None
@@ -44,7 +45,7 @@ def look(pid: int) -> Process | None:
 
 
 def computed(pid: int) -> float:
-    """Seconds of processor time that it has used; 0 when it is gone."""
+    """Return the CPU time that the process has used, in seconds, or 0 if it has exited."""
     try:
         raw = (_PROC / str(pid) / "stat").read_bytes()
     except (FileNotFoundError, ProcessLookupError):
@@ -54,7 +55,10 @@ def computed(pid: int) -> float:
 
 
 def turns(pid: int) -> int | None:
-    """How often it has had a processor. None when it is gone, has one or waits for one, and where nobody counts."""
+    """Return the number of context switches of a process that is not runnable.
+
+    Return None if it has exited, is running or runnable, or the kernel does not report the counters.
+    """
     try:
         lines = (_PROC / str(pid) / "status").read_text(errors="replace").splitlines()
     except (FileNotFoundError, ProcessLookupError):
@@ -65,7 +69,7 @@ def turns(pid: int) -> int | None:
 
 
 def alive(process: Process | None) -> bool:
-    """Whether exactly this process still runs."""
+    """Return whether this exact process is still running, and not another one with its PID."""
     if process is None:
         return False
     now = look(process.pid)
@@ -73,13 +77,17 @@ def alive(process: Process | None) -> bool:
 
 
 def children(parent: int) -> list[Process]:
-    """All that run. Every child that lives throughout the call is in it; /proc/…/children does not promise that."""
+    """Return the live children of `parent`.
+
+    The result includes every child that lives throughout the call, which /proc/PID/task/TID/children does not
+    guarantee.
+    """
     found = (look(int(entry)) for entry in os.listdir(_PROC) if entry.isdecimal())  # noqa: PTH208 - hot path
     return [p for p in found if p is not None and p.parent == parent and p.state not in "ZX"]
 
 
 def title(pid: int) -> str:
-    """What it calls itself; empty when it is gone."""
+    """Return the process title, or an empty string if the process has exited."""
     try:
         raw = (_PROC / str(pid) / "cmdline").read_bytes()
     except (FileNotFoundError, ProcessLookupError):
@@ -88,7 +96,7 @@ def title(pid: int) -> str:
 
 
 def has_loaded(pid: int, library: str) -> bool:
-    """Whether the process maps a shared library of this name (without .so) into its memory."""
+    """Return whether the process has mapped the shared library with this name (given without `.so`)."""
     try:
         text = (_PROC / str(pid) / "maps").read_text(errors="replace")
     except (FileNotFoundError, ProcessLookupError):
@@ -97,52 +105,52 @@ def has_loaded(pid: int, library: str) -> bool:
 
 
 def is_walreceiver(text: str) -> bool:
-    """`postgres: orders-2: walreceiver streaming 0/3000148`."""
+    """Match a title such as `postgres: orders-2: walreceiver streaming 0/3000148`."""
     return text.startswith("postgres: ") and "walreceiver" in text.split(" ")[1:4]
 
 
 def is_walsender(text: str) -> bool:
-    """`postgres: orders-1: walsender matriarch_stream 10.0.1.7(41234) streaming 0/3000148`."""
+    """Match a title such as `postgres: orders-1: walsender matriarch_stream 10.0.1.7(41234) streaming 0/3000148`."""
     return text.startswith("postgres: ") and text.split(" ")[2:3] == ["walsender"]
 
 
 def is_startup(text: str) -> bool:
-    """`postgres: orders-2: startup recovering 000000010000000000000003`."""
+    """Match a title such as `postgres: orders-2: startup recovering 000000010000000000000003`."""
     words = text.split(" ")
     return words[0] == "postgres:" and words[2:3] == ["startup"] and words[3:4] in ([], ["recovering"], ["waiting"])
 
 
 def wanted_segment(text: str) -> str:
-    """Name of the WAL file that a startup process with this title is at, or waits for; empty when it tells of none."""
+    """Return the WAL segment that a startup process title names as being replayed or awaited, or "" if none."""
     match = _SEGMENT.search(text)
     return match[1] if match is not None else ""
 
 
 def is_summarizer(text: str) -> bool:
-    """`postgres: orders-2: walsummarizer`."""
+    """Match a title such as `postgres: orders-2: walsummarizer`."""
     return text.startswith("postgres: ") and text.split(" ")[2:3] == ["walsummarizer"]
 
 
 def is_archiver(text: str) -> bool:
-    """`postgres: orders-1: archiver last was 000000010000000000000003`."""
+    """Match a title such as `postgres: orders-1: archiver last was 000000010000000000000003`."""
     return text.startswith("postgres: ") and text.split(" ")[2:3] == ["archiver"]
 
 
 def is_logger(text: str) -> bool:
-    """`postgres: orders-2: logger`, which pg_stat_activity does not know."""
+    """Match a title such as `postgres: orders-2: logger`. This process is not listed in `pg_stat_activity`."""
     return text.startswith("postgres: ") and text.split(" ")[2:3] == ["logger"]
 
 
 def is_slot_worker(text: str) -> bool:
-    """`postgres: orders-2: slotsync worker`, which copies logical slots."""
+    """Match a title such as `postgres: orders-2: slotsync worker`. This process synchronizes logical slots."""
     words = text.split(" ")
     return words[0] == "postgres:" and words[2:] == ["slotsync", "worker"]
 
 
 def strays(pgdata: Path) -> list[int]:
-    """Pids of what an agent before this one let loose on `pgdata`, or on the copy in the making beside it.
+    """Return the PIDs of processes that an earlier agent left working on `pgdata` or `pgdata.new`.
 
-    Those are PostgreSQL's tools, and the server that initdb runs on the new folder and that outlives it.
+    These are PostgreSQL's tools, and the server that initdb runs in the new directory, which can outlive initdb.
     """
     found = []
     for entry in _PROC.iterdir():
@@ -162,7 +170,10 @@ def strays(pgdata: Path) -> list[int]:
 
 
 def working_in(folder: Path) -> list[int]:
-    """Pids of all processes whose working folder is `folder`: every process of a server on it, orphans included."""
+    """Return the PIDs of all processes whose working directory is `folder`.
+
+    For a data directory, these are all processes of its server, including orphans.
+    """
     try:
         wanted = folder.stat()
     except FileNotFoundError:
@@ -174,7 +185,7 @@ def working_in(folder: Path) -> list[int]:
         try:
             there = (entry / "cwd").stat()
         except OSError:
-            continue  # gone meanwhile, or somebody else's
+            continue  # the process has exited, or belongs to another user
         if (there.st_dev, there.st_ino) == (wanted.st_dev, wanted.st_ino):
             found.append(int(entry.name))
     return found

@@ -1,7 +1,7 @@
-"""A standby becomes the primary, on the timeline number that its election claimed and no other.
+"""Promote a standby onto exactly the timeline number that its election claimed.
 
-PostgreSQL takes the first number that no history file in pg_wal has. Numbers below the claim belong to elections
-that may have left a timeline somewhere, so they get tombstones first (S8).
+PostgreSQL chooses the first number that has no history file in pg_wal. Numbers below the claim belong to earlier
+elections, which may have created a timeline on another instance, so the agent first writes tombstones for them (S8).
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from matriarch.postgres.lsn import format_lsn
 
 log = logging.getLogger(__name__)
 
-_POLL = 0.005  # pg_promote(true) looks every 100 ms
-_HINT = 0.5  # s
-_WAKE_EVERY = 10  # looks
+_POLL = 0.005  # seconds; pg_promote(true) would poll only every 100 ms
+_HINT = 0.5  # seconds to wait for standby.signal to disappear
+_WAKE_EVERY = 10  # polls between two wake-ups of the WAL summarizer
 
 _STATE = """
 SELECT pg_is_in_recovery() AS in_recovery,
@@ -35,23 +35,26 @@ SELECT pg_is_in_recovery() AS in_recovery,
 
 class Promoting(Following):
     async def promote(self, claim: int, *, timeout: float = 10.0) -> Promotion:
-        """Promotes on timeline `claim`; returns once writes are possible. Repeatable: done already is done.
+        """Promote the standby onto timeline `claim`, and wait until it accepts writes.
 
-        Refused, with nothing changed, where the number cannot be had from here. Unavailable when it is not through in
-        time: it may still promote, and asking again tells. Corrupt when it came out on another timeline: fence it.
-        The rule for commits must have been set before (I5); no checkpoint is waited for.
+        The call is idempotent and does not wait for a checkpoint. `synchronous_standby_names` must already be set (I5).
+
+        Raises:
+            Refused: The server cannot reach that timeline number. Nothing has changed.
+            Unavailable: The promotion did not finish in time. It may still finish, so call again to find out.
+            Corrupt: The server ended up on another timeline, and must be fenced.
         """
         self._running("be promoted")
         async with files.ends_within(timeout, "PostgreSQL was not promoted"):
             state = await self._sessions.fetchrow("promote", _STATE, timeout=timeout)
-            # Without the file a promotion that was asked for before is under way: what it wrote must stay.
+            # If standby.signal is gone, an earlier request is already promoting, and its files must not be touched.
             if state["in_recovery"] and self._standby_signal.exists():
                 await self._reserve(claim, timeout)
                 await self._sessions.fetch("promote", "SELECT pg_promote(false)", timeout=timeout)
                 await self._recovery_ends()
             looks = 0
             while state["in_recovery"]:
-                if looks % _WAKE_EVERY == 1:  # it mostly is awake, and through by now
+                if looks % _WAKE_EVERY == 1:  # skip the first poll, because the promotion has usually finished by then
                     self._wake_summarizer()
                 state = await self._sessions.fetchrow("promote", _STATE, timeout=timeout)
                 await asyncio.sleep(_POLL if state["in_recovery"] else 0)
@@ -74,21 +77,26 @@ class Promoting(Following):
         return self.paths.pgdata / "standby.signal"
 
     def _wake_summarizer(self) -> None:
-        """The end of recovery waits until the WAL summarizer has read all of the old timeline, and where little was
-        written that one sleeps for up to 30 s (walsummarizer.c of 17). A signal to read its settings wakes it."""
+        """Wake the WAL summarizer with SIGHUP.
+
+        The end of recovery waits until the summarizer has read the whole old timeline. On a quiet server it sleeps for
+        up to 30 s (walsummarizer.c in PostgreSQL 17).
+        """
         for pid in self._children(processes.is_summarizer):
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGHUP)
 
     async def _recovery_ends(self) -> None:
-        """Until PostgreSQL removed standby.signal, which it does shortly before it is a primary: looking at a file is
-        cheaper than asking, and what the machine has to spare is wanted elsewhere now. A hint and no more."""
+        """Wait briefly for PostgreSQL to remove standby.signal, which it does just before it becomes a primary.
+
+        Polling a file is cheaper than polling by SQL, and the failover needs the CPU. The result is only a hint.
+        """
         end = asyncio.get_running_loop().time() + _HINT
-        while self._standby_signal.exists() and asyncio.get_running_loop().time() < end:  # noqa: ASYNC110 - no event tells
+        while self._standby_signal.exists() and asyncio.get_running_loop().time() < end:  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(_POLL)
 
     async def _reserve(self, claim: int, timeout: float) -> None:
-        """Makes `claim` the number that PostgreSQL will take. A streaming heir keeps streaming until it promotes."""
+        """Make PostgreSQL choose `claim` as its next timeline. A switchover target keeps streaming meanwhile."""
         end = await self._await_end()
         if claim <= end.timeline:
             msg = (

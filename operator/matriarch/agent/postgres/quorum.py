@@ -1,7 +1,8 @@
-"""The primary's side of replication: who must have flushed a commit, and whether that rule is really in force.
+"""Change the primary's synchronous replication quorum, and verify that the change has taken effect.
 
-What SHOW says is not what backends do: they look at a flag that the checkpointer sets, and every WAL sender counts by
-the rule it last read (S5, S6, measured). So a change is proved by what happens, not by what is shown.
+Tests show that `SHOW synchronous_standby_names` does not reflect what backends do (S5, S6). Backends check a flag that
+the checkpointer sets, and each WAL sender applies the value that it read last. A change is therefore verified by
+observing the server's behaviour.
 """
 
 from __future__ import annotations
@@ -21,8 +22,8 @@ from matriarch.decide.ha.fork import vouches
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn
 
 _POLL = 0.005
-_BREATH = 0.3  # seconds
-_PATIENCE = 0.5  # seconds in which a healthy stream flushes a record
+_BREATH = 0.3  # seconds between two consecutive segment switches
+_PATIENCE = 0.5  # seconds within which a healthy standby flushes a record
 
 _RECORD = "SELECT (pg_logical_emit_message(false, 'matriarch', '', true) - '0/0')::bigint AS lsn"
 
@@ -30,7 +31,7 @@ _NEXT_SEGMENT = "SELECT pg_logical_emit_message(false, 'matriarch', '', true), p
 
 _END_SEGMENT = "SELECT (pg_switch_wal() - '0/0')::bigint AS lsn"
 
-# Whoever decodes WAL may be given such messages (wal2json passes them on).
+# Skipped if there are logical slots, because their consumers may receive such messages (wal2json forwards them).
 _FILLER = """SELECT (pg_logical_emit_message(false, 'matriarch', repeat(' ', $1), true) - '0/0')::bigint AS lsn
 WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'logical')"""
 
@@ -43,12 +44,11 @@ _WAITS = "SELECT wait_event = 'SyncRep' AS waits FROM pg_stat_activity WHERE pid
 
 class Quorum(StatusQueries):
     async def set_standby_names(self, value: str, *, slots: Sequence[str] | None = None, timeout: float = 5.0) -> None:
-        """Writes `value`, and waits until a new session shows it: then every later child has it.
+        """Set `synchronous_standby_names`, and wait until a new session shows it, as every later backend then will.
 
-        `slots`: what consumers of logical slots wait for, where that changes with it.
-
-        Other processes may still follow the old rule; barrier() and probe_sync_rep() end that. Where no server runs,
-        it is what the next start begins with.
+        `slots` sets `synchronized_standby_slots` in the same write. Existing processes may still use the old value
+        until `barrier()` or `probe_sync_rep()` succeeds. If the server is not running, the value applies to the next
+        start.
         """
         changed = await self._change_stream(
             lambda s: replace(s, standby_names=value, standby_slots=s.standby_slots if slots is None else tuple(slots))
@@ -66,24 +66,31 @@ class Quorum(StatusQueries):
             self._shown = (self._process, value)
 
     async def standby_names(self) -> str:
-        """The rule that the server was told last, also by an agent before this one."""
+        """Return the `synchronous_standby_names` last written, by this agent or an earlier one."""
         return (await self._stream_settings()).standby_names
 
     async def narrow_standby_names(self, value: str) -> None:
-        """A rule that some of those who satisfied the last one no longer do. The server is told, and not waited for:
-        set_standby_names() with the same value makes sure."""
+        """Set a `synchronous_standby_names` that excludes some current standbys, without waiting for it to apply.
+
+        To confirm the change, call `set_standby_names()` with the same value.
+        """
         await self._change_stream(lambda s: replace(s, standby_names=value))
         self._shown = None
         await self.reload()
 
     async def barrier(self, voters: Sequence[str], k: int, *, also: Sequence[str] = (), timeout: float = 10.0) -> None:
-        """Returns when no commit can be acknowledged by an older rule than the one last set (S6).
+        """Wait until no commit can be acknowledged under an earlier `synchronous_standby_names` (S6).
 
-        `voters` are the application names of the new rule, of which `k` must take part; `also` those of the old one.
-        A record is flushed by k voters, so that each of their WAL senders went round its loop and read the rule; every
-        other sender of those names is ended, and must be gone. Only then is a second record written, and flushed by k
-        voters: what a slow sender let go by the old rule until its end lies below it. Unavailable otherwise: the change
-        must not be relied upon.
+        `voters` are the application names in the new value, of which `k` must take part. `also` are the names in the
+        old value.
+
+        1. Write a record and wait for `k` voters to flush it. Their WAL senders have then run their loop and read the
+           new value.
+        2. Terminate every other sender with one of those names, and wait for it to exit.
+        3. Write a second record and wait for `k` voters to flush it. Any commit that a slow sender released under the
+           old value precedes this record.
+
+        Raise Unavailable if this does not finish in time. The caller must then not rely on the change.
         """
         if k > len(set(voters)):
             msg = f"{k} of {len(set(voters))} voters can never pass a barrier"
@@ -101,8 +108,10 @@ class Quorum(StatusQueries):
             await self.confirm_flushed(await self.write_record(timeout=timeout), voters, k, timeout=timeout)
 
     async def _passers(self, lsn: int, senders: set[int], timeout: float) -> set[int]:
-        """Which of `senders` have seen `lsn` flushed. The slower ones get a moment, for ending a healthy stream costs
-        its member more than that."""
+        """Return the PIDs among `senders` whose standbys have flushed `lsn`.
+
+        Slower standbys get a short grace period, because terminating a healthy stream costs more than the wait.
+        """
         end = asyncio.get_running_loop().time() + min(_PATIENCE, timeout)
         while True:
             now = await self.replication(timeout=timeout)
@@ -112,9 +121,10 @@ class Quorum(StatusQueries):
             await asyncio.sleep(_POLL)
 
     async def probe_sync_rep(self, *, timeout: float = 5.0) -> bool:
-        """Whether a commit waits for standbys: tried again until one was seen waiting, for `timeout` seconds.
+        """Return whether a commit is seen waiting for standbys, retrying for up to `timeout` seconds.
 
-        Meant for a rule that nobody can satisfy. False: commits are acknowledged by nobody, the rule is not in force.
+        Use this with a quorum that no standby can satisfy. False means that the setting is not in effect, and commits
+        succeed without any standby.
         """
         end = asyncio.get_running_loop().time() + timeout
         while (left := end - asyncio.get_running_loop().time()) > 0:
@@ -125,51 +135,55 @@ class Quorum(StatusQueries):
         return False
 
     async def write_record(self, *, timeout: float = 2.0) -> int:
-        """The end of a WAL record that is flushed here. Needs no transaction and waits for no standby."""
+        """Write and flush a WAL record, and return its end LSN. It needs no transaction and waits for no standby."""
         row = await self._sessions.fetchrow("write a record", _RECORD, timeout=timeout)
         return int(row["lsn"])
 
     async def pass_segment(self, *, timeout: float = 2.0) -> None:
-        """Goes on in the next WAL segment.
+        """Switch to the next WAL segment.
 
-        A standby that has the first part of a record which ran over the end of a segment asks for the next one, and
-        is sent away until the primary is there: after a promotion that cut the record off nobody else would write.
+        A standby that has the first part of a record spanning two segments requests the second segment, and is rejected
+        until the primary reaches it. After a promotion that cut off such a record, nothing else would write WAL.
         """
         await self._sessions.fetch("next segment", _NEXT_SEGMENT, timeout=timeout)
 
     async def end_segment(self, *, timeout: float = 2.0) -> int:
-        """Finishes the present segment, which is archived then, and nothing where that is empty. All WAL of before lies
-        before the LSN."""
+        """Close the current WAL segment so that it is archived, unless it is empty.
+
+        Return an LSN that follows all earlier WAL.
+        """
         row = await self._sessions.fetchrow("end the segment", _END_SEGMENT, timeout=timeout)
         return int(row["lsn"])
 
     async def write_filler(self, size: int, *, timeout: float = 2.0) -> int | None:
-        """Writes and flushes a record of about `size` bytes that says nothing, and returns where it ends. None: there
-        are logical slots, whose consumers would have to take it."""
+        """Write and flush a padding record of about `size` bytes, and return its end LSN.
+
+        Return None without writing if there are logical slots, whose consumers would receive the record.
+        """
         rows = await self._sessions.fetch("fill the segment", _FILLER, size, timeout=timeout)
         return int(rows[0]["lsn"]) if rows else None
 
     async def pass_kept_segments(self) -> None:
-        """Goes on so far ahead that a checkpoint may remove the present segment, whatever wal_keep_size holds back.
+        """Switch WAL segments until a checkpoint can remove the current one despite `wal_keep_size`.
 
-        One by one, with a pause: commits wait behind the zeros of a segment, and behind twenty of them for a second.
+        The switches are spaced out because commits wait while a segment is zero-filled, about a second for twenty.
         """
         for _ in range(await self.kept_bytes() // SEGMENT_SIZE):
             await self.pass_segment()
             await asyncio.sleep(_BREATH)
 
     async def kept_bytes(self) -> int:
-        """WAL that a server has to go on for before its present segment may be removed."""
+        """Return how many bytes the WAL must advance before the current segment can be removed."""
         row = await self._sessions.fetchrow("what is kept", _KEPT, timeout=2.0)
         return (int(row["megabytes"]) << 20) + 2 * SEGMENT_SIZE
 
     async def slots_are_near(self) -> bool:
-        """Whether no slot holds back more than the segment before the present one."""
+        """Return whether every replication slot is within two segments of the current WAL position."""
         row = await self._sessions.fetchrow("slots", _FAR, 2 * SEGMENT_SIZE, timeout=2.0)
         return int(row["far"]) == 0
 
     async def confirm_flushed(self, lsn: int, voters: Sequence[str], k: int, *, timeout: float = 10.0) -> list[str]:
-        """The voters, at least `k`, that have flushed `lsn`. Unavailable when fewer have in time."""
+        """Wait until at least `k` voters have flushed `lsn`, and return them. Raise Unavailable on a timeout."""
         end = asyncio.get_running_loop().time() + timeout
         while True:
             names = await self.flushed_by(lsn, voters, timeout=timeout)
@@ -181,8 +195,10 @@ class Quorum(StatusQueries):
             await asyncio.sleep(_POLL)
 
     async def flushed_by(self, lsn: int, voters: Collection[str], *, fork: int = 0, timeout: float = 1.0) -> list[str]:
-        """Which of them have flushed `lsn` now, and all before it. `fork`: LSN of a promotion just before (see
-        decide/ha/fork.py); 0: there was none."""
+        """Return the voters that have flushed all WAL up to `lsn`.
+
+        `fork` is the switch LSN of a promotion that has just happened (see decide/ha/fork.py), or 0 if there was none.
+        """
         senders = await self.replication(timeout=timeout)
         return sorted(
             {
@@ -194,7 +210,7 @@ class Quorum(StatusQueries):
         )
 
     async def checkpoint(self, *, timeout: float = 300.0) -> None:
-        """As before a planned stop. It goes on in the server when the time is over."""
+        """Run a checkpoint, for example before a planned shutdown. It continues on the server after a timeout."""
         async with self._sessions.new("checkpoint", timeout) as session:
             await session.execute("CHECKPOINT")
 
@@ -210,11 +226,11 @@ class Quorum(StatusQueries):
             await asyncio.sleep(_POLL)
 
     async def _end_senders(self, senders: Sequence[WalSender]) -> None:
-        """Ends them and waits until each is gone, for as long as the caller's time limit lasts."""
+        """Terminate these WAL senders and wait for them to exit. The caller must apply a timeout."""
         found = [p for s in senders if (p := processes.look(s.pid)) is not None]
         for sender in senders:
             await self._sessions.fetch("end a sender", "SELECT pg_terminate_backend($1)", sender.pid, timeout=2.0)
-        while any(processes.alive(p) for p in found):  # noqa: ASYNC110 - processes raise no event
+        while any(processes.alive(p) for p in found):  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(_POLL)
 
     async def _one_probe(self, timeout: float) -> bool:
@@ -229,7 +245,7 @@ class Quorum(StatusQueries):
                     await asyncio.sleep(_POLL)
                 return False
             finally:
-                # the commit is local already; ending its session only ends the wait
+                # The transaction has already committed locally, so terminating its backend only ends the wait.
                 with suppress(Unavailable):
                     await self._sessions.fetch("probe", "SELECT pg_terminate_backend($1)", pid, timeout=1.0)
                 session.terminate()

@@ -1,11 +1,12 @@
-"""Data that a Restore in place brought, beside the data that it replaces.
+"""Swap the data directory for the one that an in-place Restore prepared.
 
-    pgdata.restored-UID   complete, with its mark, and of no account until the Lease says so
-    pgdata                what counts
-    pgdata.before-UID     what counted before, kept until somebody confirms that nobody needs it
+    pgdata.restored-UID   the restored data; complete once it has its marker, and unused until the Lease selects it
+    pgdata                the live data
+    pgdata.before-UID     the replaced data, kept until a user confirms that it is no longer needed
 
-The Restore's Job makes the first of them and touches no other. The exchange is two renames, and between them there is
-no `pgdata`: the Lease goes on asking for that very data, so the next agent takes the second step.
+The Restore's Job creates the first directory and touches no other. The swap takes two renames, and `pgdata` does not
+exist between them. If the agent crashes there, the Lease still asks for the restored data, so the next agent performs
+the second rename.
 """
 
 from __future__ import annotations
@@ -22,27 +23,29 @@ from matriarch.postgres.restore_marker import BEFORE, MARK, RESTORED, restored_b
 
 class Replacing(DataDirectory):
     async def filled_by(self) -> str:
-        """uid of the Restore that made this data; empty for any other."""
+        """Return the UID of the Restore that created the current data, or an empty string if none did."""
         return await files.in_thread(DISK, _mark, self.paths.pgdata)
 
     async def beside(self) -> tuple[str, ...]:
-        """uids of the Restores whose data lies whole beside that of this instance."""
+        """Return the UIDs of the Restores whose data is complete and waiting next to the data directory."""
         return await files.in_thread(DISK, self._beside)
 
     def _beside(self) -> tuple[str, ...]:
         return tuple(uid for uid, path in self._named(RESTORED) if _mark(path) == uid)
 
     async def brought(self) -> tuple[str, ...]:
-        """uids of the Restores of which anything lies beside the data, whole or not."""
+        """Return the UIDs of the Restores that have any data next to the data directory, complete or not."""
         return await files.in_thread(DISK, lambda: tuple(uid for uid, _ in self._named(RESTORED)))
 
     async def kept(self) -> tuple[str, ...]:
-        """uids of the Restores whose replaced data is still here."""
+        """Return the UIDs of the Restores whose replaced data is still on the volume."""
         return await files.in_thread(DISK, lambda: tuple(uid for uid, _ in self._named(BEFORE)))
 
     async def exchange(self, restore: str) -> None:
-        """The data of that Restore takes the place of what is here, which is kept. Refused where it is not complete, or
-        while a server runs. Whatever interrupts it, it can be called again."""
+        """Swap in the data of the Restore with this UID, and keep the current data as `pgdata.before-UID`.
+
+        Raise Refused if the restored data is incomplete or a server is running. Safe to retry after any interruption.
+        """
         await self._assert_stopped("exchange its data")
         await self._end_strays()
         await files.in_thread(DISK, self._exchange, restore)
@@ -56,11 +59,11 @@ class Replacing(DataDirectory):
             if kept.exists():
                 raise Refused(f"{kept} is there already, so {self.paths.pgdata} stays", reason="DataDirectoryExists")
             files.rename_durably(self.paths.pgdata, kept)
-        files.remove_durably(self._folder("rewinding"))  # it spoke of what is kept now
+        files.remove_durably(self._folder("rewinding"))  # the marker referred to the replaced data
         files.rename_durably(waiting, self.paths.pgdata)
 
     async def forget(self, kept: Collection[str], waiting: Collection[str], *, timeout: float = 600.0) -> None:
-        """Removes the data that the Restores in `kept` replaced, and what those in `waiting` brought in vain."""
+        """Remove the data replaced by the Restores in `kept`, and the unused data of the Restores in `waiting`."""
         await files.in_thread(timeout, self._forget, kept, waiting)
 
     def _forget(self, kept: Collection[str], waiting: Collection[str]) -> None:
@@ -69,7 +72,7 @@ class Replacing(DataDirectory):
                 files.remove_tree(path)
         for uid, path in self._named(RESTORED):
             if uid in waiting:
-                (path / MARK).unlink(missing_ok=True)  # first: what is half removed is never whole
+                (path / MARK).unlink(missing_ok=True)  # first, so that partly removed data never looks complete
                 files.remove_tree(path)
 
     def _named(self, kind: str) -> list[tuple[str, Path]]:

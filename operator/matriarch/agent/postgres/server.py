@@ -1,15 +1,28 @@
-"""One PostgreSQL of this pod, as the agent's loop sees it.
+"""The interface between the agent's loop and this Pod's PostgreSQL server.
 
-Every call has an end: past its `timeout` (seconds) it raises Unavailable, and nothing is known about the outcome.
-Calls may be repeated. Own writes are made with synchronous_commit=local: an agent never waits for voters.
+Every call is bounded. After its `timeout` (in seconds) it raises Unavailable, and the outcome is then unknown. Calls
+are safe to retry. The agent writes with `synchronous_commit = local`, so it never waits for voters.
 
-The parts, each on top of the one before: `datadir` (made, completed, read), `lifecycle` (configured, started,
-stopped), `following` (whom it follows, how far its WAL reaches), `promotion`, `looking` (status), `quorum` (who must
-have flushed a commit), `slots` (who receives), `logical` (slots that survive failovers), `care` (what a replica doctor
-looks at and does), `unasked` (how far its WAL reaches while it takes no connections), `copying` (clone, rewind),
-`bootstrap` (roles and database).
-The order of a life: Server(…), settle(), configure(), then initdb() or clone(), then start_primary() or
-start_standby().
+`Server` is built from a chain of classes, each of which extends the previous one:
+
+- `base`: shared state
+- `datadir`: create, repair and inspect the data directory
+- `replacing`: swap in the data of an in-place Restore
+- `lifecycle`: configure, start and stop the server
+- `following`: change the upstream and find the end of WAL
+- `promotion`: promote a standby
+- `status`: query the running server
+- `quorum`: change and verify synchronous replication
+- `slots`: physical slots and WAL senders
+- `logical_slots`: logical slots that survive a failover
+- `standby_repair`: diagnose and repair a standby
+- `waldump`: find the end of WAL when the standby does not accept connections
+- `clone`: clone and rewind
+- `external_source`: query the source of a replica cluster
+- `bootstrap`: create the roles and the application database
+
+The usual order of calls is `Server(...)`, `settle()`, `configure()`, then `initdb()` or `clone()`, then
+`start_primary()` or `start_standby()`.
 """
 
 from __future__ import annotations
@@ -44,4 +57,4 @@ __all__ = [
 
 
 class Server(Bootstrap):
-    """One PostgreSQL server of this pod. Not for use from several event loops."""
+    """This Pod's PostgreSQL server. Use an instance from one event loop only."""

@@ -1,7 +1,7 @@
-"""SQL sessions of the agent: over the local socket, as the superuser, never waiting for voters.
+"""The agent's SQL sessions, which connect as the superuser over the Unix socket and never wait for voters.
 
-A session that timed out is thrown away, for nobody knows what it still does. The one that is kept serves the small
-questions of every round; whatever may wait gets a session of its own.
+One persistent session serves the short queries of each poll. Anything that may block gets its own session. A session
+that times out is discarded, because it may still be running its statement.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from matriarch.common.errors import Unavailable
 
 AGENT_APPLICATION = "matriarch"
 
-# Given with the connection, these win over ALTER ROLE and ALTER DATABASE settings.
+# These are sent as startup parameters, so they override ALTER ROLE and ALTER DATABASE settings.
 _SETTINGS = {
     "application_name": AGENT_APPLICATION,
     "synchronous_commit": "local",
@@ -28,31 +28,34 @@ _SETTINGS = {
     "default_transaction_isolation": "read committed",
     "search_path": "pg_catalog",
     "row_security": "off",
-    "role": "none",  # a database's owner may set one that lacks our rights
-    "local_preload_libraries": "",  # one that is not there ends the session
+    "role": "none",  # a database owner could set a default role that lacks the agent's privileges
+    "local_preload_libraries": "",  # a missing library would terminate the session
     "session_preload_libraries": "",
     "statement_timeout": "0",
     "lock_timeout": "0",
     "transaction_timeout": "0",
     "idle_in_transaction_session_timeout": "10s",
     "idle_session_timeout": "0",
-    "event_triggers": "off",  # one for logins that fails or waits would pass for a server that hangs
+    "event_triggers": "off",  # a login trigger that fails or blocks would look like a hung server
     "client_min_messages": "warning",
-    # password verifiers pass here, and nobody wants to read of heartbeats
+    # Keep password verifiers and frequent health checks out of the log and the statistics.
     "log_statement": "none",
     "log_min_duration_statement": "-1",
     "pg_stat_statements.track": "none",
 }
 
 _PREPARED = 20
-"""The kept session asks the same few questions several times a second: planning them anew each time is most of what
-they cost both sides. They read system views alone, whose columns stay as they are."""
+"""Size of the persistent session's prepared statement cache.
+
+That session runs the same few queries several times a second, and planning would be most of their cost on both sides.
+Caching is safe because they read only system views, whose columns do not change.
+"""
 
 _ERRORS = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 
 
 class Sessions:
-    """Sessions with the server whose socket is `<socket_dir>/.s.PGSQL.<port>`."""
+    """Sessions with the server that listens on `<socket_dir>/.s.PGSQL.<port>`."""
 
     def __init__(self, socket_dir: Path, port: int = 5432) -> None:
         self.port = port
@@ -61,11 +64,11 @@ class Sessions:
         self._turn = asyncio.Lock()
 
     async def open(self, *, database: str = "postgres", **settings: str) -> asyncpg.Connection[asyncpg.Record]:
-        """A new session; the caller sets the time limit, translates errors and closes it."""
+        """Open a new session. The caller must apply a timeout, translate errors and close it."""
         return await self._connect(database, settings, prepared=0)
 
     def attempt(self, statement: str) -> BackgroundQuery:
-        """One statement in a new session that ends with it. Raises OSError when nobody listens."""
+        """Start one statement in a single-use session. Raise OSError if the server is not listening."""
         words = {"user": "postgres", "database": "postgres", **_SETTINGS}
         return BackgroundQuery(self._socket, words, statement)
 
@@ -74,14 +77,16 @@ class Sessions:
         return self._socket_dir / f".s.PGSQL.{self.port}"
 
     def knock(self) -> bool:
-        """Begins a connection and hangs up, of which PostgreSQL's log says nothing. Whether any waits to be taken now:
-        not where nobody listens. Never blocks."""
+        """Probe the postmaster by connecting and disconnecting at once, which PostgreSQL does not log.
+
+        Return True if a connection is now queued for the postmaster, and False if it is not listening. Never blocks.
+        """
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as knocking:
             knocking.settimeout(0)
             try:
                 knocking.connect(str(self._socket))
             except BlockingIOError:
-                return True  # as many as fit wait already
+                return True  # the listen queue is already full
             except OSError:
                 return False
         return True
@@ -102,7 +107,7 @@ class Sessions:
     async def new(
         self, what: str, timeout: float, *, database: str = "postgres", **settings: str
     ) -> AsyncIterator[asyncpg.Connection[asyncpg.Record]]:
-        """A new session for the length of the block, which `timeout` s bound. Any failure is Unavailable."""
+        """Open a session for the block, and limit both to `timeout` seconds. Raise Unavailable on any failure."""
         connection = None
         try:
             async with asyncio.timeout(timeout):
@@ -116,7 +121,10 @@ class Sessions:
                 connection.terminate()
 
     async def fetch(self, what: str, query: str, *args: Any, timeout: float) -> list[asyncpg.Record]:
-        """One query in the kept session, which is opened at need. Any failure is Unavailable and ends it."""
+        """Run a query in the persistent session, opening it if needed.
+
+        Any failure closes the session and raises Unavailable.
+        """
         try:
             async with asyncio.timeout(timeout), self._turn:
                 connection = self._kept
@@ -125,7 +133,7 @@ class Sessions:
                 try:
                     return await connection.fetch(query, *args)
                 except BaseException:
-                    # close() does not wait for its turn: by now another session may be the kept one
+                    # close() does not take the lock, so `_kept` may no longer be this connection.
                     connection.terminate()
                     if self._kept is connection:
                         self._kept = None
@@ -134,7 +142,7 @@ class Sessions:
             raise _unavailable(what, error, timeout) from error
 
     async def fetchrow(self, what: str, query: str, *args: Any, timeout: float) -> asyncpg.Record:
-        """The only row of a query that gives exactly one."""
+        """Run a query that returns exactly one row, and return that row."""
         return (await self.fetch(what, query, *args, timeout=timeout))[0]
 
     async def close(self) -> None:

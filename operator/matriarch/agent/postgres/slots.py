@@ -1,7 +1,8 @@
-"""Who receives WAL from here, and who may: slots that keep it for members, senders that nobody should have.
+"""Manage the members' physical replication slots, and terminate unauthorized WAL senders.
 
-Every member, standbys too, keeps a slot for each other member: whoever is elected then still has the WAL that the
-others lack. Slots are capped by max_slot_wal_keep_size: a member that stays away is cloned anew.
+Every member, including each standby, keeps a slot for every other member. Any election winner therefore still has the
+WAL that the others lack. `max_slot_wal_keep_size` caps the slots, so a member that is unavailable for too long is
+re-cloned.
 """
 
 from __future__ import annotations
@@ -25,13 +26,13 @@ SELECT slot_name AS name, active, (restart_lsn - '0/0')::bigint AS restart, wal_
  WHERE slot_type = 'physical' AND NOT temporary AND starts_with(slot_name, $1)
 """
 
-# Never beyond what this server has replayed or flushed itself: it could not serve what comes after.
+# Never advance past what this server has replayed or flushed, because it could not serve later WAL.
 _ADVANCE = """
 SELECT pg_replication_slot_advance($1, least('0/0'::pg_lsn + $2::bigint::numeric,
     CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END))
 """
 
-# Made anew, it keeps WAL from the last checkpoint on: only for who has that.
+# A recreated slot retains WAL only from the last checkpoint, so drop the slot only if its member has got that far.
 _DROP_BEFORE = """
 SELECT pg_drop_replication_slot($1) FROM pg_control_checkpoint()
  WHERE redo_lsn <= '0/0'::pg_lsn + $2::bigint::numeric
@@ -40,7 +41,7 @@ SELECT pg_drop_replication_slot($1) FROM pg_control_checkpoint()
 
 class Slots(Quorum):
     async def slots(self, *, timeout: float = 2.0) -> list[Slot]:
-        """The physical slots of members."""
+        """Return the members' physical slots."""
         rows = await self._sessions.fetch("slots", _SLOTS, SLOT_PREFIX, timeout=timeout)
         return [
             Slot(r["name"], r["active"], r["restart"], bool(r["lost"]), r["standby"] and r["rows"], r["rows"])
@@ -48,16 +49,18 @@ class Slots(Quorum):
         ]
 
     async def ensure_slots(self, wanted: Mapping[str, int | None], *, timeout: float = 5.0) -> None:
-        """Makes the slots named in `wanted`, advances idle ones to the LSN given, drops ours that are not named.
+        """Create the slots in `wanted`, advance the inactive ones, and drop other Matriarch slots.
 
-        The LSN is how far the slot's member has flushed; None where that is not known. A slot in use moves by itself
-        and is left alone. One that lost its WAL is made anew, for a member that is cloned.
-        So is an idle one that remembers rows for its member's readers (hot_standby_feedback) although that streams from
-        elsewhere: on the primary, and on a standby by its own feedback, it would hold up vacuum for ever.
+        `wanted` maps each slot name to the LSN that its member has flushed, or to None if that is unknown. Active slots
+        advance by themselves and are left alone. A slot that has lost its WAL is recreated for the member's new clone.
+
+        An inactive slot is also recreated if it still has an `xmin` from `hot_standby_feedback` although its member
+        streams from another server. It would otherwise block vacuum indefinitely, either directly on the primary or
+        through a standby's own feedback.
         """
         present = {slot.name: slot for slot in await self.slots(timeout=timeout)}
         if present.keys() >= wanted.keys() and all(_is_settled(slot, wanted) for slot in present.values()):
-            return  # mostly so, and a session of its own is dear
+            return  # the common case, which avoids the cost of a new session
         made_anew: set[str] = set()
         async with self._sessions.new("slots", timeout) as session:
             for name, slot in present.items():
@@ -73,16 +76,16 @@ class Slots(Quorum):
                     with suppress(asyncpg.DuplicateObjectError):
                         await session.fetch("SELECT pg_create_physical_replication_slot($1, true)", name)
                 elif lsn is not None and not known.active and (known.restart_lsn or lsn) < lsn:
-                    # taken by its member meanwhile, or overtaken: it moves by itself
+                    # The member may have acquired the slot or advanced it further in the meantime.
                     with suppress(asyncpg.ObjectInUseError, asyncpg.PostgresError):
                         await session.fetch(_ADVANCE, name, lsn)
 
     async def terminate_foreign_walsenders(
         self, allowed: Mapping[str, str], *, timeout: float = 2.0
     ) -> list[WalSender]:
-        """Ends every sender that could be counted as a voter and is not that member's; those ended (S7).
+        """Terminate and return the WAL senders that could count as a voter without being that voter (S7).
 
-        `allowed`: application name → the pod's IP.
+        `allowed` maps each application name to the IP address of its Pod.
         """
         found = foreign(await self.replication(timeout=timeout), allowed)
         for sender in found:
@@ -92,17 +95,17 @@ class Slots(Quorum):
 
 
 def foreign(senders: Iterable[WalSender], allowed: Mapping[str, str]) -> list[WalSender]:
-    """Senders under a voter's name or role that are not that voter's only stream.
+    """Return the senders that use a voter's name or the streaming role but are not that voter's single stream.
 
-    PostgreSQL counts by name alone: two connections of one name would be two voters. Of two that are both in order the
-    newer stays, for the older is what its member has given up.
+    PostgreSQL counts synchronous standbys by name only, so two connections with one name would count as two voters. If
+    both are legitimate, the newer one is kept, because the member has abandoned the older one.
     """
     wrong: list[WalSender] = []
     newest: dict[str, WalSender] = {}
     for sender in senders:
         name = sender.application_name
         if name not in allowed and sender.role != STREAM_ROLE:
-            continue  # clones, backups: nobody counts them
+            continue  # clones and backups never count towards the quorum
         if allowed.get(name) != sender.address or sender.role != STREAM_ROLE or not _own_slot(sender):
             wrong.append(sender)
         elif name not in newest:
@@ -125,7 +128,7 @@ def _own_slot(sender: WalSender) -> bool:
 
 
 def _is_settled(slot: Slot, wanted: Mapping[str, int | None]) -> bool:
-    """Whether `ensure_slots` has nothing to do for a slot that is there."""
+    """Return whether `ensure_slots` can leave this existing slot as it is."""
     if slot.active:
         return True
     if slot.name not in wanted or slot.lost or slot.stale:

@@ -1,4 +1,7 @@
-"""What a replica doctor looks at and the light remedies: the receiver's and the startup process, replay, kept WAL."""
+"""Diagnose a standby and apply the repairs that need no re-clone.
+
+This covers the WAL receiver, the startup process, paused replay and retained WAL.
+"""
 
 from __future__ import annotations
 
@@ -39,8 +42,12 @@ _SHARED = "SELECT name, setting::int AS value FROM pg_settings WHERE name = ANY(
 
 @dataclass(frozen=True, slots=True)
 class ReplayStatus:
-    """`patience_ms`: how long a reader may hold up replay; None for ever. `works`: a record is replayed at this moment,
-    and nothing is waited for but the disk. `at_end`: every whole record is replayed, and more WAL is waited for."""
+    """The state of WAL replay on a standby.
+
+    - `patience_ms` is how long a query may block replay (`max_standby_streaming_delay`), or None for no limit.
+    - `works` means that the startup process is replaying a record and waiting for nothing but disk I/O.
+    - `at_end` means that every complete record has been replayed and the startup process is waiting for more WAL.
+    """
 
     paused: bool
     patience_ms: int | None
@@ -53,40 +60,44 @@ log = logging.getLogger(__name__)
 
 class StandbyRepair(Logical):
     async def replay(self, *, timeout: float = 2.0) -> ReplayStatus:
-        """How replay goes on. Only on a standby."""
+        """Return the state of WAL replay. Valid only on a standby."""
         row = await self._sessions.fetchrow("replay", _REPLAY, timeout=timeout)
         patience = None if row["patience"] < 0 else row["patience"]
         return ReplayStatus(row["paused"], patience, row["works"], at_end=row["startup"] in WAITS_FOR_WAL)
 
     async def lacking(self, *, timeout: float = 2.0) -> tuple[str, ...]:
-        """The settings that keep a paused replay so, as the primary has more; none where the pause is somebody's wish.
+        """Return the settings that keep replay paused because they are lower than on the primary.
 
-        The control file says what the primary has as soon as the change is replayed, and the next start goes by it.
+        The result is empty if a user paused replay. The control file has the primary's values as soon as their change
+        is replayed, and the next start uses them.
         """
         control = await self.control_data()
         rows = await self._sessions.fetch("shared settings", _SHARED, list(SHARED_DEFAULTS), timeout=timeout)
         return () if control is None else lacking({r["name"]: r["value"] for r in rows}, control.critical)
 
     def knock(self) -> bool:
-        """See Sessions."""
+        """Probe the postmaster with an empty connection. See `Sessions.knock`."""
         return self._sessions.knock()
 
     def turns(self) -> tuple[int, int] | None:
-        """The postmaster's pid and how often it has run; None where `processes.turns` says nothing."""
+        """Return the postmaster's PID and context switch count, or None if `processes.turns` has no count."""
         pid = self.postmaster()
         found = None if pid is None else processes.turns(pid)
         return None if pid is None or found is None else (pid, found)
 
     def carry_on(self) -> None:
-        """Wakes a postmaster that a signal stopped. Raises Unavailable when there is none."""
+        """Send SIGCONT to a postmaster that a signal has stopped. Raise Unavailable if there is no postmaster."""
         os.kill(self._running("go on"), signal.SIGCONT)
 
     async def resume_replay(self, *, timeout: float = 5.0) -> None:
-        """Ends a pause; nothing happens where there is none."""
+        """Resume WAL replay. Do nothing if it is not paused."""
         await self._sessions.fetch("resume replay", "SELECT pg_wal_replay_resume()", timeout=timeout)
 
     async def restart_receiver(self, *, timeout: float = 2.0) -> bool:
-        """Ends the WAL receiver, which PostgreSQL starts again; False when it is left after `timeout` seconds."""
+        """Terminate the WAL receiver, so that PostgreSQL starts a new one.
+
+        Return False if the old one is still running after `timeout` seconds.
+        """
         found = [processes.look(pid) for pid in self._children(processes.is_walreceiver)]
         for process in found:
             if process is not None:
@@ -100,21 +111,22 @@ class StandbyRepair(Logical):
         return True
 
     def receives(self) -> bool:
-        """Whether a WAL receiver runs. Asks no server, which may not take connections."""
+        """Return whether a WAL receiver is running. This works even if the server does not accept connections."""
         return bool(self._children(processes.is_walreceiver))
 
     def startup(self) -> tuple[str, float]:
-        """What the startup process works on, and seconds that it has computed. Asks no server, which may not answer.
+        """Return the title of the startup process and its CPU time in seconds, or `("", 0.0)` if there is none.
 
-        Empty and 0 when there is none.
+        This works even if the server does not respond.
         """
         found = self._children(processes.is_startup)
         return (processes.title(found[0]), processes.computed(found[0])) if found else ("", 0.0)
 
     async def free_kept_wal(self, *, timeout: float = 60.0) -> None:
-        """On a standby: gives up WAL that is kept for members and summaries, and recycles it by a restartpoint.
+        """On a standby, release the WAL retained for other members and for summaries, then force a restartpoint.
 
-        While `summarize_wal` is on, PostgreSQL removes no WAL that is not summarized yet (its manual on that setting).
+        While `summarize_wal` is on, PostgreSQL removes no WAL that has not been summarized (see its manual on that
+        setting).
         """
         for slot in await self.slots():
             if not slot.active:
@@ -123,7 +135,8 @@ class StandbyRepair(Logical):
                         await session.fetch("SELECT pg_drop_replication_slot($1)", slot.name)
         settings = self._settings
         if settings is not None:
-            await self.configure(replace(settings, summarize=False))  # the next increment is a full backup then
+            # The next incremental backup becomes a full backup as a result.
+            await self.configure(replace(settings, summarize=False))
         try:
             await self._await_no_summaries()
             await self.checkpoint(timeout=timeout)
@@ -133,12 +146,15 @@ class StandbyRepair(Logical):
                 await self.configure(settings)
 
     async def _remove_stored_wal(self) -> None:
-        """What PostgreSQL would remove at its next restartpoint, which needs a newer checkpoint of the primary's: none
-        comes to a standby that has no room for it."""
+        """Remove the archived WAL that PostgreSQL would remove at its next restartpoint.
+
+        A restartpoint needs a newer checkpoint record from the primary, which a standby with a full volume cannot
+        receive.
+        """
         control = await self.control_data()
         if control is None:
             return
-        # Of every slot: also copies of logical ones, and that of a backup under way.
+        # Consider every slot, including synchronized logical slots and the slot of a running backup.
         row = await self._sessions.fetchrow("see what slots keep", _KEPT_FROM, timeout=5.0)
         kept = parse_lsn(row["kept"]) if row["kept"] else control.redo
         removed = await files.in_thread(DISK, wal_files.remove_stored, self._pg_wal, min(control.redo, kept))
@@ -146,7 +162,10 @@ class StandbyRepair(Logical):
             log.warning("removed %d WAL files that are archived and that nobody needs", removed)
 
     async def _await_no_summaries(self) -> None:
-        """A new session shows what the checkpointer was told before it. What takes longer is no reason to wait."""
+        """Wait about 5 s at most for `summarize_wal = off` to take effect, then continue regardless.
+
+        Once a new session shows the value, the checkpointer has been signalled too.
+        """
         for _ in range(50):
             async with self._sessions.new("whether WAL is kept for summaries", 5.0) as session:
                 if await session.fetchval("SELECT current_setting('summarize_wal')") == "off":
@@ -154,12 +173,15 @@ class StandbyRepair(Logical):
             await asyncio.sleep(0.1)
 
     async def summarizer_failed(self, *, timeout: float = 2.0, or_off: bool = False) -> bool:
-        """Whether the WAL summarizer sleeps after an error; with `or_off` also whether it is switched off."""
+        """Return whether the WAL summarizer is sleeping after an error or, with `or_off`, is disabled."""
         row = await self._sessions.fetchrow("WAL summarizer", _FAILED, timeout=timeout)
         return bool(row["failed"] or (or_off and row["off"]))
 
     async def summarizer_gone(self, *, timeout: float = 12.0) -> None:
-        """Once configure() switched it off. It may sleep for ten seconds first. Unavailable when it stays."""
+        """Wait for the WAL summarizer to exit after `configure()` has disabled it.
+
+        It may sleep for ten seconds first. Raise Unavailable if it is still running after `timeout` seconds.
+        """
         end = asyncio.get_running_loop().time() + timeout
         while self._children(processes.is_summarizer):
             if asyncio.get_running_loop().time() >= end:
@@ -168,5 +190,5 @@ class StandbyRepair(Logical):
             await asyncio.sleep(0.05)
 
     async def oldest_wal(self) -> int:
-        """The LSN of the first byte of WAL here; what came before is gone."""
+        """Return the LSN at which the oldest segment in pg_wal begins. Earlier WAL has been removed."""
         return await files.in_thread(DISK, wal_files.oldest_lsn, self._pg_wal)

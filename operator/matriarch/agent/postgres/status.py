@@ -1,4 +1,4 @@
-"""What the running server says about itself. One small question, never a disk, never longer than asked for."""
+"""Status queries against the running server. Each is short, avoids the disk where possible, and has a timeout."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SELECT system_identifier::text AS system_identifier, current_setting('server_ver
   FROM pg_control_system()
 """
 
-# A setting's text in the files is looked up only for those that wait for a restart: that is rare, and reads the disk.
+# `pg_file_settings` reads the disk, so it is queried only for settings with a pending restart, which are rare.
 _STATUS = """
 SELECT pg_is_in_recovery() AS in_recovery,
        CASE WHEN NOT pg_is_in_recovery() THEN (pg_current_wal_flush_lsn() - '0/0')::bigint END AS flushed,
@@ -48,16 +48,17 @@ SELECT a.pid, a.usename AS role, a.application_name, host(a.client_addr) AS addr
  ORDER BY a.application_name, a.backend_start
 """
 
-# What the summarizer has read, and not what it has written: it writes a summary for each checkpoint only. It may read
-# what is flushed here, on a standby what was received or replayed. Before its first look at pg_wal it has no timeline.
+# The lag is measured from what the summarizer has read, because it writes a summary only at each checkpoint. It can
+# read up to the flush LSN on a primary, and up to the received or replayed LSN on a standby. Its timeline is 0 until it
+# has first scanned pg_wal.
 _UNSUMMARIZED = """
 SELECT greatest(0, CASE WHEN pg_is_in_recovery() THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())
                    ELSE pg_current_wal_flush_lsn() END - pending_lsn)::bigint AS behind
   FROM pg_get_wal_summarizer_state() WHERE current_setting('summarize_wal')::bool AND summarized_tli > 0
 """
 
-# A role that cannot log in never has its settings in force. A subscription has `off` unless somebody says otherwise,
-# and tells its publisher to forget what only this server has.
+# Roles that cannot log in are skipped, because their settings never apply. Subscriptions default to `synchronous_commit
+# = off`, and so let the publisher discard changes that only this server has.
 _LOWERED = """
 SELECT coalesce(quote_ident(r.rolname), '') AS role, coalesce(quote_ident(d.datname), '') AS database,
        split_part(c, '=', 2) AS value, '' AS subscription
@@ -78,7 +79,7 @@ SELECT quote_ident(datname) AS name, greatest(age(datfrozenxid), mxid_age(datmin
   FROM pg_database ORDER BY 2 DESC, 1
 """
 
-# A standby cannot commit: there the connection alone is what is tried.
+# A standby cannot commit, so there the canary tests only the connection.
 _CANARY = """
 SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_logical_emit_message(true, 'matriarch', 'canary') END
 """
@@ -86,7 +87,7 @@ SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_logical_emit_message(true, 'mat
 
 class StatusQueries(Promoting):
     async def status(self, *, timeout: float = 1.0) -> ServerStatus | None:
-        """One look; None when the server is not there or does not answer in time."""
+        """Return the server's status, or None if it is not running or does not respond in time."""
         if self.postmaster() is None:
             return None
         try:
@@ -98,7 +99,7 @@ class StatusQueries(Promoting):
             return None
 
     async def replication(self, *, timeout: float = 1.0) -> list[WalSender]:
-        """All connections that receive WAL from here, base backups included."""
+        """Return all WAL senders, including those of base backups."""
         rows = await self._sessions.fetch("replication", _SENDERS, timeout=timeout)
         return [
             WalSender(
@@ -117,25 +118,25 @@ class StatusQueries(Promoting):
         ]
 
     async def lowered(self, *, timeout: float = 1.0) -> list[SyncCommitOverride]:
-        """For whom commits do not wait for replicas, by a setting of a role or a database."""
+        """Return the roles, databases and subscriptions whose `synchronous_commit` does not wait for replicas."""
         rows = await self._sessions.fetch("settings of roles", _LOWERED, timeout=timeout)
         return [SyncCommitOverride(r["role"], r["database"], r["value"], r["subscription"]) for r in rows]
 
     async def ageing(self, *, timeout: float = 1.0) -> list[XidAge]:
-        """Every database, the oldest first."""
+        """Return the transaction ID or multixact age of every database, oldest first."""
         rows = await self._sessions.fetch("age of databases", _AGEING, timeout=timeout)
         return [XidAge(r["name"], r["age"], r["resorted"]) for r in rows]
 
     async def unsummarized(self, *, timeout: float = 5.0) -> int | None:
-        """Bytes of WAL here that PostgreSQL's summarizer has not read yet; None where it is off."""
+        """Return the bytes of WAL that the summarizer has not read yet, or None if it is off."""
         async with self._sessions.new("WAL summaries", timeout) as session:
             behind = await session.fetchval(_UNSUMMARIZED)
         return None if behind is None else int(behind)
 
     def canary(self) -> BackgroundQuery:
-        """Begins a new connection and, on a primary, a commit. It never waits for standbys.
+        """Start a canary query: a new connection and, on a primary, a commit that does not wait for standbys.
 
-        Raises OSError when nobody listens.
+        Raise OSError if the server is not listening.
         """
         return self._sessions.attempt(_CANARY)
 
@@ -166,12 +167,18 @@ class StatusQueries(Promoting):
         )
 
     def _would_change(self, name: str) -> bool:
-        """Whether a restart could bring a setting into force. Not where this server started with the same text, and
-        made something else of it: the next would too, and so on for ever."""
+        """Return whether a restart would apply a new value of this setting.
+
+        It would not if the server started with the same line in its configuration and derived another value from it.
+        Every later start would do the same, which would cause a restart loop.
+        """
         return self._started_with is None or says_of(self._started_with, name) != says_of(self._main, name)
 
     async def _timeline_of(self, row: asyncpg.Record) -> int:
-        """Looked up in pg_wal once per change of the receiver's timeline, and while there is no receiver."""
+        """Return the timeline of the newest WAL.
+
+        On a standby, pg_wal is read only when the cached timeline differs from the receiver's, or there is no receiver.
+        """
         if not row["in_recovery"]:
             return int(row["file"][:8], 16)
         if self._timeline is None or row["received_tli"] != self._timeline:

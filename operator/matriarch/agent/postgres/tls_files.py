@@ -1,7 +1,8 @@
-"""TLS files for PostgreSQL, and the folder without which no WAL receiver can connect.
+"""Copy TLS files for PostgreSQL, and manage the credentials that a WAL receiver needs to connect.
 
-Kubernetes mounts a Secret with modes and links that PostgreSQL refuses for a key, so there are copies. The receiver
-has its own copy, beside the service file that names it: a promise removes both, and puts them back nowhere else.
+Kubernetes mounts a Secret with modes and symlinks that PostgreSQL rejects for a key, so the agent makes copies. The WAL
+receiver has a separate copy, next to the service file that refers to it. A promise removes both, and the receiver has
+no other credentials to fall back on.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ _FILES = ("ca.crt", "tls.crt", "tls.key")
 
 
 def copy_tls(paths: Paths) -> bool:
-    """The mounted certificate into the server's folder; True if something differed."""
+    """Copy the mounted certificate files to the server's TLS directory, and return whether any changed."""
     paths.tls.mkdir(mode=0o700, parents=True, exist_ok=True)
     changed = [files.write_durably(paths.tls / name, (paths.secret / name).read_bytes()) for name in _FILES]
     other = False
@@ -32,9 +33,10 @@ def copy_tls(paths: Paths) -> bool:
 
 
 def copy_source_keys(paths: Paths) -> tuple[tuple[str, ...], bool]:
-    """What opens the source, as far as it is mounted, in the modes that libpq wants; and whether something differed.
+    """Copy the mounted credentials for the source server, with the file modes that libpq requires.
 
-    Raises ValueError for a password that no file can hold.
+    Return the names of the files present, and whether any changed. Raise ValueError for a password that a password file
+    cannot represent.
     """
     present = tuple(name for name in FILES if (paths.source / name).exists())
     if not present:
@@ -52,19 +54,20 @@ def copy_source_keys(paths: Paths) -> tuple[tuple[str, ...], bool]:
 
 
 def put(paths: Paths) -> None:
-    """What a receiver needs, the service file last."""
+    """Install the WAL receiver's credentials. The service file is written last."""
     paths.stream.mkdir(mode=0o700, parents=True, exist_ok=True)
     for name in _FILES:
         files.write_durably(paths.stream / name, (paths.tls / name).read_bytes())
     service = render_service(str(paths.stream))
-    with suppress(ValueError):  # of the source's password: said where the source is asked, and no member's business
+    # An invalid source password is reported when the source is queried. It must not block streaming between members.
+    with suppress(ValueError):
         if present := copy_source_keys(paths)[0]:
             service += render_source_service(str(paths.source_keys), present)
     files.write_durably(paths.stream / SERVICE_FILE, service)
 
 
 def take_away(paths: Paths) -> None:
-    """From here on no new receiver connects. The service file goes first."""
+    """Remove the WAL receiver's credentials, service file first, so that no new receiver can connect."""
     if paths.stream.is_dir():
         for name in (SERVICE_FILE, "tls.key", "tls.crt", "ca.crt"):
             (paths.stream / name).unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""PostgreSQL's own programs, run to their end or ended."""
+"""Run PostgreSQL's command-line programs, and kill them if they time out or stall."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from dataclasses import dataclass
 
 from matriarch.common.errors import Unavailable
 
-_KEPT = 64 * 1024  # bytes of output that are kept for a message
+_KEPT = 64 * 1024  # bytes of output retained for error messages
 _AT_LAST = 3600.0
-"""Seconds without a line once all is copied or read: then the disk is synced, or WAL is looked through, in silence."""
-# pg_basebackup estimates the total before it begins, so its last line may say 99 %; but only that one counts every
+"""Stall timeout in seconds after a tool has reported 100%. It then syncs the disk or scans WAL without any output."""
+# pg_basebackup estimates the total in advance, so its last progress line may show 99%. Only that line counts every
 # tablespace as done: `12345/12399 kB (99%), 1/1 tablespace`.
 _ALL_DONE = re.compile(rb"\(100%\)|\b(\d+)/\1 tablespace")
 
-# LC_ALL: messages are read by this code. No PG* variable of the agent's environment reaches a tool.
+# LC_ALL=C because the agent parses the tools' messages. The agent's own PG* variables are not passed on.
 ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/bin:/bin", "LC_ALL": "C", "HOME": "/tmp", "TZ": "UTC"}  # noqa: S108 - PostgreSQL's tools look for ~/.pgpass; there is none
 
 
@@ -31,7 +31,7 @@ class ToolResult:
 
     @property
     def complaint(self) -> str:
-        """The last line that tells what went wrong."""
+        """The last error line of stderr, or failing that its last line or the exit status."""
         lines = [line.strip() for line in self.err.splitlines() if line.strip()]
         wrong = [line for line in lines if "error" in line or "fatal" in line.lower()]
         return (wrong or lines or [f"exit status {self.status}"])[-1]
@@ -44,10 +44,11 @@ async def run(
     stall: float | None = None,
     on_line: Callable[[str], None] | None = None,
 ) -> ToolResult:
-    """Runs `argv` in a session of its own. `on_line` gets each line of stderr.
+    """Run `argv` in its own process session, and pass each line of stderr to `on_line`.
 
-    Raises Unavailable past `timeout` seconds in all, or `stall` seconds without a line (`_AT_LAST` once all is done);
-    then, and when cancelled, the program and its children are killed before this returns.
+    Raise Unavailable after `timeout` seconds in total, or after `stall` seconds without a line on stderr (`_AT_LAST`
+    once the tool has reported completion). On a timeout or cancellation, the program and its children are killed before
+    the call ends.
     """
     process = await asyncio.create_subprocess_exec(
         *argv,

@@ -1,7 +1,8 @@
-"""What lies in pg_wal: history files, tombstones, and which timeline the last byte of WAL belongs to.
+"""Inspect and modify pg_wal: history files, tombstones, and the timeline of the last byte of WAL.
 
-SQL cannot say the last on a standby: pg_control knows the last restartpoint's timeline, the receiver's view the
-requested one, and both are wrong just after a change (I4). Functions here block on the disk.
+SQL cannot report that timeline on a standby. pg_control has the timeline of the last restartpoint and
+`pg_stat_wal_receiver` has the requested one, and both are wrong just after a timeline switch (I4). The functions here
+block on the disk.
 """
 
 from __future__ import annotations
@@ -26,30 +27,32 @@ from matriarch.postgres.timeline import (
     tombstones_to_prune,
 )
 
-# XLogPageHeaderData: magic, info, timeline, address of the page
+# XLogPageHeaderData: magic, info, timeline, page address
 _PAGE_HEADER = struct.Struct("=HHIQ")
 
 
 def histories(pg_wal: Path) -> dict[int, bool]:
-    """Each timeline number with a history file → whether it is real, that is, not a tombstone."""
-    numbers = (history_number(name) for name in os.listdir(pg_wal))  # noqa: PTH208 - names are all that is wanted
+    """Map each timeline that has a history file to True if it is real, or False if it is a tombstone."""
+    numbers = (history_number(name) for name in os.listdir(pg_wal))  # noqa: PTH208 - only the names are needed
     return {n: _is_real(pg_wal, n) for n in numbers if n is not None}
 
 
 def _is_real(pg_wal: Path, timeline: int) -> bool:
-    """By the first line that says something, understood or not. After n failovers there are n files of up to n lines,
-    and a failover is no time to read them all."""
+    """Return whether the history file has any line that is not blank or a comment, without parsing it.
+
+    After n failovers there are n files of up to n lines each, and reading them all would slow down a failover.
+    """
     try:
         with (pg_wal / history_file(timeline)).open() as lines:
             return any(line.split("#", 1)[0].strip() for line in lines)
     except FileNotFoundError:
         return False
     except ValueError:
-        return True  # no text: nothing that may be thrown away
+        return True  # not valid text, so not a tombstone that could safely be deleted
 
 
 def line_of(pg_wal: Path, timeline: int) -> tuple[Switch, ...]:
-    """The line of `timeline`, empty when there is no history or it is a tombstone or unreadable."""
+    """Return the history of `timeline`. It is empty if the file is missing, a tombstone or malformed."""
     try:
         return _line(pg_wal, timeline)
     except (FileNotFoundError, ValueError):
@@ -64,35 +67,35 @@ def _line(pg_wal: Path, timeline: int) -> tuple[Switch, ...]:
 
 @functools.lru_cache(maxsize=64)
 def _parsed(path: Path, timeline: int, _version: tuple[int, ...]) -> tuple[Switch, ...]:
-    """The newest few are asked for again and again."""
+    """Parse a history file. The result is cached, because the newest few files are read repeatedly."""
     return tuple(map(_same, parse_history(timeline, path.read_text())))
 
 
 @functools.lru_cache(maxsize=4096)
 def _same(switch: Switch) -> Switch:
-    """One object for the same switch in all files: otherwise n failovers cost n * n / 2 of them."""
+    """Intern a switch, so that n failovers do not cost n * n / 2 objects across all history files."""
     return switch
 
 
 def newest_line(pg_wal: Path) -> tuple[Switch, ...]:
-    """The line of the newest real history."""
+    """Return the history of the newest real timeline."""
     newest = max((n for n, real in histories(pg_wal).items() if real), default=1)
     return line_of(pg_wal, newest)
 
 
 def end_of_wal(pg_wal: Path, lsn: int) -> WalPosition:
-    """The canonical position of WAL that ends at `lsn`. Raises Unavailable when no file holds its last byte.
+    """Return the canonical position of WAL that ends at `lsn`. Raise Unavailable if no segment has its last byte.
 
-    A segment of a younger timeline begins as a copy of its parent's, so the youngest file that holds the byte tells
-    the line, and the history tells which part of the line the byte belongs to.
+    A new timeline's first segment starts as a copy of its parent's. The newest segment that contains the byte therefore
+    identifies the history, and the history identifies the timeline that the byte belongs to.
     """
     last = max(lsn - 1, 0)
     suffix = segment_name(0, last)[8:]
     timelines = sorted(
-        (int(name[:8], 16) for name in os.listdir(pg_wal) if len(name) == 24 and name[8:] == suffix),  # noqa: PTH208 - the same
+        (int(name[:8], 16) for name in os.listdir(pg_wal) if len(name) == 24 and name[8:] == suffix),  # noqa: PTH208 - only the names are needed
         reverse=True,
     )
-    # A segment that was switched away from half full ends in pages that nobody wrote: there its first one must do.
+    # After a forced switch, a segment ends in unwritten pages. Fall back to checking its first page.
     pages = (last,) if lsn % SEGMENT_SIZE else (last, last - last % SEGMENT_SIZE)
     for page in pages:
         for timeline in timelines:
@@ -103,7 +106,7 @@ def end_of_wal(pg_wal: Path, lsn: int) -> WalPosition:
 
 
 def reaches(pg_wal: Path, lsn: int) -> bool:
-    """Whether a file holds the last byte before `lsn`. One that was kept to be written anew has other pages."""
+    """Return whether a segment contains the byte before `lsn`. A recycled segment with old pages does not count."""
     try:
         end_of_wal(pg_wal, lsn)
     except Unavailable:
@@ -112,12 +115,13 @@ def reaches(pg_wal: Path, lsn: int) -> bool:
 
 
 def around(pg_wal: Path, wanted: str, before: int) -> list[Path]:
-    """The files that recovery reads, oldest first: from `before` ones ahead of `wanted`, which need not be there, to
-    the last that follows without a gap. Of several timelines the youngest counts, as for PostgreSQL.
+    """Return the consecutive segments around `wanted` that recovery would read, oldest first.
 
-    A file that was kept to be written anew still has its old pages, and ends the row.
+    The list starts up to `before` segments before `wanted`, which need not exist, and ends at the first gap. A recycled
+    segment still has its old pages and counts as a gap. As in PostgreSQL, the newest timeline wins if several have the
+    same segment.
     """
-    here, own, names = segment_start(wanted), int(wanted[:8], 16), set(os.listdir(pg_wal))  # noqa: PTH208 - the same
+    here, own, names = segment_start(wanted), int(wanted[:8], 16), set(os.listdir(pg_wal))  # noqa: PTH208 - only the names are needed
     line = newest_line(pg_wal)
     if own not in {t for s in line for t in (s.timeline, s.parent)}:
         line = line_of(pg_wal, own)
@@ -141,7 +145,7 @@ def around(pg_wal: Path, wanted: str, before: int) -> list[Path]:
 
 def without_gap(pg_wal: Path, end: WalPosition, replayed: int) -> WalPosition:
     """Return `end`, or the replay position if a timeline's first segment never arrived (decide/ha/fork.py)."""
-    names = [name for name in os.listdir(pg_wal) if len(name) == 24]  # noqa: PTH208 - names are all that is wanted
+    names = [name for name in os.listdir(pg_wal) if len(name) == 24]  # noqa: PTH208 - only the names are needed
     for switch in reversed(line_of(pg_wal, end.timeline)):
         if switch.lsn < replayed:
             break
@@ -154,28 +158,30 @@ def without_gap(pg_wal: Path, end: WalPosition, replayed: int) -> WalPosition:
 
 
 def oldest_lsn(pg_wal: Path) -> int:
-    """Where the oldest WAL file begins, of whatever timeline; 0 without any. PostgreSQL removes the oldest first."""
-    names = (name for name in os.listdir(pg_wal) if len(name) == 24)  # noqa: PTH208 - the same
+    """Return the start LSN of the oldest segment on any timeline, or 0 if there is none.
+
+    PostgreSQL removes the oldest segments first.
+    """
+    names = (name for name in os.listdir(pg_wal) if len(name) == 24)  # noqa: PTH208 - only the names are needed
     return min(map(segment_start, names), default=0)
 
 
 def newest_segment_timeline(pg_wal: Path) -> int:
-    """The highest timeline that any WAL file here is named after; 0 without one."""
-    names = (name for name in os.listdir(pg_wal) if len(name) == 24)  # noqa: PTH208 - the same
+    """Return the highest timeline in any segment's file name, or 0 if there are no segments."""
+    names = (name for name in os.listdir(pg_wal) if len(name) == 24)  # noqa: PTH208 - only the names are needed
     return max((int(name[:8], 16) for name in names), default=0)
 
 
 def former_segments(pg_wal: Path) -> int:
-    """How many WAL files here are of timelines that were left: their number is one that the newest timeline has too, or
-    passed."""
-    files = [(int(n[:8], 16), int(n[8:], 16)) for n in os.listdir(pg_wal) if len(n) == 24]  # noqa: PTH208 - the same
+    """Count the segments of earlier timelines whose segment number the newest timeline has reached or passed."""
+    files = [(int(n[:8], 16), int(n[8:], 16)) for n in os.listdir(pg_wal) if len(n) == 24]  # noqa: PTH208 - only the names are needed
     newest = max((timeline for timeline, _ in files), default=0)
     reached = max((number for timeline, number in files if timeline == newest), default=0)
     return sum(timeline < newest and number <= reached for timeline, number in files)
 
 
 def remove_stored(pg_wal: Path, before: int) -> int:
-    """Removes the files that end at the LSN `before` or earlier and are marked as archived; how many."""
+    """Remove the archived segments that end at or before the LSN `before`, and return their number."""
     removed = 0
     for mark in (pg_wal / "archive_status").glob("*.done"):
         name = mark.name.removesuffix(".done")
@@ -187,7 +193,10 @@ def remove_stored(pg_wal: Path, before: int) -> int:
 
 
 def bury(pg_wal: Path, own: int, claim: int) -> None:
-    """Puts the tombstones that make a promotion from `own` take `claim`, and removes those at and above it."""
+    """Write the tombstones that make a promotion from timeline `own` choose `claim`.
+
+    Also remove any tombstones numbered `claim` or higher.
+    """
     present = histories(pg_wal)
     stale = [number for number, real in present.items() if number >= claim and not real]
     needed = tombstones_needed(own, claim, present)
@@ -201,7 +210,7 @@ def bury(pg_wal: Path, own: int, claim: int) -> None:
 
 
 def prune(pg_wal: Path, newest_real: int | None = None) -> tuple[int, ...]:
-    """Removes the tombstones above the newest real history; their numbers."""
+    """Remove the tombstones above the newest real timeline, and return their numbers."""
     return remove_histories(pg_wal, tombstones_to_prune(histories(pg_wal), newest_real))
 
 

@@ -1,8 +1,9 @@
-"""How far the WAL reaches of a standby that takes no connections, and perhaps never will by what is here.
+"""Find the end of WAL with `pg_waldump` when the standby does not accept connections.
 
-It may lack WAL that a rewind needs. Or the WAL here ends while a transaction with more than 64 subtransactions runs
-(savepoints, EXCEPTION blocks): a standby takes no connections until it knows of all of them, and that is in later WAL.
-So nobody can be asked, and `pg_waldump` reads to the end as recovery does.
+The local WAL alone may never be enough for a standby to accept connections. It may lack WAL that it needs after a
+rewind. Or its WAL may end inside a transaction with more than 64 subtransactions (savepoints, EXCEPTION blocks), and
+hot standby cannot start until later WAL accounts for all of them. SQL is unavailable in both cases, so `pg_waldump`
+reads to the end of the WAL as recovery would.
 """
 
 from __future__ import annotations
@@ -20,14 +21,17 @@ from matriarch.postgres.timeline import WalPosition
 
 _STATISTICS = re.compile(r"^WAL statistics between \S+ and ([0-9A-F]+/[0-9A-F]+):", re.MULTILINE)
 _FURTHEST = 128
-"""Files before the one that is waited in. A record has 1 GiB at most, which is 64, and may begin in another."""
+"""Maximum number of segments to search before the awaited one. A record is at most 1 GiB, or 64 segments, and may begin
+in an earlier segment.
+"""
 
 
 class WalDump(StandbyRepair):
     def sleeps_over(self) -> tuple[int, str] | None:
-        """The startup process and the WAL file that it wants more of; None while it works, or there is none.
+        """Return the PID of the startup process and the WAL segment that it is waiting for.
 
-        It sleeps between its tries when it has replayed all that is here; to replay is to compute or to read.
+        Return None if the process is busy or does not exist. It sleeps between retries once it has replayed all local
+        WAL, whereas during replay it is running or in disk I/O.
         """
         for pid in self._children(processes.is_startup):
             process, wanted = processes.look(pid), processes.wanted_segment(processes.title(pid))
@@ -36,10 +40,11 @@ class WalDump(StandbyRepair):
         return None
 
     async def unasked_end(self, wanted: str, *, timeout: float = 30.0) -> WalPosition | None:
-        """Where the WAL here ends, on its canonical timeline. `wanted`: the file that the startup process sleeps over.
+        """Return the end of the local WAL on its canonical timeline, without connecting to the server.
 
-        Call it after cut_stream(). None while a primary's crash is not recovered from: the control file says so, and a
-        rewind would take what was not replayed yet for unchanged. Raises Unavailable.
+        `wanted` is the segment that the startup process is waiting for. Call this after `cut_stream()`. Return None
+        while the control file shows that a crashed primary has not finished recovery, because a rewind would treat
+        changes that were not yet replayed as absent. Raise Unavailable if the end cannot be found.
         """
         control = await self.control_data()
         if control is None or not control.minimum_recovery_end:
@@ -52,22 +57,23 @@ class WalDump(StandbyRepair):
                     break
                 if (end := await self._end_of(found, timeout)) is not None:
                     needed = WalPosition(control.minimum_recovery_timeline, control.minimum_recovery_end)
-                    # A rewind holds pages up to there, so it is of that line, whether the WAL for it is here or not.
+                    # A rewound directory has pages up to the minimum recovery point. It therefore belongs to that
+                    # timeline even if the WAL for it is missing.
                     return await self._locate(end) if end >= needed.lsn else needed
-                before, read = 2 * before, len(found)  # one long record is all that they hold
+                before, read = 2 * before, len(found)  # these segments contain only part of one long record
         msg = f"no WAL file before {format_lsn(segment_start(wanted))} holds a whole record"
         raise Unavailable(msg)
 
     async def _end_of(self, found: Sequence[Path], timeout: float) -> int | None:
-        """Where the last valid record in these files ends; None without one.
+        """Return the end LSN of the last valid record in these segments, or None if there is none.
 
-        pg_waldump reads one timeline and recovery several, so it is given the files by names of one.
+        Recovery crosses timelines but pg_waldump reads only one, so the segments are linked under timeline 1 names.
         """
         folder = self.paths.run / "wal"
         names = [segment_name(1, segment_start(file.name)) for file in found]
         await files.in_thread(DISK, _link, folder, dict(zip(names, found, strict=True)))
         argv = [self._tool("pg_waldump"), "--stats", f"--path={folder}", names[0], names[-1]]
-        # It ends with an error where the WAL does, after it said how far it came.
+        # pg_waldump always fails at the end of the WAL, but prints the range that it read first.
         match = _STATISTICS.search((await tools.run(argv, timeout=timeout)).out)
         return None if match is None else parse_lsn(match[1])
 
