@@ -1,4 +1,4 @@
-"""PostgreSQL's own vocabulary: LSNs, timelines, parameters, access rules, connection strings.
+"""PostgreSQL concepts and formats: LSNs, timelines, parameters, access rules and connection strings.
 
-Pure, standard library only.
+This package uses only the standard library, and is pure except for `volume_lock`.
 """

@@ -1,7 +1,7 @@
-"""How instances of one cluster reach each other's PostgreSQL: names, connection strings, the service file.
+"""Names, connection strings and the service file for connections between the instances of a cluster.
 
-A WAL receiver's `primary_conninfo` names a service. What the service stands for, the client key included, lies in a
-folder of its own that a promise takes away: from then on no new receiver can connect, however late it starts. Pure.
+A WAL receiver's `primary_conninfo` refers to a libpq service. The service file and the client key are in a separate
+directory, which a promise empties. After that no new receiver can connect, however late it starts. Pure.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dataclasses import dataclass
 STREAM_ROLE = "matriarch_stream"
 CLONE_ROLE = "matriarch_clone"
 PATIENT = {"options": "-c wal_sender_timeout=60s"}
-"""Of a copy: the server's own limit is for members, and much shorter."""
+"""Connection options for clones. The server's own `wal_sender_timeout` is meant for members and is much shorter."""
 REWIND_ROLE = "matriarch_rewind"
 
 STREAM_SERVICE = "matriarch_stream"
@@ -21,7 +21,7 @@ SERVICE_FILE = "pg_service.conf"
 
 SLOT_PREFIX = "matriarch_"
 
-# By these a node that is gone is noticed after five seconds.
+# These settings detect a dead node within five seconds.
 _TRANSPORT = {
     "connect_timeout": "2",
     "tcp_user_timeout": "5000",
@@ -34,15 +34,16 @@ _TRANSPORT = {
 
 @dataclass(frozen=True, slots=True)
 class Upstream:
-    """The server that this one streams, clones or rewinds from.
+    """The server to stream, clone or rewind from.
 
-    `address` is the IP to connect to and `hostname` the name its certificate must carry: no name is looked up.
-    `slot` and `application_name` are this member's own on that server. `role` is a streaming member's; clone() and
-    rewind() use theirs, whatever stands here. `copies_slots`: it is a primary, whose logical slots are copied.
-
-    With `outside` it is no member (`matriarch.postgres.source_conninfo`): `hostname` is looked up, `address` and `slot`
-    may be empty, and `role` does everything. `restore_command` gets what that server can't send; without a `hostname`,
-    all.
+    - `address` is the IP address to connect to, and `hostname` is the name that the certificate must have. No DNS
+      lookup takes place.
+    - `slot` and `application_name` identify this member on that server.
+    - `role` is used for streaming. `clone()` and `rewind()` use their own roles.
+    - `copies_slots` means that the upstream is a primary, whose logical slots are synchronized.
+    - `outside` means that the upstream is not a cluster member (see `matriarch.postgres.source_conninfo`). `hostname`
+      is then resolved, `address` and `slot` may be empty, and `role` is used for everything.
+    - `restore_command` fetches the WAL that the upstream cannot send, or all WAL if `hostname` is empty.
     """
 
     instance: str
@@ -59,7 +60,10 @@ class Upstream:
 
 
 def application_name(instance: str, incarnation: str) -> str:
-    """What a voter is called in pg_stat_replication and synchronous_standby_names. Raises ValueError past 63 bytes."""
+    """Return a voter's name in `pg_stat_replication` and `synchronous_standby_names`.
+
+    Raise ValueError if it is longer than 63 bytes.
+    """
     name = f"{instance}-{incarnation}"
     if len(name.encode()) > 63:
         msg = f"{name!r} is longer than the 63 bytes that PostgreSQL keeps of an application_name"
@@ -68,9 +72,9 @@ def application_name(instance: str, incarnation: str) -> str:
 
 
 def slot_name(instance: str) -> str:
-    """The physical slot that every member keeps for `instance`: `matriarch_2` for `orders-2`.
+    """Return the name of the physical slot that every member keeps for `instance`: `matriarch_2` for `orders-2`.
 
-    The number suffices inside one cluster and always fits. Raises ValueError for what is no instance's name.
+    The number is unique within a cluster and always fits. Raise ValueError if `instance` is not an instance name.
     """
     _, _, number = instance.rpartition("-")
     if not number.isdecimal():
@@ -80,30 +84,34 @@ def slot_name(instance: str) -> str:
 
 
 def render_conninfo(parameters: Mapping[str, str]) -> str:
-    """libpq's keyword form, every value quoted."""
+    """Render a libpq keyword/value connection string, with every value quoted."""
     return " ".join(f"{key}={_quote(value)}" for key, value in parameters.items())
 
 
 def primary_conninfo(upstream: Upstream) -> str:
-    """The setting of a standby: who and where. Another upstream is another text, so PostgreSQL changes over live.
+    """Return a standby's `primary_conninfo`.
 
-    The database is for the worker that copies logical slots, which reads its name here and nowhere else.
+    The text differs for each upstream, so a reload is enough to make PostgreSQL switch. `dbname` is for the slot sync
+    worker, which reads it only from this setting and not from the service file.
     """
     target = {"service": STREAM_SERVICE, **_target(upstream, upstream.application_name)}
     return render_conninfo({**target, "dbname": "postgres"} if upstream.copies_slots else target)
 
 
 def tool_conninfo(upstream: Upstream, *, role: str, database: str | None, purpose: str, tls_folder: str) -> str:
-    """For pg_basebackup and pg_rewind: their own role and a name that no rule counts (S7)."""
+    """Return a connection string for pg_basebackup or pg_rewind.
+
+    It uses the tool's own role, and an application name that never counts towards a quorum (S7).
+    """
     target = _target(upstream, f"{purpose} {upstream.application_name}"[:63])
     named = {**target, **_TRANSPORT, **_tls(tls_folder), "user": role, "connect_timeout": "10"}
-    if role == CLONE_ROLE:  # it can't connect again as a standby does, and its own disk may stand still for a moment
+    if role == CLONE_ROLE:  # Unlike a standby, a clone cannot reconnect, and its disk may stall briefly.
         named |= PATIENT
     return render_conninfo(named if database is None else {**named, "dbname": database})
 
 
 def render_service(folder: str) -> str:
-    """The service file: certificate, key and transport. `folder` holds tls.crt, tls.key and ca.crt."""
+    """Render the service file with the TLS and TCP settings. `folder` contains tls.crt, tls.key and ca.crt."""
     entries = {"user": STREAM_ROLE, **_TRANSPORT, **_tls(folder)}
     for key, value in entries.items():
         if re.search(r"[\r\n]", value):

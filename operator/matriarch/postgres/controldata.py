@@ -1,4 +1,4 @@
-"""What pg_controldata says about a data directory that no server runs on. Pure."""
+"""Parse the output of pg_controldata, which describes a data directory without a running server. Pure."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from matriarch.common.errors import Corrupt
 from matriarch.postgres.lsn import parse_lsn
 
-# A standby with less than the primary had when it wrote a WAL record pauses its replay (hot standby's rule).
+# A hot standby pauses replay if any of these is lower than it was on the primary when the WAL was written.
 STANDBY_CRITICAL = (
     "max_connections",
     "max_worker_processes",
@@ -23,7 +23,10 @@ _CLEAN = ("shut down", "shut down in recovery")
 
 @dataclass(frozen=True, slots=True)
 class ControlData:
-    """`timeline` and `redo` are the last checkpoint's, not the last WAL's; `critical` is named as the settings are."""
+    """The relevant fields of the control file.
+
+    `timeline` and `redo` belong to the last checkpoint, not to the end of WAL. `critical` is keyed by setting name.
+    """
 
     system_identifier: str
     state: str
@@ -37,17 +40,17 @@ class ControlData:
 
     @property
     def clean(self) -> bool:
-        """Shut down in order, as a primary or as a standby."""
+        """Whether the server was shut down cleanly, as a primary or as a standby."""
         return self.state in _CLEAN
 
     @property
     def was_primary(self) -> bool:
-        """The last server on this directory ran as a primary."""
+        """Whether the last server on this directory ran as a primary."""
         return self.state in ("shut down", "shutting down", "in production", "in crash recovery")
 
 
 def parse_controldata(text: str) -> ControlData:
-    """Reads pg_controldata's output in the C locale. Raises Corrupt when something is missing."""
+    """Parse pg_controldata's output in the C locale. Raise Corrupt if a field is missing or invalid."""
     fields: dict[str, str] = {}
     for line in text.splitlines():
         name, colon, value = line.partition(":")

@@ -1,6 +1,7 @@
-"""The mark in a data directory that a Restore of a physical backup made: which Restore, and how far it came.
+"""The marker file that records which Restore of a physical backup created a data directory, and its progress.
 
-It lies inside, so that data and mark appear by one rename. Standard library only: the agent reads it too.
+The marker is inside the directory, so one rename publishes both. The agent imports this module, so it uses only the
+standard library.
 """
 
 from __future__ import annotations
@@ -11,26 +12,30 @@ import re
 MARK = "matriarch_restored.json"
 
 RESTORED, BEFORE = "restored-", "before-"
-"""With the uid of a Restore in place, endings of folders beside `pgdata`: what it brought, and what it replaced."""
+"""Suffixes of the directories next to `pgdata` that hold the restored and the replaced data of an in-place Restore. The
+Restore's UID follows the suffix.
+"""
 
 ORIGINS = 1000
-"""max_replication_slots of a server that only recovers. A source that subscribes has a replication origin for each
-subscription, in slots of this setting, and with less a copy of it does not start."""
+"""`max_replication_slots` for a server that only runs recovery. The source has one replication origin per subscription.
+This setting also limits origins, and a copy of the source does not start if it is too low.
+"""
 
 _UNLOGGED = re.compile(r'could not create file "[^"]+": File exists')
 
 
 def unlogged_in_the_way(said: str) -> bool:
-    """Whether a recovery ended by a file that the next start of the same server removes (reinit.c).
+    """Return whether the log shows that recovery failed on a leftover file of an unlogged relation.
 
-    The backup was made while an index of an unlogged table was being built: its file is there, and only replay brought
-    what names it unlogged. PostgreSQL resets such files at the end of a recovery, and meets this one.
+    This happens if the backup was taken while an index on an unlogged table was being built. The index file is in the
+    backup, but the init fork that marks it as unlogged arrives only through replay. PostgreSQL resets unlogged
+    relations at the end of recovery, and fails because the file exists. The next start removes the file (reinit.c).
     """
     return _UNLOGGED.search(said) is not None
 
 
 def restored_by(text: str) -> str:
-    """The Restore's uid; empty for what is no mark: nothing may be taken for filled that does not say so."""
+    """Return the Restore's UID from a marker, or "" if it is invalid and the data must not count as restored."""
     try:
         found = json.loads(text)
     except ValueError:

@@ -1,6 +1,6 @@
-"""SCRAM-SHA-256 verifiers, so that a password never reaches PostgreSQL, its log or its statistics. Pure.
+"""Compute SCRAM-SHA-256 verifiers, so that a password never reaches PostgreSQL, its log or its statistics. Pure.
 
-RFC 5802 and 7677; the text form is PostgreSQL's (pg_authid.rolpassword).
+The algorithm is from RFC 5802 and RFC 7677. The text format is that of `pg_authid.rolpassword`.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ import re
 import stringprep
 import unicodedata
 
-ITERATIONS = 4096  # PostgreSQL's default of scram_iterations
+ITERATIONS = 4096  # PostgreSQL's default for scram_iterations
 
 _VERIFIER = re.compile(r"SCRAM-SHA-256\$(\d+):([A-Za-z0-9+/=]+)\$([A-Za-z0-9+/=]+):([A-Za-z0-9+/=]+)")
 
 
 def verifier(password: str, salt: bytes, iterations: int = ITERATIONS) -> str:
-    """What to store for `password`; `salt` is 16 random bytes."""
+    """Return the verifier to store for `password`. `salt` should be 16 random bytes."""
     salted = hashlib.pbkdf2_hmac("sha256", _prepare(password), salt, iterations)
     stored = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
     server = hmac.digest(salted, b"Server Key", "sha256")
@@ -26,7 +26,7 @@ def verifier(password: str, salt: bytes, iterations: int = ITERATIONS) -> str:
 
 
 def matches(password: str, stored: str | None) -> bool:
-    """Whether `stored` is a verifier of `password`: then nothing needs to be written."""
+    """Return whether `stored` is a verifier for `password`, in which case it needs no update."""
     match = _VERIFIER.fullmatch(stored or "")
     if match is None:
         return False
@@ -34,7 +34,7 @@ def matches(password: str, stored: str | None) -> bool:
 
 
 def _prepare(password: str) -> bytes:
-    """SASLprep (RFC 4013); like PostgreSQL, what it forbids is taken as it is."""
+    """Apply SASLprep (RFC 4013). As in PostgreSQL, a password with prohibited characters is used unchanged."""
     if password.isascii():
         return password.encode()
     mapped = "".join(" " if stringprep.in_table_c12(c) else c for c in password if not stringprep.in_table_b1(c))
@@ -63,7 +63,7 @@ _FORBIDDEN = (
 
 
 def _mixed(text: str) -> bool:
-    """Right-to-left text that RFC 3454 section 6 does not allow."""
+    """Return whether the text violates the bidirectional rules of RFC 3454, section 6."""
     if not any(map(stringprep.in_table_d1, text)):
         return False
     return any(map(stringprep.in_table_d2, text)) or not (

@@ -1,7 +1,8 @@
-"""How the designated primary of a replica cluster reaches the server that its cluster follows: connection strings.
+"""Connection strings from a replica cluster's designated primary to its source server.
 
-That server is no member: it is known by a host name and not by a Pod's address, and what opens it lies in a Secret of
-the user's. A receiver's string names a service here too, so that a promise takes its key away with the others'. Pure.
+The source is not a cluster member. It is addressed by host name instead of a Pod IP, and its credentials come from a
+Secret that the user provides. The WAL receiver's string refers to a libpq service here too, so a promise revokes these
+credentials along with the others. Pure.
 """
 
 from __future__ import annotations
@@ -12,13 +13,13 @@ from matriarch.postgres.conninfo import PATIENT, Upstream, primary_conninfo, ren
 
 SOURCE_SERVICE = "matriarch_source"
 SOURCE_ROLE = "matriarch_replica"
-"""Who a replica cluster is on a cluster of Matriarch's."""
+"""The role that a replica cluster uses when its source is a Matriarch cluster."""
 
 FILES = ("ca.crt", "tls.crt", "tls.key", "password")
-"""What the Secret may hold, all optional."""
-PASS_FILE = "pgpass"  # noqa: S105 - the name of the file
+"""The keys that the Secret may contain. All are optional."""
+PASS_FILE = "pgpass"  # noqa: S105 - a file name, not a password
 
-# Another site is farther away than another node.
+# The timeouts are longer than between members, because the source may be at another site.
 _TRANSPORT = {
     "connect_timeout": "5",
     "tcp_user_timeout": "15000",
@@ -30,10 +31,13 @@ _TRANSPORT = {
 
 
 def receiver_conninfo(upstream: Upstream) -> str:
-    """The setting of a standby, of a member or of the source. No database there: slots of other sites stay there."""
+    """Return a standby's `primary_conninfo` for a member or for the external source.
+
+    The string for the source has no `dbname`, because logical slots are not synchronized between sites.
+    """
     if not upstream.outside:
         return primary_conninfo(upstream)
-    if not upstream.hostname:  # its archive alone
+    if not upstream.hostname:  # only the source's WAL archive is followed
         return ""
     return render_conninfo({"service": SOURCE_SERVICE, **_target(upstream, upstream.application_name)})
 
@@ -41,7 +45,7 @@ def receiver_conninfo(upstream: Upstream) -> str:
 def source_tool_conninfo(
     upstream: Upstream, *, purpose: str, folder: str, present: Collection[str], database: str | None
 ) -> str:
-    """For pg_basebackup, pg_rewind and psql. `present`: which of FILES lie in `folder`."""
+    """Return a connection string for pg_basebackup, pg_rewind or psql. `present` lists the `FILES` in `folder`."""
     named = {
         **_target(upstream, f"{purpose} {upstream.application_name}"[:63]),
         **_TRANSPORT,
@@ -53,19 +57,22 @@ def source_tool_conninfo(
 
 
 def replication_conninfo(upstream: Upstream, *, purpose: str, folder: str, present: Collection[str]) -> str:
-    """For the replication protocol's own commands."""
+    """Return a connection string for replication protocol commands."""
     text = source_tool_conninfo(upstream, purpose=purpose, folder=folder, present=present, database=None)
     return f"{text} replication='true'"
 
 
 def render_source_service(folder: str, present: Collection[str]) -> str:
-    """The section of the service file."""
+    """Render the source's section of the service file."""
     entries = {**_TRANSPORT, **_keys(folder, present)}
     return f"[{SOURCE_SERVICE}]\n" + "".join(f"{key}={value}\n" for key, value in entries.items())
 
 
 def render_pass_file(password: str) -> str:
-    """One line that fits every server: the file is used for this one alone. Raises ValueError for a line break."""
+    """Render a password file with one wildcard entry, which is safe because only the source connection uses it.
+
+    Raise ValueError if the password contains a line break.
+    """
     if "\n" in password or "\r" in password:
         msg = "the source's password has a line break in it"
         raise ValueError(msg)

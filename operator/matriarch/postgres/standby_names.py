@@ -1,4 +1,4 @@
-"""synchronous_standby_names: the rule by which PostgreSQL acknowledges commits. Pure."""
+"""Render and parse `synchronous_standby_names`, which determines when PostgreSQL acknowledges a commit. Pure."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 from matriarch.common.errors import Refused
 
-# No member can be called so: application names of voters end in a hexadecimal incarnation. With it every commit
-# waits, which is what a cluster that requires voters wants while it has none.
+# No member can match this name, because voters' application names end in a hexadecimal incarnation. Every commit
+# therefore waits, which is correct for a cluster that requires voters and has none.
 NOBODY = "ANY 1 (nobody)"
 
 _VALUE = re.compile(r"ANY\s+(\d+)\s*\((.*)\)", re.IGNORECASE | re.DOTALL)
@@ -18,16 +18,17 @@ _NAME = re.compile(r'\s*(?:"((?:[^"]|"")+)"|([A-Za-z_][A-Za-z0-9_$]*))\s*(?:,|$)
 
 @dataclass(frozen=True, slots=True)
 class Quorum:
-    """A commit is acknowledged when `k` of `names` have flushed it. k = 0: nobody is asked."""
+    """A commit is acknowledged once `k` of `names` have flushed it. With k = 0, commits wait for no standby."""
 
     k: int = 0
     names: frozenset[str] = frozenset()
 
 
 def render_names(k: int, names: Iterable[str]) -> str:
-    """The value for `k` of `names`; for k = 0 it is empty. Raises Refused for what could never be acknowledged.
+    """Return the setting for `k` of `names`. It is empty for k = 0, and otherwise `NOBODY` if there are no names.
 
-    Names are quoted, for they hold dashes, and sorted, so that the same rule is the same text.
+    Names are quoted because they contain hyphens, and sorted so that equal quorums have equal text. Raise Refused if
+    `k` is out of range.
     """
     wanted = sorted(set(names))
     if k == 0:
@@ -41,7 +42,7 @@ def render_names(k: int, names: Iterable[str]) -> str:
 
 
 def parse_names(value: str) -> Quorum:
-    """What `value` asks for; raises ValueError for any form that the agent does not write itself."""
+    """Parse the setting. Raise ValueError for any form that the agent does not write."""
     if not value.strip():
         return Quorum()
     match = _VALUE.fullmatch(value.strip())
@@ -62,7 +63,10 @@ def parse_names(value: str) -> Quorum:
 
 
 def meet(first: str, second: str) -> str:
-    """A rule by which no commit is acknowledged that one of the two would let wait. Raises as parse_names does."""
+    """Return a setting that acknowledges a commit only if both `first` and `second` would.
+
+    Raise ValueError as `parse_names` does.
+    """
     a, b = parse_names(first), parse_names(second)
     if not a.k or not b.k:
         return first if a.k else second

@@ -1,8 +1,11 @@
-"""Timelines: which promotion a piece of WAL comes from, and how histories are read, compared and reserved.
+"""Parse and compare timeline histories, and reserve timeline numbers.
 
-A promotion begins a new timeline at its switch LSN; the history file of a timeline lists all its ancestors.
-WAL knows no election epochs, so elections compare `WalPosition`s, and a winner forces the number it claimed
-on PostgreSQL by tombstones: history files of nothing, that make `findNewestTimeLine` count past them. Pure.
+A promotion starts a new timeline at its switch LSN. A timeline's history file lists all its ancestors, and the code
+calls this sequence of switches its "line". WAL does not record election epochs, so elections compare `WalPosition`
+values.
+
+The winner makes PostgreSQL use the timeline number that it claimed by writing tombstones. A tombstone is a history file
+without entries, which makes `findNewestTimeLine` skip that number. All other timelines are called "real". Pure.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ HISTORY_SUFFIX = ".history"
 
 @dataclass(frozen=True, slots=True, order=True)
 class WalPosition:
-    """How far a member's WAL reaches: ordered by the timeline of its last WAL, then by LSN."""
+    """The end of a member's WAL. Positions are ordered by the timeline of the last WAL, then by LSN."""
 
     timeline: int
     lsn: int
@@ -29,7 +32,7 @@ class WalPosition:
 
 @dataclass(frozen=True, slots=True)
 class Switch:
-    """`timeline` began where `parent` had reached `lsn`."""
+    """A timeline switch: `timeline` forked from `parent` at `lsn`."""
 
     timeline: int
     parent: int
@@ -41,7 +44,7 @@ def history_file(timeline: int) -> str:
 
 
 def history_number(file_name: str) -> int | None:
-    """The timeline that a file in pg_wal is the history of; None for any other file."""
+    """Return the timeline number of a history file name, or None for any other file."""
     stem = file_name.removesuffix(HISTORY_SUFFIX)
     if stem == file_name or len(stem) != 8:
         return None
@@ -52,10 +55,10 @@ def history_number(file_name: str) -> int | None:
 
 
 def parse_history(timeline: int, text: str) -> tuple[Switch, ...]:
-    """The line of `timeline` from its history file, oldest first; empty for a tombstone.
+    """Parse the history file of `timeline` into switches, oldest first. A tombstone yields none.
 
-    A line of the file is `<parent> <switch LSN> <reason>`; its child is the next line's parent, and the last one's
-    is `timeline`. Raises ValueError where PostgreSQL would refuse the file.
+    Each entry is `<parent> <switch LSN> <reason>`. Its child is the next entry's parent, or `timeline` for the last
+    entry. Raise ValueError if PostgreSQL would reject the file.
     """
     points: list[tuple[int, int]] = []
     for line in text.splitlines():
@@ -77,15 +80,15 @@ def parse_history(timeline: int, text: str) -> tuple[Switch, ...]:
 
 
 def render_history(line_of: Iterable[Switch]) -> str:
-    """A history file that PostgreSQL reads as `line_of`."""
+    """Render the switches as a PostgreSQL history file."""
     return "".join(f"{s.parent}\t{format_lsn(s.lsn)}\tpromoted\n" for s in line_of)
 
 
 def canonical(position: WalPosition, line_of: Iterable[Switch]) -> WalPosition:
-    """`position` with the timeline that its last byte of WAL really belongs to.
+    """Return `position` with the timeline that its last byte of WAL actually belongs to.
 
-    A standby that attached to a new timeline has its number long before the first record written there. Counted as
-    it is, such a member would win over one that holds more of the old timeline, and that rest would be lost.
+    A standby that attaches to a new timeline reports that number well before it has any record from it. Without this
+    correction it would win an election against a member with more of the old timeline, and that WAL would be lost.
     """
     switches = {s.timeline: s for s in line_of}
     timeline = position.timeline
@@ -95,9 +98,9 @@ def canonical(position: WalPosition, line_of: Iterable[Switch]) -> WalPosition:
 
 
 def follows(position: WalPosition, timeline: int, line_of: Iterable[Switch]) -> bool:
-    """Whether WAL that ends at `position` is a beginning of `timeline`: then it can stream, else it must rewind.
+    """Return whether WAL that ends at `position` is a prefix of `timeline`, so that it can stream without a rewind.
 
-    `line_of` is the line of `timeline`, `position` a canonical one.
+    `line_of` is the history of `timeline`, and `position` must be canonical.
     """
     if position.timeline == timeline:
         return True
@@ -106,7 +109,10 @@ def follows(position: WalPosition, timeline: int, line_of: Iterable[Switch]) -> 
 
 
 def tombstones_needed(own: int, claim: int, present: Iterable[int]) -> tuple[int, ...]:
-    """Numbers that need a tombstone so that a promotion from `own` takes `claim`. Raises ValueError if it cannot."""
+    """Return the numbers that need a tombstone so that a promotion from timeline `own` chooses `claim`.
+
+    Raise ValueError unless `claim` is greater than `own`.
+    """
     if claim <= own:
         msg = f"timeline {claim} cannot be claimed from timeline {own}"
         raise ValueError(msg)
@@ -115,10 +121,10 @@ def tombstones_needed(own: int, claim: int, present: Iterable[int]) -> tuple[int
 
 
 def tombstones_to_prune(histories: Mapping[int, bool], newest_real: int | None = None) -> tuple[int, ...]:
-    """Tombstones above the newest real history: a server that starts with one never becomes consistent.
+    """Return the tombstones above the newest real timeline, which would keep a server from becoming consistent.
 
-    `histories` maps each number in pg_wal to whether it is real. Those below stay: a replica that changes timeline
-    fetches every number in between from this server.
+    `histories` maps each timeline in pg_wal to whether it is real. Lower tombstones must stay, because a replica that
+    switches timelines fetches the history of every intermediate number from this server.
     """
     newest = max((n for n, real in histories.items() if real), default=1)
     newest = max(newest, newest_real or 1)
@@ -126,10 +132,11 @@ def tombstones_to_prune(histories: Mapping[int, bool], newest_real: int | None =
 
 
 def dead_branches(histories: Mapping[int, bool], position: WalPosition, line_of: Iterable[Switch]) -> tuple[int, ...]:
-    """Histories of timelines that neither `position` nor the line to be followed has anything of.
+    """Return the real timelines that are newer than `position` and not part of the history to be followed.
 
-    A standby that fetched such a history and nothing else would, when promoted, write it into its own line with a
-    switch that goes backwards; when told to follow another timeline, it would refuse that as "not a child".
+    A standby may have fetched such a history file without any of its WAL. If promoted, it would include that timeline
+    in its own history, with a switch point that goes backwards. If pointed at another timeline, it would reject that
+    one as "not a child".
     """
     known = {s.timeline for s in line_of}
     return tuple(sorted(n for n, real in histories.items() if real and n > position.timeline and n not in known))

@@ -1,4 +1,4 @@
-"""PostgreSQL versions: which ones the agent may run. Pure."""
+"""Parse PostgreSQL versions, and decide which ones the agent may run. Pure."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from dataclasses import dataclass
 
 from matriarch.common.errors import Refused
 
-# Until the releases of 8 May 2025 a commit could be acknowledged without its standbys right after a start, before
-# the checkpointer had read synchronous_standby_names (pgsql-hackers, April 2025, fix by M. Paquier). The agent
-# relies on the setting from the first start on, so an older minor release can lose an acknowledged write.
+# Before the minor releases of 8 May 2025, a commit could be acknowledged without its standbys just after a start, until
+# the checkpointer had read synchronous_standby_names (pgsql-hackers, April 2025, fixed by M. Paquier). The agent relies
+# on that setting from the first start, so an older release can lose an acknowledged write.
 FIRST_SAFE_MINOR = {17: 5, 16: 9, 15: 13, 14: 18}
-OLDEST_MAJOR = 17  # pg_logical_emit_message(…, flush), allow_alter_system and the builtin locale provider
+OLDEST_MAJOR = 17  # needed for pg_logical_emit_message(…, flush), allow_alter_system and the builtin locale provider
 
 _TEXT = re.compile(r"(\d+)\.(\d+)")
 
@@ -26,7 +26,10 @@ class Version:
 
 
 def parse_version(text: str) -> Version:
-    """From `postgres --version` or SHOW server_version: `17.11 (Debian 17.11-0+deb13u1)`. Raises ValueError."""
+    """Parse a version such as `17.11 (Debian 17.11-0+deb13u1)`, or raise ValueError.
+
+    The text comes from `postgres --version` or `SHOW server_version`.
+    """
     match = _TEXT.search(text)
     if match is None:
         msg = f"not a PostgreSQL release: {text!r}"
@@ -35,12 +38,12 @@ def parse_version(text: str) -> Version:
 
 
 def from_number(number: int) -> Version:
-    """From server_version_num: 170011 is 17.11."""
+    """Convert a `server_version_num`, such as 170011 for 17.11."""
     return Version(number // 10_000, number % 10_000)
 
 
 def check_version(version: Version) -> None:
-    """Raises Refused for a release that cannot keep the promise of quorum replication."""
+    """Raise Refused for a release that cannot uphold the guarantee of quorum replication."""
     floor = FIRST_SAFE_MINOR.get(version.major, 0)
     if version.major < OLDEST_MAJOR or version.minor < floor:
         first = Version(max(version.major, OLDEST_MAJOR), FIRST_SAFE_MINOR.get(max(version.major, OLDEST_MAJOR), 0))

@@ -1,8 +1,10 @@
-"""The lock on the volume: two Pods on one node may mount it at once, and postmaster.pid is blind across Pods.
+"""An exclusive lock on the data volume.
 
-An open-file-description lock belongs to the descriptor, not the process, so closing another descriptor of the same
-file does not drop it, and it ends with PID 1 whatever happens. The descriptor stays open between drop and take, so
-that taking it again needs nothing from the disk.
+Two Pods on one node can mount the volume at the same time, and postmaster.pid does not protect across PID namespaces.
+
+This is an open file description (OFD) lock, which belongs to the descriptor and not to the process. Closing another
+descriptor for the same file does not release it, and it is always released when PID 1 exits. The descriptor stays open
+between `drop` and `take`, so taking the lock again needs no disk access.
 """
 
 from __future__ import annotations
@@ -13,13 +15,13 @@ import struct
 
 
 class VolumeLock:
-    """Opens `path`, making it when absent; OSError when the volume is not there. Not taken yet."""
+    """Opens or creates `path` without locking it. The constructor raises OSError if the volume is not mounted."""
 
     def __init__(self, path: str) -> None:
         self._descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
     def take(self) -> bool:
-        """Whether it is ours now; never waits. Taking it twice is fine."""
+        """Try to take the lock without blocking, and return whether it is now held. Safe to call while holding it."""
         try:
             self._set(fcntl.F_WRLCK)
         except BlockingIOError:
@@ -30,6 +32,6 @@ class VolumeLock:
         self._set(fcntl.F_UNLCK)
 
     def _set(self, kind: int) -> None:
-        # struct flock {short type, whence; off_t start, len; pid_t pid}: the whole file, pid must be 0
+        # struct flock {short type, whence; off_t start, len; pid_t pid}, for the whole file. The pid must be 0.
         request = struct.pack("hhqqi4x", kind, os.SEEK_SET, 0, 0, 0)
         fcntl.fcntl(self._descriptor, fcntl.F_OFD_SETLK, request)

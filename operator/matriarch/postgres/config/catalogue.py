@@ -1,7 +1,7 @@
-"""What PostgreSQL knows about its own parameters, and how it reads their values. Pure.
+"""The catalogue of PostgreSQL's parameters, and parsers for their values. Pure.
 
-The rules of reading are PostgreSQL's (src/backend/utils/misc/guc.c: parse_int, parse_real, parse_bool); a test asks a
-real server about every parameter and expects the same answers.
+Parsing follows parse_int, parse_real and parse_bool in PostgreSQL's src/backend/utils/misc/guc.c. A test compares the
+results with a real server for every parameter.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from matriarch.common.errors import Refused
 from matriarch.postgres.config import catalogue_17
 
 VERSIONS = ("17",)
-"""Major versions with a catalogue."""
+"""The major versions that have a catalogue."""
 
 _MEMORY = {"B": 1, "kB": 1 << 10, "MB": 1 << 20, "GB": 1 << 30, "TB": 1 << 40}
 _TIME = {
@@ -36,7 +36,7 @@ _NUMBER = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """One parameter as pg_settings describes it. `least` and `greatest` count in `unit`."""
+    """A parameter as described by `pg_settings`. The bounds `least` and `greatest` are in `unit`."""
 
     name: str
     type: Literal["bool", "integer", "real", "enum", "string"]
@@ -48,18 +48,18 @@ class Parameter:
 
     @property
     def needs_restart(self) -> bool:
-        """A new value counts only after a restart of PostgreSQL."""
+        """Whether a new value takes effect only after PostgreSQL restarts."""
         return self.context == "postmaster"
 
     @property
     def units(self) -> tuple[str, ...]:
-        """What may stand behind the number; empty: nothing may."""
+        """The unit suffixes that a value may have. Empty if the parameter has no unit."""
         if not self.unit:
             return ()
         return tuple(_MEMORY if self.unit.endswith("B") else _TIME)
 
     def number(self, value: str) -> Decimal:
-        """`value` in `unit`, unrounded. Raises ValueError with the reason when it is no number of this parameter."""
+        """Convert `value` to `unit` without rounding. Raise ValueError with the reason if it is not a valid number."""
         match = _NUMBER.fullmatch(value)
         if match is None:
             raise ValueError(f"{value!r} is not a number{self._with_unit()}")
@@ -75,7 +75,7 @@ class Parameter:
         return f" with one of the units {', '.join(self.units)}" if self.units else ""
 
     def problem(self, value: str) -> str | None:
-        """Why PostgreSQL would refuse `value`, as the end of a sentence; None when it takes it."""
+        """Return why PostgreSQL would reject `value`, as the end of a sentence, or None if it is valid."""
         if re.search(r"[\r\n\0]", value):
             return "its value must be on one line"
         match self.type:
@@ -91,7 +91,7 @@ class Parameter:
     def _is_word(self, value: str) -> bool:
         words, word = set(self.words), value.lower()
         hidden = {"debug"} if "debug2" in words else set()
-        if {"on", "off"} <= words:  # these took a boolean once, and still take its other spellings
+        if {"on", "off"} <= words:  # these were once booleans, and still accept the other boolean spellings
             hidden |= {"true", "false", "yes", "no", "1", "0"}
         return word in words or word in hidden
 
@@ -112,7 +112,7 @@ class Parameter:
 
 
 def catalogue(version: str) -> Mapping[str, Parameter]:
-    """Every parameter of a major version by its name in lower case. Raises Refused for a version without one."""
+    """Return all parameters of a major version, keyed by lowercase name. Raise Refused for an unknown version."""
     if version not in VERSIONS:
         raise Refused(
             f"version {version} is not known: this release runs {', '.join(VERSIONS)}", reason="UnknownVersion"
@@ -122,7 +122,7 @@ def catalogue(version: str) -> Mapping[str, Parameter]:
 
 @cache
 def time_zones() -> Mapping[str, str]:
-    """Names of time zones: lower case → as they are written."""
+    """Return a mapping from lowercase time zone names to their canonical spelling."""
     return MappingProxyType({name.lower(): name for name in catalogue_17.TIME_ZONES.split()})
 
 
@@ -133,9 +133,9 @@ def _read(text: str) -> Mapping[str, Parameter]:
         {
             name: Parameter(
                 name=name,
-                type=kind,  # type: ignore[arg-type]  # a test holds every row against the literals
+                type=kind,  # type: ignore[arg-type] # a test checks every row against the literals
                 unit=unit,
-                context=context,  # type: ignore[arg-type]  # the same
+                context=context,  # type: ignore[arg-type] # as above
                 least=Decimal(least) if least else None,
                 greatest=Decimal(greatest) if greatest else None,
                 words=tuple(words.split(",")) if words else (),
@@ -146,7 +146,10 @@ def _read(text: str) -> Mapping[str, Parameter]:
 
 
 def truth(value: str) -> bool | None:
-    """PostgreSQL's booleans: any beginning of true, false, yes, no; on, of, off; 1, 0. None for anything else."""
+    """Parse a boolean as PostgreSQL does, or return None if it is invalid.
+
+    Valid values are any prefix of `true`, `false`, `yes` or `no`, and `on`, `of`, `off`, `1` and `0`.
+    """
     word = value.lower()
     if not word:
         return None
@@ -158,7 +161,7 @@ def truth(value: str) -> bool | None:
 
 
 def _decimal(text: str, *, whole: bool) -> Decimal:
-    """strtol() with base 0 for whole numbers: 0x is hexadecimal and a leading 0 octal; strtod() for the rest."""
+    """Parse like strtol() with base 0 if `whole` (0x is hexadecimal, a leading 0 is octal), else like strtod()."""
     sign, digits = (-1 if text.startswith("-") else 1), text.lstrip("+-")
     if digits[:2] in {"0x", "0X"}:
         return Decimal(sign * int(digits, 16))

@@ -1,8 +1,7 @@
-"""Who may log in: pg_hba.conf and pg_ident.conf.
+"""Render pg_hba.conf and pg_ident.conf.
 
-Voters are counted by name, so the roles that can take such a name admit nothing but certificates of this cluster's
-instances (S7); everybody else comes with a password over TLS. Rules are read from the top, the first match decides.
-Pure.
+PostgreSQL counts voters by application name, so the roles that could use such a name accept only certificates of this
+cluster's instances (S7). Application clients use a password over TLS. The first matching rule applies. Pure.
 """
 
 from __future__ import annotations
@@ -40,25 +39,27 @@ _IDENT = """\
 
 
 def render_hba(*, superuser_access: bool = False, clients: bool = True) -> str:
-    """pg_hba.conf. Without `superuser_access` nobody but a restore's certificate (CN postgres) is a superuser.
+    """Render pg_hba.conf.
 
-    Without `clients` the door is closed: a primary that has just started may hold what nobody was acknowledged, and
-    that must not be read before enough voters hold it too.
+    Without `superuser_access`, a remote superuser login needs the certificate that restores use (CN `postgres`).
+    `clients=False` closes the connection gate. A primary that has just started may have commits that were never
+    acknowledged, and clients must not read them until enough voters have them too.
     """
     superuser = "scram-sha-256" if superuser_access else "cert"
     return _HBA.format(
         agent=AGENT_MAP,
         instances=INSTANCES_MAP,
         superuser=superuser,
-        pooler="cert" if clients else "reject",  # so the pooler knows from its own login that others will get in
-        clients="md5" if clients else "reject",  # SCRAM, but for verifiers that came from an older server
+        pooler="cert" if clients else "reject",  # the pooler's own login shows whether clients are admitted
+        clients="md5" if clients else "reject",  # `md5` uses SCRAM, except for MD5 hashes from an older server
     )
 
 
 def render_ident(cluster: str, system_user: str) -> str:
-    """pg_ident.conf. `system_user`: who the agent is to the kernel; it alone is `postgres` on the local socket.
+    """Render pg_ident.conf.
 
-    Raises ValueError for names that could mean more than themselves in these files.
+    `system_user` is the agent's OS user, and the only one that maps to `postgres` on the Unix socket. Raise ValueError
+    for names with characters that are special in these files.
     """
     if not re.fullmatch(r"[a-z0-9]([a-z0-9.-]*[a-z0-9])?", cluster):
         msg = f"not a cluster's name: {cluster!r}"

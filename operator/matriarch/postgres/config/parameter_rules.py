@@ -1,6 +1,6 @@
-"""Parameters with rules beyond their type and range, where PostgreSQL does not start with a wrong value. Pure.
+"""Checks beyond type and range, for parameters whose invalid values keep PostgreSQL from starting. Pure.
 
-Stricter than PostgreSQL where that is simpler: what is taken here, PostgreSQL takes.
+Some checks are stricter than PostgreSQL's, for simplicity. PostgreSQL accepts every value that passes them.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ LANGUAGES = [
     "lt_LT", "lv_LV", "nb_NO", "nl_BE", "nl_NL", "pl_PL", "pt_BR", "pt_PT", "ro_RO", "ru_RU", "sk_SK", "sl_SI",
     "sr_RS", "sv_SE", "th_TH", "tr_TR", "uk_UA", "vi_VN", "zh_CN", "zh_TW",
 ]  # fmt: skip
-"""Locales of the image beside C, each with UTF-8: the list in its Containerfile."""
+"""The image's UTF-8 locales in addition to C, as listed in its Containerfile."""
 LOCALES = ("C", "C.UTF-8", "C.utf8", "POSIX", *(f"{name}.{end}" for name in LANGUAGES for end in ("UTF-8", "utf8")))
-"""PostgreSQL does not start with another."""
+"""All locale names in the image. PostgreSQL does not start with any other."""
 
 
 def special_problem(parameter: Parameter, value: str, *, own_image: bool = False) -> str | None:
-    """Why `value`, which has the right type, cannot be set, as the end of a sentence; None when it can.
+    """Return why a value of the correct type is not allowed, as the end of a sentence, or None if it is allowed.
 
-    `own_image`: the user brings the image, so what it has of libraries and locales is not known here.
+    `own_image` means that the user provides the image, so its libraries and locales are unknown.
     """
     check = (_OWN_IMAGE if own_image else {}).get(parameter.name) or _CHECKS.get(parameter.name)
     return check(parameter, value) if check else None
@@ -46,7 +46,7 @@ def _list_of(what: str, allowed: Iterable[str]) -> Check:
 
 
 def _in_a_session(_: Parameter, value: str) -> str | None:
-    """A library that can't be loaded there refuses every login."""
+    """Reject libraries that cannot be loaded in a session, because they would make every login fail."""
     stray = [word for word in libraries(value) if word not in SESSION_LIBRARIES]
     return f"{stray[0]} is loaded at the start alone: name it in shared_preload_libraries" if stray else None
 
@@ -59,7 +59,7 @@ _WORD = r'(?:[^\s,"][^\s,]*|"(?:[^"]|"")*")'
 
 
 def _identifiers(_: Parameter, value: str) -> str | None:
-    """As PostgreSQL's own SplitIdentifierString. A running server ignores what is wrong; none starts with it."""
+    """Check a list as SplitIdentifierString does. A reload ignores an invalid list, but a start fails on it."""
     good = not value.strip() or re.fullmatch(rf"\s*{_WORD}\s*(,\s*{_WORD}\s*)*", value)
     return None if good else f"{value!r} is no list of names: write them with commas between them"
 

@@ -1,7 +1,7 @@
-"""Checks the parameters that users ask for, and says what a change of them takes. Pure.
+"""Validate the user's PostgreSQL parameters, and work out whether a change needs a reload or a restart. Pure.
 
-PostgreSQL refuses to start with a wrong parameter, so a mistake has to be found before any instance sees it. A finding
-is a sentence for the user: what is wrong, why, and what to do.
+PostgreSQL refuses to start with an invalid parameter, so mistakes must be caught before they reach an instance. Each
+finding has a message for the user that explains what is wrong, why, and how to fix it.
 """
 
 from __future__ import annotations
@@ -27,15 +27,15 @@ FLOORS: Mapping[str, tuple[int, str]] = {
     "min_wal_size": (32, "PostgreSQL does not start with less than two segments of 16MB"),
     "max_wal_size": (32, "PostgreSQL does not start with less than two segments of 16MB"),
 }
-"""Least value that works, in the parameter's own unit, and why. PostgreSQL's own ranges allow less."""
+"""The minimum usable value of a parameter, in its own unit, and the reason. PostgreSQL's own ranges allow less."""
 
 MAX_PROCESSES = 262_142
-"""PostgreSQL does not start when the sum of its process limits is above this (MAX_BACKENDS, 2^18 - 1)."""
+"""PostgreSQL does not start if the sum of its process limits exceeds this (MAX_BACKENDS, 2^18 - 1)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One parameter that cannot be set so. `reason` is a CamelCase word for a condition."""
+    """A problem with one parameter. `reason` is the CamelCase reason for a status condition."""
 
     parameter: str
     reason: str
@@ -44,22 +44,21 @@ class Finding:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What it takes to bring a change into force, by names in alphabetical order."""
+    """The changed parameters, grouped by how they must be applied. Each group is sorted by name."""
 
     reload: tuple[str, ...] = ()
     restart: tuple[str, ...] = ()
     replicas_first: tuple[str, ...] = ()
-    """Raised, and a standby needs at least the primary's value."""
+    """Raised limits. Standbys go first, because they need at least the primary's value."""
     primary_first: tuple[str, ...] = ()
-    """Lowered: standbys follow once they replayed the primary's lower value."""
+    """Lowered limits. Standbys follow once they have replayed the primary's lower value."""
 
 
 def validate(parameters: Mapping[str, str], version: str, *, own_image: bool = False) -> list[Finding]:
-    """Everything that is wrong, by name; empty when PostgreSQL of this major version would start with it.
+    """Return the problems with `parameters`, in name order. There are none if this major version would start.
 
-    `own_image`: the user brings the image, and knows which libraries and locales it has.
-
-    Raises Refused for an unknown version.
+    `own_image` means that the user provides the image and is responsible for its libraries and locales. Raise Refused
+    for an unknown version.
     """
     known = catalogue(version)
     found = [f for name in sorted(parameters) if (f := _check(name, str(parameters[name]), known, version, own_image))]
@@ -67,18 +66,18 @@ def validate(parameters: Mapping[str, str], version: str, *, own_image: bool = F
 
 
 def merge(*layers: Mapping[str, str]) -> dict[str, str]:
-    """Later layers win, name by name; names in lower case, since PostgreSQL does not tell the cases apart."""
+    """Merge sets of parameters, with later ones taking precedence. Names are lowercased, as PostgreSQL ignores case."""
     return {name.lower(): str(value) for layer in layers for name, value in layer.items()}
 
 
 def needs_restart(names: Iterable[str], version: str) -> tuple[str, ...]:
-    """Those of `names` that count only after a restart. An unknown name (an extension's) needs none."""
+    """Return the `names` that take effect only after a restart. Unknown names, such as an extension's, are omitted."""
     known = catalogue(version)
     return tuple(sorted(n for n in {name.lower() for name in names} if n in known and known[n].needs_restart))
 
 
 def change(old: Mapping[str, str], new: Mapping[str, str], version: str) -> Change:
-    """What differs between two valid sets, and in which order instances may take it (ha-protocol, part 8)."""
+    """Compare two valid parameter sets, and return how and in which order to apply them (ha-protocol, part 8)."""
     known, old, new = catalogue(version), merge(old), merge(new)
     differing = sorted(n for n in old.keys() | new.keys() if _differs(known.get(n), old.get(n), new.get(n)))
     restart = needs_restart(differing, version)
@@ -121,14 +120,14 @@ def _check_unknown(name: str, value: str, known: Mapping[str, Parameter], versio
             return Finding(name, "UnknownParameter", f"parameter {name} is no name that PostgreSQL reads: correct it")
         if re.search(r"[\r\n\0]", value):
             return Finding(name, "InvalidParameter", f"parameter {name}: its value must be on one line")
-        return None  # an application's own setting, which PostgreSQL stores without knowing it
+        return None  # a custom setting, which PostgreSQL stores as a placeholder
     close = difflib.get_close_matches(lower, [n for n in known if n not in OWNED], n=1, cutoff=0.7)
     hint = f"did you mean {close[0]}?" if close else "remove it or correct its spelling"
     return Finding(name, "UnknownParameter", f"parameter {name} does not exist in PostgreSQL {version}: {hint}")
 
 
 def _plain(name: str, value: str) -> str | None:
-    """What a primary and its standbys compare is read by others than PostgreSQL too."""
+    """Require a plain integer for the limits that standbys must match, because Matriarch parses those too."""
     if name in SHARED_DEFAULTS and not re.fullmatch(r"\d+", value):
         return f"{value!r} is not a plain whole number, such as {SHARED_DEFAULTS[name]}"
     return None
@@ -147,7 +146,7 @@ _STAGES = ("log_parser_stats", "log_planner_stats", "log_executor_stats")
 
 
 def _check_together(parameters: Mapping[str, str], known: Mapping[str, Parameter]) -> list[Finding]:
-    """Rules between parameters that PostgreSQL checks at its start."""
+    """Check the constraints between parameters that PostgreSQL enforces at startup."""
 
     def number(name: str, default: int) -> Decimal:
         return known[name].number(parameters.get(name, str(default)))
@@ -197,7 +196,7 @@ def _differs(parameter: Parameter | None, old: str | None, new: str | None) -> b
 
 
 def _meaning(parameter: Parameter, value: str) -> object:
-    """64MB and 65536kB, on and true are the same."""
+    """Normalize a value for comparison, so that 64MB equals 65536kB and `on` equals `true`."""
     match parameter.type:
         case "bool":
             return truth(value)

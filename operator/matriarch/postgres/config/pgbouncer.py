@@ -1,4 +1,4 @@
-"""PgBouncer's configuration. Pure."""
+"""Render PgBouncer's configuration. Pure."""
 
 from __future__ import annotations
 
@@ -6,22 +6,22 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 POOLER_ROLE = "matriarch_pooler"
-"""Reads the verifiers of those who log in, and nothing else; comes with a certificate."""
+"""PgBouncer's own role, which can only look up clients' password verifiers. It logs in with a certificate."""
 LOOKUP_SCHEMA = "matriarch_pooler"
 LOOKUP = f"{LOOKUP_SCHEMA}.lookup"
 LOOKUP_DATABASE = "postgres"
 
 CONSOLE_USER = "pgbouncer"
-"""Whoever comes by the local socket as PgBouncer's own system user is let into its console under this name."""
+"""The user name under which PgBouncer's own OS user can open the admin console over the Unix socket."""
 CONSOLE_DATABASE = "pgbouncer"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pool:
-    """What differs between poolers. Times are in milliseconds."""
+    """The settings that differ between poolers. Times are in milliseconds."""
 
     host: str
-    """The name of the Service behind it, as in the server's certificate."""
+    """The name of the backend Service, as it appears in the server's certificate."""
     mode: str
     minimum: int
     maximum: int
@@ -33,14 +33,15 @@ class Pool:
 
 
 _NOTHING = f"SCRAM-SHA-256$4096:{'A' * 22}==${'A' * 43}=:{'A' * 43}="
-"""A verifier that nothing matches, known or not. One by md5 would open to whoever knows it."""
+"""A SCRAM verifier that no password matches. An MD5 hash would not be safe, because knowing it is enough to log in."""
 _NOBODY_WITHOUT = f"SELECT $1::text, coalesce((SELECT passwd FROM {LOOKUP}($1::text)), '{_NOTHING}')"  # noqa: S608
-"""Always a row. PgBouncer falls back on what it remembers otherwise, and of its own role, and of a login that ended, it
-remembers an empty password."""
+"""The `auth_query`, which always returns a row. Without a row, PgBouncer falls back on its cached password, which is
+empty for its own role and for a login that has ended.
+"""
 
 
 def render(pool: Pool, *, socket_dir: str, tls_folder: str) -> str:
-    """pgbouncer.ini. `tls_folder` holds tls.crt, tls.key and ca.crt, for both sides."""
+    """Render pgbouncer.ini. `tls_folder` contains tls.crt, tls.key and ca.crt, for client and server connections."""
     return _ini(
         {
             "databases": {"*": f"host={pool.host} port=5432"},
@@ -57,16 +58,16 @@ def render(pool: Pool, *, socket_dir: str, tls_folder: str) -> str:
                 "server_connect_timeout": _seconds(pool.connect),
                 "server_idle_timeout": _seconds(pool.idle),
                 "server_lifetime": _seconds(pool.lifetime),
-                # A failover takes less than the default of 15 s between two attempts to log in.
+                # A failover is shorter than the default of 15 s between login attempts.
                 "server_login_retry": "0.1",
                 "dns_nxdomain_ttl": "1",
-                # A query to a server that is gone without a word must not wait for the kernel's quarter of an hour.
+                # A query to a server that failed silently must not wait for the kernel's 15-minute timeout.
                 "tcp_keepalive": "1",
                 "tcp_keepidle": "2",
                 "tcp_keepintvl": "1",
                 "tcp_keepcnt": "3",
                 "tcp_user_timeout": "5000",
-                "auth_type": "md5",  # SCRAM, but for verifiers that are older
+                "auth_type": "md5",  # uses SCRAM, except for older MD5 hashes
                 "auth_user": POOLER_ROLE,
                 "auth_dbname": LOOKUP_DATABASE,
                 "auth_query": _NOBODY_WITHOUT,

@@ -1,6 +1,6 @@
-"""The libraries that PostgreSQL may load at its start. Pure.
+"""The libraries that PostgreSQL may preload. Pure.
 
-A library that is not there keeps PostgreSQL from starting, so only those of the image are taken.
+A missing library keeps PostgreSQL from starting, so only libraries in the image are accepted.
 """
 
 from __future__ import annotations
@@ -10,16 +10,27 @@ from pathlib import PurePath
 from typing import Literal
 
 SYNC_WAIT = "matriarch_syncwait"
-"""Matriarch's own: a cancelled wait for replication ends the connection in place of answering with a warning."""
+"""Matriarch's library that closes the connection when a wait for synchronous replication is cancelled. Without it,
+PostgreSQL reports success with a warning.
+"""
 
 DOOR = "matriarch_door"
-"""Matriarch's own: while `CLOSED` lies in the data directory, clients wait when they logged in, and are not refused."""
+"""Matriarch's connection gate library. While the file `CLOSED` exists in the data directory, it makes clients wait
+after authentication instead of rejecting them.
+"""
 CLOSED = "matriarch.closed"
-"""Empty: they wait. Anything in it: they are refused at once, as by a server that starts; `closed` is told apart."""
+"""The file that closes the connection gate. If it is empty, clients wait. Otherwise they are rejected at once, as by a
+server that is starting up. The content `closed` selects a separate error for a Restore in progress.
+"""
 
 Door = Literal["open", "waits", "refuses", "closed"]
-"""What becomes of clients: they get in, wait at the door until it opens, or are sent away, to try again at once or when
-a Restore in place has ended. Without the library `waits` refuses, too, and as a matter of pg_hba.conf."""
+"""The state of the connection gate.
+
+- `open`: clients are admitted.
+- `waits`: clients wait until the gate opens. Without the library, pg_hba.conf rejects them instead.
+- `refuses`: clients are rejected, and should retry at once.
+- `closed`: clients are rejected until an in-place Restore has finished.
+"""
 
 LIBRARIES = (
     "auth_delay",
@@ -30,20 +41,20 @@ LIBRARIES = (
     "pg_stat_statements",
     "pgaudit",
 )
-"""What `shared_preload_libraries` may name."""
+"""The libraries allowed in `shared_preload_libraries`."""
 
 
 SESSION_LIBRARIES = tuple(name for name in LIBRARIES if name not in ("pg_qualstats", "pgaudit"))
-"""What `session_preload_libraries` may name: the others refuse to be loaded after the start, and so any login."""
+"""The libraries allowed in `session_preload_libraries`. The others load only at startup, and would fail every login."""
 
 AT_START = ("pgaudit",)
-"""Extensions that can't even be made where their library, of the same name, was not loaded at the start."""
+"""Extensions that cannot be created unless their library of the same name was loaded at server start."""
 
 
 def split_by_presence(wanted: Iterable[str], there: Iterable[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Of the libraries that Matriarch asks for by itself, those in the image, and those that a user's image lacks.
+    """Split the libraries that Matriarch wants to preload into those that the image has and those that it lacks.
 
-    `there` are the file names in PostgreSQL's library folder; none at all means that it could not be read.
+    `there` lists the files in PostgreSQL's library directory, and is empty if that could not be read.
     """
     found = {PurePath(name).stem for name in there}
     wanted = tuple(wanted)
@@ -51,6 +62,6 @@ def split_by_presence(wanted: Iterable[str], there: Iterable[str]) -> tuple[tupl
 
 
 def libraries(value: str) -> tuple[str, ...]:
-    """The names in a value of shared_preload_libraries, in their order, each once."""
+    """Return the names in a `shared_preload_libraries` value, in order and without duplicates."""
     words = (word.strip().strip('"').strip() for word in value.split(","))
     return tuple(dict.fromkeys(word for word in words if word))

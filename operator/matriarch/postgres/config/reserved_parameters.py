@@ -1,7 +1,7 @@
-"""The parameters that users cannot set, each with the reason that they are told.
+"""The parameters that users cannot set, each with the reason shown to them.
 
-Matriarch's guarantees hold only while these stay as it sets them. The reasons complete the sentence
-"parameter X belongs to Matriarch: …".
+Matriarch's guarantees depend on these keeping the values that it sets. Each reason completes the message that
+`refusal()` builds.
 """
 
 from __future__ import annotations
@@ -141,9 +141,9 @@ GROUPS: tuple[tuple[str, tuple[str, ...]], ...] = (
 )
 
 OWNED: Mapping[str, str] = MappingProxyType({name: reason for reason, names in GROUPS for name in names})
-"""Parameter name in lower case → why users cannot set it."""
+"""Maps each lowercase parameter name to the reason why users cannot set it."""
 
 
 def refusal(name: str) -> str:
-    """The sentence for a user who set `name`, the same as the API server's."""
+    """Return the error message for a user who set `name`. The API server's validation uses the same text."""
     return f"parameter {name} belongs to Matriarch: {OWNED[name]}. Remove it from parameters"

@@ -1,7 +1,8 @@
-"""PostgreSQL's configuration files, computed from what the user asked for and what the protocol needs.
+"""Render PostgreSQL's configuration files from the user's parameters and the failover protocol's requirements.
 
-Two files beside initdb's: `matriarch.conf` holds what changes with the resource, `matriarch.stream.conf` what
-changes with elections. The second one is written in the middle of an election and needs nothing but itself. Pure.
+Two files are added to initdb's. `matriarch.conf` has the settings that change with the custom resource, and
+`matriarch.stream.conf` has those that change with elections. The second is written during an election, so it depends on
+no other input. Pure.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ STREAM_FILE = "matriarch.stream.conf"
 
 KB, MB, GB = 1 << 10, 1 << 20, 1 << 30
 
-# A standby needs at least the primary's; see controldata.STANDBY_CRITICAL.
+# A standby needs at least the primary's value of each; see `controldata.STANDBY_CRITICAL`.
 SHARED_DEFAULTS = {
     "max_connections": 100,
     "max_worker_processes": 8,
@@ -28,32 +29,32 @@ SHARED_DEFAULTS = {
     "max_locks_per_transaction": 64,
 }
 
-# What a data directory may hold more of than a lower value has room for, and PostgreSQL does not start then.
+# Limits on objects stored in the data directory. PostgreSQL does not start if more exist than the limit allows.
 _HOLDING = {"max_replication_slots": 32}
 
-# Fixed by the protocol or the container; `matriarch.postgres.config.reserved_parameters` tells users why they cannot
-# set them.
+# Settings fixed by the protocol or the container. `matriarch.postgres.config.reserved_parameters` has the reasons shown
+# to users who try to set them.
 _OWNED = {
     "fsync": "on",
-    "update_process_title": "on",  # by it the agent sees what a recovery waits for
+    "update_process_title": "on",  # the agent reads from the title which segment recovery is waiting for
     "full_page_writes": "on",
     "synchronous_commit": "on",
-    "wal_level": "logical",  # change data capture works without a restart; the cost over `replica` is small
+    "wal_level": "logical",  # allows change data capture without a restart, and costs little more than `replica`
     "hot_standby": "on",
-    "hot_standby_feedback": "on",  # copies of logical slots need the catalogue's old rows; see ServerSettings.feedback
-    "wal_log_hints": "on",  # for rewinds of data without checksums, which came from elsewhere; others imply it
-    "wal_retrieve_retry_interval": "100ms",  # the default of 5 s alone would break the failover goal
+    "hot_standby_feedback": "on",  # synchronized logical slots need old catalog rows; see ServerSettings.feedback
+    "wal_log_hints": "on",  # pg_rewind needs this for imported data without checksums; checksums imply it
+    "wal_retrieve_retry_interval": "100ms",  # the default of 5 s alone would exceed the failover time target
     "wal_receiver_status_interval": "1s",
-    # A lost peer is noticed by its heartbeats, and by tcp_user_timeout. A publisher may say nothing for half a minute.
+    # Heartbeats and tcp_user_timeout detect a lost peer. A logical publisher can be silent for half a minute.
     "wal_receiver_timeout": "60s",
-    "wal_sender_timeout": "5s",  # for members; consumers of logical slots have more, see Bootstrap
+    "wal_sender_timeout": "5s",  # for members; Bootstrap gives logical consumers a longer timeout
     "wal_receiver_create_temp_slot": "off",
     "recovery_target_timeline": "latest",
-    # Without a restore_command PostgreSQL knows the histories in pg_wal and no others; the agent keeps those to the
-    # Lease's lineage, and no archive is ever waited for in a failover. Only who follows another site has one, see
-    # StreamSettings.
+    # Without a restore_command, PostgreSQL sees only the history files in pg_wal, which the agent keeps consistent with
+    # the Lease. A failover also never waits for an archive. Only an instance that follows another site has a
+    # restore_command; see StreamSettings.
     "restore_command": "",
-    "restart_after_crash": "off",  # the agent decides between a local restart and an election
+    "restart_after_crash": "off",  # the agent chooses between a local restart and an election
     "allow_alter_system": "off",
     "logging_collector": "off",
     "log_destination": "stderr",
@@ -63,13 +64,13 @@ _OWNED = {
     "unix_socket_permissions": "0700",
 }
 
-# With 0 PostgreSQL chooses a size at its start, and at a reload takes the file's 0 for another value than that.
+# For these, 0 makes PostgreSQL choose a size at startup. A reload would then treat the 0 in the file as a change.
 _CHOSEN = ("commit_timestamp_buffers", "subtransaction_buffers", "transaction_buffers")
 
 ARCHIVE_RETRY = "5s"
-"""wal_retrieve_retry_interval beside a restore_command: each attempt starts one or two processes, for ever."""
+"""`wal_retrieve_retry_interval` with a `restore_command`. Retries never stop, and each starts one or two processes."""
 
-# What users may change.
+# Defaults that users can override.
 _DEFAULTS = {
     "log_line_prefix": "%m [%p] %q%u@%d %a ",
     "log_lock_waits": "on",
@@ -81,21 +82,25 @@ _DEFAULTS = {
     "tcp_user_timeout": "60s",
     "max_replication_slots": str(_HOLDING["max_replication_slots"]),
     "superuser_reserved_connections": "4",  # the agent's canary opens a new connection twice a second
-    "reserved_connections": "4",  # for backups and the agent, also where clients take all that they can get
-    "huge_pages": "off",  # `try` ends in SIGBUS where a node has huge pages and the pod's limit has none
+    "reserved_connections": "4",  # lets backups and the agent connect when clients have used all other slots
+    "huge_pages": "off",  # `try` causes SIGBUS if the node has huge pages but the Pod's limit allows none
     "dynamic_shared_memory_type": "sysv",  # a container's /dev/shm is 64 MB, too small for parallel queries
-    "recovery_init_sync_method": "syncfs",  # opening every file after a crash takes seconds where there are many
-    "jit": "off",  # the compiler is not in the image
-    "summarize_wal": "on",  # what incremental backups go by; see docs/decisions/backup-engine.md for its cost
+    "recovery_init_sync_method": "syncfs",  # opening every file after a crash takes seconds if there are many
+    "jit": "off",  # the image does not include the JIT compiler
+    "summarize_wal": "on",  # needed for incremental backups; see docs/decisions/backup-engine.md for the cost
 }
 
 Archive = Literal["off", "ready", "on"]
-"""`on`: finished WAL goes to the archiver. `ready`: nobody needs any yet, and it can go there without a restart."""
+"""The WAL archiving mode. `on` sends completed segments to the archiver. `ready` archives nothing yet, but can change
+to `on` without a restart.
+"""
 
-# `always` and not `on`: a replica then keeps what its primary has finished until it is stored, so that nothing is
-# missing after a failover. The timeout bounds what a lost cluster loses: with the upload it stays below a minute.
-# An empty command would keep all WAL until the volume is full: where it is ready, and between a wish to stop archiving
-# and the restart that ends the mode.
+# `archive_mode` is `always` so that a replica keeps each completed segment until it is archived, and the archive has no
+# gap after a failover. `archive_timeout` bounds the data lost with a whole cluster to under a minute, including the
+# upload.
+#
+# The command is `/bin/true` because an empty one would retain WAL until the volume is full. That would happen in mode
+# `ready`, and between disabling archiving and the restart that turns `archive_mode` off.
 _ARCHIVE: Mapping[Archive, Mapping[str, str]] = {
     "on": {
         "archive_mode": "always",
@@ -111,11 +116,11 @@ _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)?")
 
 @dataclass(frozen=True, slots=True)
 class ServerSettings:
-    """What one instance's PostgreSQL runs with.
+    """The settings of one instance's PostgreSQL server.
 
-    `parameters` are the user's, validated before. `standby_names` is what synchronous_standby_names says from the
-    first start on; never empty where durability is required (I5). `memory` is the container's limit and `volume`
-    the data volume's size, both in bytes, 0 for unknown.
+    `parameters` are the user's, already validated. `standby_names` is the value of `synchronous_standby_names` from the
+    first start, and is never empty if durability is required (I5). `memory` is the container's limit and `volume` is
+    the size of the data volume, both in bytes, or 0 if unknown.
     """
 
     parameters: Mapping[str, str] = field(default_factory=dict)
@@ -123,26 +128,26 @@ class ServerSettings:
     preload: tuple[str, ...] = ()
     memory: int = 0
     volume: int = 0
-    standby_slots: tuple[str, ...] = ()  # as `standby_names`, for consumers of logical slots
-    delay: int = 0  # seconds that a standby's replay stays behind
-    feedback: bool = True  # the primary keeps the old rows that are needed here
-    read_only: bool = False  # the volume is full: transactions are read-only unless a session says otherwise
-    summarize: bool = True  # notes which pages change; WAL of which that is not noted yet is kept
+    standby_slots: tuple[str, ...] = ()  # initial `synchronized_standby_slots`, for logical consumers
+    delay: int = 0  # seconds by which a standby delays replay
+    feedback: bool = True  # `hot_standby_feedback`: the primary retains old rows that this standby needs
+    read_only: bool = False  # set when the volume is full: transactions default to read-only
+    summarize: bool = True  # `summarize_wal`: track changed pages, and retain WAL until it is summarized
     superuser_access: bool = False
     archive: Archive = "off"
-    switches: bool = True  # a segment is finished for the archive after a while, however little is in it
-    door: Door = "open"  # for everybody but the cluster itself
+    switches: bool = True  # use `archive_timeout` to archive partly filled segments
+    door: Door = "open"  # the connection gate, which does not apply to the cluster's own connections
     listen_addresses: str = "*"
     port: int = 5432
-    system_user: str = "postgres"  # the agent's, and PostgreSQL's, in the image
+    system_user: str = "postgres"  # the OS user of the agent and PostgreSQL in the image
 
 
 @dataclass(frozen=True, slots=True)
 class StreamSettings:
-    """What elections change. An empty `primary_conninfo`: nobody is followed.
+    """The settings that elections change. An empty `primary_conninfo` means that there is no upstream to stream from.
 
-    `standby_slots`: the physical slots of the voters that must have flushed a change before a consumer of a logical
-    slot that survives failovers sees it. `restore_command`: of who follows another site's archive.
+    `standby_slots` are the voters' physical slots that must confirm a change before the consumer of a failover slot
+    receives it. `restore_command` is set only on an instance that follows another site's archive.
     """
 
     standby_names: str = NOBODY
@@ -160,7 +165,7 @@ def render_main(
     tls_folder: str,
     floors: Mapping[str, int] | None = None,
 ) -> str:
-    """matriarch.conf. `floors`: the least that a start needs, by what the data holds or a control file says."""
+    """Render matriarch.conf. `floors` are the minimum limits that the data directory or control file requires."""
     values = {**_DEFAULTS, **computed_sizes(settings)}
     values.update({name.lower(): value for name, value in settings.parameters.items()})
     for name in _CHOSEN:
@@ -185,28 +190,28 @@ def render_main(
     )
     if settings.delay:
         values["recovery_min_apply_delay"] = f"{settings.delay}s"
-        # The time counts from when the WAL arrived, so each limit is over before it is replayed.
+        # These limits count from when the WAL arrived, so with a delay they would expire before it is replayed.
         values["max_standby_streaming_delay"] = values["max_standby_archive_delay"] = "-1"
     if not settings.feedback:
         values["hot_standby_feedback"] = "off"
     if settings.read_only:
         values["default_transaction_read_only"] = "on"
     if settings.read_only or not settings.summarize:
-        values["summarize_wal"] = "off"  # where there is no room for a summary, WAL would wait for it
+        values["summarize_wal"] = "off"  # on a full volume, WAL would be retained for summaries that cannot be written
     libraries = (*settings.preload, *_list(values.get("shared_preload_libraries", "")))
     values["shared_preload_libraries"] = ",".join(dict.fromkeys(libraries))
     return _render(values) + f"include '{STREAM_FILE}'\n"
 
 
 def render_stream(stream: StreamSettings) -> str:
-    """matriarch.stream.conf."""
+    """Render matriarch.stream.conf."""
     return _render(
         {
             "synchronous_standby_names": stream.standby_names,
             "primary_conninfo": stream.primary_conninfo,
             "primary_slot_name": stream.primary_slot_name,
-            # Without an upstream that is a primary of this cluster the worker would complain at every turn of the
-            # postmaster; and the database is for that worker alone.
+            # Unless the upstream is this cluster's primary, the slot sync worker would log an error each time the
+            # postmaster starts it. `dbname` is set only for that worker, so it indicates this case.
             "sync_replication_slots": "on" if " dbname=" in stream.primary_conninfo else "off",
             "synchronized_standby_slots": ",".join(stream.standby_slots),
             **(
@@ -219,18 +224,18 @@ def render_stream(stream: StreamSettings) -> str:
 
 
 def says_of(main: str, name: str) -> str | None:
-    """The line of a parameter in what render_main() wrote; None when there is none."""
+    """Return the line that sets `name` in the output of `render_main()`, or None if there is none."""
     return next((line for line in main.splitlines() if line.startswith(f"{name.lower()} = ")), None)
 
 
 def differing(one: str, other: str) -> list[str]:
-    """The parameters that two texts of render_main() do not say alike."""
+    """Return the names of the parameters that differ between two outputs of `render_main()`."""
     lines = set(one.splitlines()) ^ set(other.splitlines())
     return sorted({line.partition(" = ")[0] for line in lines})
 
 
 def parse_stream(text: str) -> StreamSettings:
-    """What render_stream() wrote. Raises ValueError for anything else."""
+    """Parse the output of `render_stream()`. Raise ValueError for anything else."""
     values: dict[str, str] = {}
     for line in text.splitlines():
         if line.startswith("#"):
@@ -245,7 +250,7 @@ def parse_stream(text: str) -> StreamSettings:
             values["synchronous_standby_names"],
             values["primary_conninfo"],
             values["primary_slot_name"],
-            tuple(_list(values.get("synchronized_standby_slots", ""))),  # absent in files of earlier releases
+            tuple(_list(values.get("synchronized_standby_slots", ""))),  # missing in files from earlier releases
             values.get("restore_command", ""),
         )
     except KeyError as error:
@@ -257,21 +262,21 @@ _INITDB = re.compile(r"\s*(datestyle|timezone|log_timezone|default_text_search_c
 
 
 def include_main(postgresql_conf: str) -> str:
-    """What initdb found out of languages and time zones, and ours as the last word.
+    """Return a postgresql.conf that keeps initdb's locale and time zone settings and then includes matriarch.conf.
 
-    A copy of a server that was run otherwise brings more: names of files that are not here, with which PostgreSQL does
-    not start, and settings that nobody would find in the spec.
+    All other lines are dropped. A clone of an externally managed server can refer to files that do not exist here,
+    which would keep PostgreSQL from starting, and can have settings that do not appear in the spec.
     """
     kept = [line for line in postgresql_conf.splitlines() if _INITDB.match(line)]
     return "\n".join([*kept, f"include '{MAIN_FILE}'"]) + "\n"
 
 
 def computed_sizes(settings: ServerSettings) -> dict[str, str]:
-    """Memory and WAL sizes for what the container has; only where PostgreSQL's own defaults would be wrong.
+    """Compute memory and WAL settings from the container's resources, where PostgreSQL's defaults do not fit.
 
-    A quarter of the memory for shared_buffers and three quarters as planner's estimate are PostgreSQL's own advice
-    (documentation, 19.4 and 19.7). work_mem lets every connection sort once within another quarter. WAL between
-    checkpoints takes no more than an eighth of the volume, so that a small volume is not filled by it.
+    Following the PostgreSQL manual (19.4 and 19.7), `shared_buffers` is a quarter of the memory and
+    `effective_cache_size` is three quarters. `work_mem` lets every connection run one sort within another quarter.
+    `max_wal_size` is at most an eighth of the volume, so that WAL does not fill a small volume.
     """
     sizes: dict[str, int] = {}
     memory = settings.memory
@@ -281,7 +286,7 @@ def computed_sizes(settings: ServerSettings) -> dict[str, str]:
         sizes["effective_cache_size"] = max(memory // 4 * 3, 16 * MB)
         sizes["maintenance_work_mem"] = _clamp(memory // 16, 16 * MB, GB)
         sizes["work_mem"] = _clamp(memory // 4 // max(connections, 1), 4 * MB, 256 * MB)
-    # An old primary is rewound from the last checkpoint before the fork, which its own shutdown would recycle.
+    # A former primary is rewound from the last checkpoint before the fork. Its own shutdown would recycle that WAL.
     sizes["wal_keep_size"] = _clamp(settings.volume // 16, 48 * MB, 512 * MB) if settings.volume else 512 * MB
     if settings.volume or memory:
         room = settings.volume // 8 if settings.volume else GB
@@ -291,23 +296,24 @@ def computed_sizes(settings: ServerSettings) -> dict[str, str]:
 
 
 def slot_limit(volume: int) -> int:
-    """Bytes of WAL that slots may keep, a fifth of the volume: a member that is away must not fill a disk.
+    """Return the bytes of WAL that slots may retain: a fifth of the volume, so an unavailable member cannot fill it.
 
-    The floor of four segments is what a member needs to come back after a restart of its pod under load.
+    The minimum of four segments lets a member catch up after its Pod restarts under load.
     """
     return _clamp(volume // 5, 64 * MB, 64 * GB) if volume else 4 * GB
 
 
 def held_up(parameters: Mapping[str, str], floors: Mapping[str, int]) -> bool:
-    """Whether more must be kept than is wanted: a standby's primary had more when last heard of, or the data does.
+    """Return whether any limit must stay above the requested value because of `floors`.
 
-    What is written then is right only until the primary's lowered value was replayed, or the surplus is gone.
+    This happens if the primary's last known value is higher, or the data directory holds more objects than requested.
+    The configuration must be rewritten once the primary's lower value has been replayed or the surplus is gone.
     """
     return any(floors.get(name, 0) > value for name, value in _wanted(parameters).items())
 
 
 def lacking(running: Mapping[str, int], floors: Mapping[str, int]) -> tuple[str, ...]:
-    """The settings of which a standby runs with less than its primary has: its replay stands still until a restart."""
+    """Return the settings that are lower on a standby than on its primary, which pauses replay until a restart."""
     return tuple(name for name in SHARED_DEFAULTS if running.get(name, 0) < floors.get(name, 0))
 
 
