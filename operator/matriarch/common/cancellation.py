@@ -1,4 +1,4 @@
-"""The flag by which SIGTERM reaches worker threads: each looks at it before whatever may take long."""
+"""Cancel work in threads. SIGTERM sets a flag, which each worker checks before any long operation."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ T = TypeVar("T")
 
 
 class StopFlag(threading.Event):
-    """Set once, by SIGTERM."""
+    """A cancellation flag that is set once, on SIGTERM."""
 
     def check(self) -> None:
-        """Raises Unavailable (Cancelled)."""
+        """Raise Unavailable with reason `Cancelled` if the flag is set."""
         if self.is_set():
             raise Unavailable("The work was cancelled; nothing of it is left behind.", reason=Reason.CANCELLED)
 
     def sleep(self, seconds: float) -> None:
-        """A pause that ends early, by `check`."""
+        """Sleep for `seconds`, but wake up and raise as `check` does if the flag is set."""
         self.wait(seconds)
         self.check()
 
 
 async def in_thread(work: Callable[[], T], *, undo: Callable[[T], object] | None = None) -> T:
-    """As asyncio.to_thread, but when cancelled it first waits for the thread: what follows must not meet it at work.
+    """Like `asyncio.to_thread`, but on cancellation wait for the thread, so that later code never runs alongside it.
 
-    What the thread made all the same, and nobody is left to take, goes to `undo`, in a thread too.
+    If the work still succeeds after the cancellation, its result is passed to `undo`, which also runs in a thread.
     """
     task = asyncio.ensure_future(asyncio.to_thread(work))
     try:

@@ -1,4 +1,4 @@
-"""Certificate lifetimes, and the facts about a certificate that renewal is decided on. Needs no crypto library."""
+"""Certificate lifetimes, and the certificate fields that renewal depends on. Needs no crypto library."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ RENEWED_AFTER = timedelta(days=60)
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """What matters of one certificate. Key ids and fingerprints are hex."""
+    """The relevant fields of one certificate. Key IDs and fingerprints are hexadecimal."""
 
     fingerprint: str
     key_id: str
@@ -22,9 +22,12 @@ class Certificate:
     not_after: datetime
 
     def due(self, now: datetime) -> bool:
-        """Past two thirds of its life."""
+        """Return whether two thirds of the certificate's lifetime have passed."""
         return now >= self.not_before + (self.not_after - self.not_before) * 2 / 3
 
     def old(self, now: datetime) -> bool:
-        """As a leaf; one of an earlier version has less to live."""
+        """Return whether a leaf certificate should be renewed.
+
+        That is after `RENEWED_AFTER`, or sooner if it is `due`, because earlier releases issued shorter lifetimes.
+        """
         return self.due(now) or now >= self.not_before + RENEWED_AFTER

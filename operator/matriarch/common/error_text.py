@@ -1,4 +1,4 @@
-"""PostgreSQL's words in messages that people show around."""
+"""Strip row data from PostgreSQL errors before they appear in logs or status messages."""
 
 from __future__ import annotations
 
@@ -8,6 +8,6 @@ _LONGEST = 300
 
 
 def safe_error_text(error: Exception) -> str:
-    """Its first sentence: the detail that asyncpg puts after it may be a whole row, or a key."""
+    """Return the error's primary message, without the detail that asyncpg appends, which can contain a row or key."""
     text = str(error.args[0]) if isinstance(error, asyncpg.PostgresError) and error.args else str(error)
     return " ".join(text.split())[:_LONGEST] or type(error).__name__

@@ -1,20 +1,20 @@
-"""Errors that cross a module's border, by what the caller can do about them.
+"""The exceptions that cross module boundaries, classified by what the caller can do about them.
 
 MatriarchError
-├── Refused            the request is wrong or unsafe as it stands: nothing was changed, say so and stop
-├── Unavailable        something that is needed does not answer now: try again later, with a back-off
-└── Corrupt            data failed a check: never use it, never overwrite it, tell a person
+├── Refused        The request is invalid or unsafe, and nothing was changed. Report it and stop.
+├── Unavailable    A dependency is not responding. Retry later, with backoff.
+└── Corrupt        Data failed a check. Never use or overwrite it. It needs manual intervention.
 """
 
 from __future__ import annotations
 
 
 class MatriarchError(Exception):
-    """Root of the tree. The message is one sentence that says what, why and what to do."""
+    """The base class. The message is one sentence that explains what failed, why, and what to do."""
 
 
-class Refused(MatriarchError):  # noqa: N818 - reads as the outcome it is
-    """Refused before anything changed. `reason` is a CamelCase word for a condition."""
+class Refused(MatriarchError):  # noqa: N818 - named after the outcome
+    """The request was rejected before anything changed. `reason` is the CamelCase reason for a status condition."""
 
     def __init__(self, message: str, *, reason: str = "Refused") -> None:
         super().__init__(message)
@@ -22,7 +22,7 @@ class Refused(MatriarchError):  # noqa: N818 - reads as the outcome it is
 
 
 class Unavailable(MatriarchError):  # noqa: N818
-    """Not now. Nothing is known about the outcome of the call that failed."""
+    """A temporary failure. The outcome of the failed call is unknown."""
 
     def __init__(self, message: str, *, reason: str = "Unavailable") -> None:
         super().__init__(message)
@@ -30,7 +30,7 @@ class Unavailable(MatriarchError):  # noqa: N818
 
 
 class Corrupt(MatriarchError):  # noqa: N818
-    """Data that failed its checksum, authentication or structure."""
+    """Data failed a checksum, authentication or structural check."""
 
     def __init__(self, message: str, *, reason: str = "Corrupt") -> None:
         super().__init__(message)

@@ -1,7 +1,8 @@
-"""Frozen dataclasses to and from JSON values, strictly.
+"""Convert frozen dataclasses to and from JSON values, with strict validation.
 
-Enough for the contracts and manifests of the engine: an unknown or missing field, or a value of another type, is
-refused with its path. Standard library only, because the controller imports the contract too.
+This covers the backup engine's Job payloads and manifests. An unknown field, a missing field or a value of the wrong
+type is rejected, and the error gives its path. Only the standard library is used, because the controller also imports
+the payload classes.
 """
 
 from __future__ import annotations
@@ -16,12 +17,12 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 LEFT_OUT = {"left out": True}
-"""Metadata of a field that came later: at its default it is not written, so that older programs read the rest."""
+"""Metadata for a field added in a later release. It is omitted at its default, so older releases can read the rest."""
 _PLAIN = (str, int, bool)
 
 
 def encode(value: Any) -> Any:
-    """A JSON value: dataclasses become objects in the order of their fields, tuples become arrays."""
+    """Convert a value to JSON types. Dataclasses become objects in field order, and tuples become arrays."""
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return {name: encode(item) for name, item in members(value).items()}
     if isinstance(value, (tuple, list)):
@@ -32,7 +33,10 @@ def encode(value: Any) -> Any:
 
 
 def members(value: Any) -> dict[str, Any]:
-    """What is written of a dataclass, not encoded yet: for json's `default`, which asks for one object at a time."""
+    """Return the fields of a dataclass that are serialized, without encoding their values.
+
+    This suits the `default` hook of `json`, which converts one object at a time.
+    """
     return {f.name: getattr(value, f.name) for f in dataclasses.fields(value) if _written(f, value)}
 
 
@@ -41,7 +45,7 @@ def _written(field: dataclasses.Field[Any], value: Any) -> bool:
 
 
 def decode(kind: type[T], value: Any, path: str = "$") -> T:
-    """The reverse. Raises ValueError with the path of the first field that is wrong."""
+    """Convert a JSON value to `kind`. Raise ValueError with the path of the first invalid field."""
     return typing.cast(T, _decode(kind, value, path))
 
 
@@ -52,13 +56,13 @@ def _hints(kind: type) -> dict[str, Any]:
 
 @cache
 def _required(kind: type) -> dict[str, bool]:
-    """Of each field, whether it has no default."""
+    """Map each field name to whether the field is required, that is, has no default."""
     missing = dataclasses.MISSING
     return {f.name: f.default is missing and f.default_factory is missing for f in dataclasses.fields(kind)}
 
 
 def _decode(kind: Any, value: Any, path: str) -> Any:
-    if type(value) is kind and kind in _PLAIN:  # most values, of which a map of a big server has millions
+    if type(value) is kind and kind in _PLAIN:  # fast path: a large server's file map has millions of these
         return value
     if dataclasses.is_dataclass(kind):
         return _decode_dataclass(typing.cast(type, kind), value, path)
@@ -84,7 +88,7 @@ def _decode(kind: Any, value: Any, path: str) -> Any:
         return kind(value)
     if kind is Any:
         return value
-    # bool is an int to Python, but never to a reader of JSON.
+    # In Python a bool is an int, but in JSON it is not.
     if not isinstance(value, kind) or (kind is int and isinstance(value, bool)):
         raise ValueError(f"{path}: must be {kind.__name__}, is {type(value).__name__}")
     return value

@@ -1,4 +1,4 @@
-"""Logs: one JSON object a line on standard output, for people and for collectors."""
+"""Write logs to standard output as one JSON object per line, for both people and log collectors."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 
 
 class JsonLines(logging.Formatter):
-    """Time, level, logger and message; a trace in its own field."""
+    """Formats a record as time, level, logger and message, with any traceback in a separate field."""
 
     def format(self, record: logging.LogRecord) -> str:
         line: dict[str, object] = {
@@ -24,7 +24,7 @@ class JsonLines(logging.Formatter):
 
 
 def configure_logging(level: int = logging.INFO) -> None:
-    """Replace whatever handlers there are. Kopf speaks only when something is wrong."""
+    """Replace all log handlers with the JSON one, and limit Kopf and other libraries to warnings and errors."""
     handler = logging.StreamHandler(sys.stdout)
     handler.setFormatter(JsonLines())
     root = logging.getLogger()
@@ -32,4 +32,5 @@ def configure_logging(level: int = logging.INFO) -> None:
     root.setLevel(level)
     for noisy in ("kopf", "asyncio", "aiohttp"):
         logging.getLogger(noisy).setLevel(logging.WARNING)
-    logging.getLogger("kopf._core.reactor.running").setLevel(logging.ERROR)  # it warns that signals are not its own
+    # This logger warns that Kopf does not handle signals.
+    logging.getLogger("kopf._core.reactor.running").setLevel(logging.ERROR)

@@ -1,7 +1,7 @@
-"""Keys and certificates of a cluster: one authority, a certificate for each instance and each Job.
+"""Create and inspect a cluster's keys and certificates: one CA, and certificates for the instances and Jobs.
 
-Only here are private keys made. Which certificate is due is decided by `decide/cluster/certificates.py`; this module
-makes what was decided and describes what exists.
+This is the only module that generates their private keys. `decide/cluster/certificates.py` decides which certificates
+to issue or renew.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from matriarch.common.certificates import AUTHORITY_LIFE, LEAF_LIFE, Certificate
 from matriarch.common.errors import Corrupt
 
-_BACKDATED = timedelta(minutes=10)  # clocks of nodes differ
+_BACKDATED = timedelta(minutes=10)  # allows for clock skew between nodes
 
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """A certificate and its private key, both PEM."""
+    """A certificate and its private key, both in PEM format."""
 
     certificate: str
     key: str
@@ -35,7 +35,7 @@ class Pair:
 
 
 def make_authority(cluster: str, namespace: str, now: datetime) -> Pair:
-    """A self-signed authority for one cluster."""
+    """Create a self-signed CA for one cluster."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"matriarch {namespace}/{cluster}"[:64])])
     builder = (
@@ -50,10 +50,10 @@ def make_authority(cluster: str, namespace: str, now: datetime) -> Pair:
 def issue(
     authority: Pair, common_name: str, hosts: Iterable[str], now: datetime, life: timedelta = LEAF_LIFE, *, server: bool
 ) -> Pair:
-    """A certificate signed by `authority`; `server` says whether it may serve as well as call.
+    """Issue a client certificate signed by `authority`. With `server`, it is also valid as a server certificate.
 
     Raises:
-        Corrupt: the authority's key or certificate cannot be read.
+        Corrupt: The CA's key or certificate cannot be read.
     """
     ca, ca_key = _load(authority)
     key = ec.generate_private_key(ec.SECP256R1())
@@ -78,18 +78,18 @@ def issue(
 
 
 def new_heartbeat_key() -> str:
-    """32 random bytes, in hex."""
+    """Return 32 random bytes in hexadecimal."""
     return secrets.token_hex(32)
 
 
 def new_password() -> str:
-    """190 random bits that need no quoting anywhere: letters and digits."""
+    """Return a password with 190 random bits. It has only letters and digits, so it never needs quoting."""
     alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789"
     return "".join(secrets.choice(alphabet) for _ in range(32))
 
 
 def describe(pem: str) -> Certificate | None:
-    """The facts of the first certificate in `pem`, None when there is none that can be read."""
+    """Describe the first certificate in `pem`, or return None if it cannot be parsed."""
     try:
         found = x509.load_pem_x509_certificate(pem.encode())
     except ValueError:
@@ -114,7 +114,7 @@ def describe(pem: str) -> Certificate | None:
 
 
 def belongs(pair: Pair) -> bool:
-    """Whether the key can be read and is the certificate's."""
+    """Return whether the private key is readable and matches the certificate."""
     try:
         _load(pair)
     except Corrupt:
@@ -123,7 +123,7 @@ def belongs(pair: Pair) -> bool:
 
 
 def fingerprints(bundle: str) -> frozenset[str]:
-    """Of every certificate in a PEM bundle; empty when it cannot be read."""
+    """Return the fingerprints of all certificates in a PEM bundle, or an empty set if it cannot be parsed."""
     try:
         return frozenset(c.fingerprint(hashes.SHA256()).hex() for c in x509.load_pem_x509_certificates(bundle.encode()))
     except ValueError:
@@ -131,7 +131,7 @@ def fingerprints(bundle: str) -> frozenset[str]:
 
 
 def signer(certificate: str, bundle: str) -> str:
-    """Whose key signed this certificate, among those of a PEM bundle; empty when it is not there."""
+    """Return the PEM of the CA in `bundle` that issued `certificate`, matched by key ID, or "" if there is none."""
     signed = describe(certificate)
     try:
         found = x509.load_pem_x509_certificates(bundle.encode())
@@ -142,7 +142,7 @@ def signer(certificate: str, bundle: str) -> str:
 
 
 def text(secret: Mapping[str, object] | None, key: str) -> str:
-    """One value of a Secret, decoded; empty when it is not there or not text."""
+    """Return one decoded value of a Secret, or an empty string if it is missing or not text."""
     data = (secret or {}).get("data")
     value = data.get(key) if isinstance(data, Mapping) else None
     try:

@@ -1,4 +1,4 @@
-"""How far a backup or a restore is: counted by worker threads, read by whoever reports it."""
+"""Track the progress of a backup or restore. Worker threads update the counters, and a reporter reads them."""
 
 from __future__ import annotations
 
@@ -11,16 +11,19 @@ from typing import Any
 
 from matriarch.common.throttle import Throttle
 
-_WINDOW = 10.0  # seconds over which the rate is taken
-_LONGEST = 365 * 86_400  # seconds; an end further away than that is no estimate
+_WINDOW = 10.0  # seconds over which the rate is averaged
+_LONGEST = 365 * 86_400  # seconds; a longer estimate is meaningless and is not reported
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:
-    """Where the Job is. Bytes are of SQL text; `bytes_total` is an estimate for a backup and exact for a restore."""
+    """A snapshot of a Job's progress.
+
+    Byte counts refer to SQL text. `bytes_total` is an estimate for a backup, and exact for a restore.
+    """
 
     step: str
-    message: str = ""  # rate, tables, time left, as a sentence
+    message: str = ""  # a readable summary of the rate, tables and time left
     bytes_done: int = 0
     bytes_total: int | None = None
     bytes_per_second: int = 0
@@ -35,9 +38,10 @@ class Progress:
         return min(100 * self.bytes_done // self.bytes_total, 100)
 
     def to_status(self, updated_at: str) -> dict[str, Any]:
-        """status.progress of a Backup or Restore; absent values are left out.
+        """Return `status.progress` for a Backup or Restore, omitting unknown values.
 
-        `updated_at`: RFC 3339, from which the end is reckoned; empty to compare two of them.
+        `updated_at` is the RFC 3339 time from which completion is estimated. Pass an empty string to compare two
+        snapshots regardless of time.
         """
         end = None
         if updated_at and self.eta_seconds is not None and self.eta_seconds < _LONGEST:
@@ -57,9 +61,9 @@ class Progress:
 
 @dataclass(slots=True)
 class ProgressTracker:
-    """Plain counters, each with one writer, so that no lock is needed; `add` is for several.
+    """The progress counters of a Job. Each has one writer and needs no lock, but `count` and `add` are thread-safe.
 
-    With a `throttle` it also holds those up who add: what is counted is what may come at that rate.
+    With a `throttle`, `add` also blocks its callers, which limits the counted bytes to that rate.
     """
 
     current: str = "Starting"
@@ -68,8 +72,8 @@ class ProgressTracker:
     tables_done: int = 0
     tables_total: int | None = None
     note: str = ""
-    reused: int = 0  # bytes that were not fetched because another directory had them; stays over all steps
-    warnings: list[str] = field(default_factory=list)  # of a restore that goes on; they stay, too
+    reused: int = 0  # bytes reused from another directory instead of downloaded; not reset between steps
+    warnings: list[str] = field(default_factory=list)  # non-fatal problems of a restore; also not reset
     throttle: Throttle | None = None
     _begun: float = field(default_factory=time.monotonic)
     _samples: deque[tuple[float, int]] = field(default_factory=deque)
@@ -80,7 +84,7 @@ class ProgressTracker:
             self.bytes_done += size
 
     def add(self, size: int) -> None:
-        """Of a thread that goes on when the throttle lets it. Raises Unavailable (Cancelled) when it is to end."""
+        """Count `size` bytes and wait for the throttle. Raise Unavailable (`Cancelled`) if the Job is cancelled."""
         self.count(size)
         if self.throttle is not None:
             self.throttle(size)
@@ -127,7 +131,7 @@ class ProgressTracker:
 
 
 def size(count: int) -> str:
-    """`1.2 GiB`."""
+    """Format a byte count, such as `1.2 GiB`."""
     value = float(count)
     for unit in ("B", "KiB", "MiB", "GiB"):
         if value < 1024:
@@ -137,7 +141,7 @@ def size(count: int) -> str:
 
 
 def duration(seconds: float) -> str:
-    """`3 s`, `2 min`, `1 h 5 min`."""
+    """Format a duration, such as `3 s`, `2 min` or `1 h 35 min`."""
     whole = round(seconds)
     if whole < 90:
         return f"{whole} s"

@@ -6,58 +6,60 @@ import enum
 
 
 class Reason(enum.StrEnum):
-    """Why a Job ended as it did: the reason of a condition. The exit code says whether another try can help."""
+    """The outcome of a Job, used as the reason of a condition. The exit code shows whether a retry can help."""
 
-    # Done.
+    # Success.
     COMPLETED = "Completed"
-    # Not now: exit code 10, the Job tries again.
-    STORE_UNAVAILABLE = "StoreUnavailable"  # no answer, 5xx, slow down; also in the middle of an upload
+    # Temporary failures: exit code 10, and the Job retries.
+    STORE_UNAVAILABLE = "StoreUnavailable"  # no response, 5xx or throttling, including during an upload
     SOURCE_UNAVAILABLE = "SourceUnavailable"  # no server accepts the connection
-    SOURCE_CHANGED = "SourceChanged"  # promoted, restarted or cancelled a query in the middle of the dump
-    DUMP_FAILED = "DumpFailed"  # pg_dump, for a reason we do not know
+    SOURCE_CHANGED = "SourceChanged"  # the server was promoted, restarted or cancelled a query during the dump
+    DUMP_FAILED = "DumpFailed"  # pg_dump failed for an unknown reason
     TARGET_UNAVAILABLE = "TargetUnavailable"
-    STORE_FULL = "StoreFull"  # local volume or quota
+    STORE_FULL = "StoreFull"  # a local volume is full, or a quota is exceeded
     CANCELLED = "Cancelled"  # SIGTERM; nothing is left behind
-    INTERNAL = "InternalError"  # a bug: its text is in the log
-    # Refused as it stands: exit code 20, a person has to change something.
+    INTERNAL = "InternalError"  # a bug; the log has the details
+    # Refused requests: exit code 20. These need manual intervention.
     BAD_SPEC = "BadSpec"
     KEY_MISSING = "KeyMissing"
-    BAD_KEY = "BadKey"  # the file is there but holds no 32 bytes
+    BAD_KEY = "BadKey"  # the key file exists but does not contain 32 bytes
     WRONG_KEY = "WrongKey"
-    UNENCRYPTED = "Unencrypted"  # a key was given, the backup is in the clear: somebody may have replaced it
+    UNENCRYPTED = "Unencrypted"  # a key was given but the backup is unencrypted, so it may have been replaced
     BUCKET_MISSING = "BucketMissing"
-    BUCKET_NOT_LOCKED = "BucketNotLocked"  # object lock is asked for, and the bucket was made without
-    NOT_VERSIONED = "NotVersioned"  # an earlier state is asked for, and the bucket keeps none
+    BUCKET_NOT_LOCKED = "BucketNotLocked"  # object lock is requested, but the bucket was created without it
+    NOT_VERSIONED = "NotVersioned"  # an earlier state is requested, but the bucket has no versioning
     CREDENTIALS_MISSING = "CredentialsMissing"
     CREDENTIALS_REFUSED = "CredentialsRefused"
-    STORE_REFUSED = "StoreRefused"  # the store answers, but refuses the request for another reason
-    STORE_OVERWRITES = "StoreOverwrites"  # it ignores the condition by which nothing is ever replaced
+    STORE_REFUSED = "StoreRefused"  # the store rejects the request for another reason
+    STORE_OVERWRITES = "StoreOverwrites"  # the store ignores the conditional writes that prevent overwrites
     CLOCK_SKEWED = "ClockSkewed"
     PREFIX_OWNED_BY_ANOTHER = "PrefixOwnedByAnother"
     BACKUP_NOT_FOUND = "BackupNotFound"
     BACKUP_AMBIGUOUS = "BackupAmbiguous"
     MANIFEST_MISSING = "ManifestMissing"  # objects without a manifest are not a backup
-    VERSION_UNSUPPORTED = "VersionUnsupported"  # of the format, the server or a tool
-    PERMISSION_DENIED = "PermissionDenied"  # the role may not read something that belongs into the backup
-    DATABASE_CLOSED = "DatabaseClosed"  # it allows no connections, and will be replaced after this backup
+    VERSION_UNSUPPORTED = "VersionUnsupported"  # the version of the format, the server or a tool
+    PERMISSION_DENIED = "PermissionDenied"  # the role cannot read something that the backup must include
+    DATABASE_CLOSED = "DatabaseClosed"  # a database allows no connections, and will be replaced after this backup
     TARGET_NOT_EMPTY = "TargetNotEmpty"
     TARGET_IS_REPLICA = "TargetIsReplica"
-    TARGET_OPEN = "TargetOpen"  # clients are let in while their data would be replaced: the Restore was given up
-    NO_ROOM = "NoRoom"  # the target's volume is full, or would be; the target is as it was
-    SUSPECT = "Suspect"  # a physical backup whose pages were bad when it was made
-    LAST_GOOD_BACKUP = "LastGoodBackup"  # refused to delete it
-    TARGET_TOO_EARLY = "TargetTooEarly"  # a recovery's moment is before the backup's end
-    TARGET_TOO_LATE = "TargetTooLate"  # it is after the newest archived WAL
+    # the target admits clients while its data would be replaced, so the Restore was abandoned
+    TARGET_OPEN = "TargetOpen"
+    NO_ROOM = "NoRoom"  # the target's volume is or would become full; the target is unchanged
+    SUSPECT = "Suspect"  # a physical backup that found corrupt pages when it was taken
+    LAST_GOOD_BACKUP = "LastGoodBackup"  # the last good backup cannot be deleted
+    TARGET_TOO_EARLY = "TargetTooEarly"  # the recovery target is before the end of the backup
+    TARGET_TOO_LATE = "TargetTooLate"  # the recovery target is after the newest archived WAL
     WAL_MISSING = "WalMissing"
-    TARGET_NOT_REACHED = "TargetNotReached"  # all archived WAL was replayed, and the moment did not come
-    NEEDED_BY_INCREMENT = "NeededByIncrement"  # refused to delete it: an incremental backup builds on it
-    # Data is not what it should be: exit code 30, a person has to look.
+    TARGET_NOT_REACHED = "TargetNotReached"  # all archived WAL was replayed without reaching the recovery target
+    NEEDED_BY_INCREMENT = "NeededByIncrement"  # an incremental backup depends on the backup to be deleted
+    # Corrupt or unexpected data: exit code 30. These need investigation.
     OBJECT_CORRUPT = "ObjectCorrupt"
     OBJECT_MISSING = "ObjectMissing"
     MANIFEST_CORRUPT = "ManifestCorrupt"
-    RESTORE_FAILED = "RestoreFailed"  # psql refused a statement; the target is as it was
-    VERIFICATION_FAILED = "VerificationFailed"  # a count, a hash, a sequence or pg_amcheck; the target is as it was
-    # Of drills alone.
-    EMPTY_BACKUP = "EmptyBackup"  # it restores, and holds nothing of the user's
-    QUERY_FAILED = "QueryFailed"  # one of the user's
+    RESTORE_FAILED = "RestoreFailed"  # a statement failed in psql; the target is unchanged
+    # A row count, hash, sequence or pg_amcheck check failed. The target is unchanged.
+    VERIFICATION_FAILED = "VerificationFailed"
+    # Drills only.
+    EMPTY_BACKUP = "EmptyBackup"  # the backup restores, but contains no user data
+    QUERY_FAILED = "QueryFailed"  # one of the user's check queries failed
     TIMED_OUT = "TimedOut"

@@ -1,4 +1,4 @@
-"""How fast a process may go: bytes a second that all of its threads take from together."""
+"""A rate limit in bytes per second, shared by all threads of a process."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from collections.abc import Callable
 
 
 class Throttle:
-    """At most `rate` bytes a second on average; who paused may catch up with a second's worth. For several threads.
+    """A thread-safe limiter to an average of `rate` bytes per second, with a burst of one second's worth after a pause.
 
-    `sleep` is called without a lock; what it raises ends the caller's wait: see Stop.sleep.
+    `sleep` is called without the lock held. An exception from it ends the caller's wait (see `StopFlag.sleep`).
     """
 
     def __init__(self, rate: int, sleep: Callable[[float], None], clock: Callable[[], float] = time.monotonic) -> None:
@@ -19,7 +19,7 @@ class Throttle:
         self._free_at = clock()
 
     def __call__(self, size: int) -> None:
-        """Waits for the turn of `size` bytes. What they take is waited for by whoever comes next."""
+        """Wait until `size` bytes may be transferred. The time that they use up delays the next caller."""
         with self._lock:
             now = self._clock()
             start = max(self._free_at, now - 1.0)

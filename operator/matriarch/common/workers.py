@@ -1,4 +1,4 @@
-"""Worker threads over a list of objects: the first failure ends all of them and is the one that is told."""
+"""Process items in a pool of worker threads. A failure stops all workers and is raised to the caller."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ R = TypeVar("R")
 
 
 def work(items: Iterable[T], workers: int, make: Callable[[], Callable[[int, T], R]], stop: StopFlag) -> list[R]:
-    """Each item, with its number, by one of `workers` threads; results in the items' order.
+    """Process each item, with its index, in one of `workers` threads, and return the results in item order.
 
-    `make` gives each thread its own function, with what it needs for itself. Raises the first failure after all
-    threads have ended.
+    Each thread calls `make` once to get its own function, which can hold per-thread resources. A failure is raised
+    after all threads have finished.
     """
     source = enumerate(items)
     lock = threading.Lock()

@@ -1,1 +1,1 @@
-"""Talking to the API server: client, server-side apply, leases, events."""
+"""The Kubernetes API client, with server-side apply, watches, leader election and Events."""

@@ -1,8 +1,10 @@
-"""The Kubernetes API as Matriarch uses it: plain manifests in, plain manifests out, every call with its own time limit.
+"""An asynchronous Kubernetes API client that takes and returns plain manifests, with a timeout on every call.
 
-Written on aiohttp, which controller and agent load anyway: docs/decisions/kubernetes-client.md has the measurements.
-What callers may rely on: the exceptions of `kube/errors.py`; `Unavailable` whenever the outcome is unknown; lists are
-consistent reads (no resourceVersion is sent); deletes can carry the uid that was meant.
+It is built on aiohttp, which the controller and the agent load anyway. See docs/decisions/kubernetes-client.md for the
+measurements.
+
+Calls raise the exceptions in `kube/errors.py`, or `Unavailable` whenever the outcome is unknown. Lists are consistent
+reads, because no resourceVersion is sent. A delete can have a UID precondition.
 """
 
 from __future__ import annotations
@@ -23,18 +25,18 @@ from matriarch.kube.kinds import Kind, kind_named
 from matriarch.kube.watch import selectors, watch_objects
 
 Object = dict[str, Any]
-_Objects = list[Object]  # inside the class `list` is the method
+_Objects = list[Object]  # inside the class, `list` refers to the method
 Keep = Callable[[Object], Object | None]
 
-_CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # the command also runs where Linux is not
-_SOON = 1_000_000_000  # ns after which a cut is more than that of an idle connection
-_PAGE = 100  # objects a list asks for at once, so that no answer grows without bound
-_APPLY = "application/apply-patch+yaml"  # JSON is YAML
+_CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # the CLI also runs on systems other than Linux
+_SOON = 1_000_000_000  # ns; a dropped watch counts as an outage if no response follows within this time
+_PAGE = 100  # objects per page of a list, which bounds the size of a response
+_APPLY = "application/apply-patch+yaml"  # JSON is valid YAML
 _MERGE = "application/merge-patch+json"
 
 
 class Kube:
-    """One API server. Safe for many tasks at once; belongs to the event loop of its first call."""
+    """A client for one API server. Concurrent tasks can share it, but only on the event loop of its first call."""
 
     def __init__(
         self, where: Connection, *, timeout: float = 10.0, writes: float | None = None, manager: str = "matriarch"
@@ -45,7 +47,7 @@ class Kube:
         self._writes = writes or timeout
         self._session: aiohttp.ClientSession | None = None
         self._away_at = 0
-        self._cut_at = 0  # the first watch that was cut since the last answer
+        self._cut_at = 0  # when a watch was first dropped since the last successful response
         self._answered_at = 0
 
     @classmethod
@@ -58,42 +60,43 @@ class Kube:
         kubeconfig: str | Path | None = None,
         context: str | None = None,
     ) -> Kube:
-        """In a pod its service account, else a kubeconfig.
+        """Create a client from the Pod's service account, or otherwise from a kubeconfig.
 
-        `timeout` in seconds covers a whole call, and `writes` one that changes something, where that may take longer;
-        `manager` is the field manager of creates, replaces and patches.
+        `timeout` limits a whole call, in seconds. `writes` overrides it for mutating calls, which can take longer.
+        `manager` is the field manager for creates, replaces and patches.
 
         Raises:
-            Refused: there is no service account and no usable kubeconfig.
-            Unavailable: the kubeconfig's credential plugin failed.
+            Refused: There is no service account and no usable kubeconfig.
+            Unavailable: The kubeconfig's credential plugin failed.
         """
         return cls(connection(kubeconfig, context), timeout=timeout, writes=writes, manager=manager)
 
     @property
     def away_at(self) -> int:
-        """Boot-time instant (ns) at which a call or a watch last got no answer; 0: never.
+        """The CLOCK_BOOTTIME time in nanoseconds at which a call or watch last got no response, or 0 if none has.
 
-        A watch that was cut is forgotten when the server answers within a second: load balancers cut idle ones.
+        A dropped watch is disregarded if the server responds within a second, because load balancers drop idle
+        connections.
         """
         return max(self._away_at, self._cut_at)
 
     @property
     def is_away(self) -> bool:
-        """Whether nothing was answered since a call or a watch got no answer."""
+        """Whether the API server is unreachable: no call has succeeded since the last one that got no response."""
         return self.away_at > self._answered_at
 
     @property
     def impersonates(self) -> bool:
-        """Whether the kubeconfig makes requests as another user than the one who logs in."""
+        """Whether the kubeconfig impersonates a user other than the authenticated one."""
         return bool(self._where.credentials.impersonation)
 
     @property
     def namespace(self) -> str:
-        """The namespace of the pod, or of the kubeconfig's context."""
+        """The namespace of the Pod, or of the kubeconfig's context."""
         return self._where.namespace
 
     async def get(self, kind: str, namespace: str | None, name: str, *, timeout: float | None = None) -> Object | None:
-        """The object, read consistently, or None if it is not there."""
+        """Return the object from a consistent read, or None if it does not exist."""
         try:
             return await self._call("GET", kind_named(kind).path(namespace, name), timeout=timeout)
         except NotFound:
@@ -109,10 +112,10 @@ class Kube:
         keep: Keep | None = None,
         timeout: float | None = None,
     ) -> _Objects:
-        """All objects with these labels (an empty value: the label exists), read consistently.
+        """Return all objects with these labels, from a consistent read. An empty label value matches any value.
 
-        `fields`: with these values, too; Invalid where the server can't select by them. `keep`: what is wanted of each
-        object, None for nothing; no more than a page of the others is in memory at a time.
+        `fields` adds a field selector, and raises Invalid if the server does not support it. `keep` maps each object to
+        the part that the caller needs, or to None to drop it, so at most one page of full objects is in memory.
         """
         items, _ = await self.list_with_version(
             kind, namespace, labels=labels, fields=fields, keep=keep, timeout=timeout
@@ -130,7 +133,7 @@ class Kube:
         keep: Keep | None = None,
         timeout: float | None = None,
     ) -> tuple[_Objects, str]:
-        """As `list`, with the resource version from which a watch goes on."""
+        """Like `list`, but also return the resource version from which a watch can start."""
         row = kind_named(kind)
         selection = selectors(labels, name, fields)
         for attempt in range(3):
@@ -141,17 +144,17 @@ class Kube:
                     page = await self._call("GET", row.path(namespace), query=query, timeout=timeout)
                     items += _kept(row, page, keep)
                     more, version = page["metadata"].get("continue"), page["metadata"]["resourceVersion"]
-                    del page  # before the next one comes
+                    del page  # free this page before fetching the next
                     if not more:
                         return items, version
                     query["continue"] = more
-            except Gone:  # the list changed for minutes while it was paged through
+            except Gone:  # the continue token expired because paging took minutes
                 if attempt == 2:
                     raise
         raise AssertionError("unreachable")
 
     async def served(self, group: str, version: str) -> frozenset[str]:
-        """Plural names of the kinds that the server knows in this version of a group now."""
+        """Return the plural resource names that the server currently serves for this API group and version."""
         try:
             answer = await self._call("GET", f"/apis/{group}/{version}", timeout=None)
         except NotFound:
@@ -161,8 +164,10 @@ class Kube:
     async def create(
         self, obj: Object, *, dry_run: bool = False, strict: bool = False, timeout: float | None = None
     ) -> Object:
-        """Raises Conflict (`.exists`) if there is one of that name. `dry_run`: all is checked, and nothing made.
-        `strict`: fields that the schema does not know are refused, not dropped."""
+        """Create an object. Raise Conflict, with `.exists` set, if the name is taken.
+
+        `dry_run` validates the object without storing it. `strict` rejects unknown fields instead of dropping them.
+        """
         row = kind_named(obj["kind"])
         path = row.path(_namespace(row, obj))
         query = {
@@ -173,12 +178,12 @@ class Kube:
         return await self._call("POST", path, body=_named(row, obj), query=query, timeout=timeout)
 
     async def replace(self, obj: Object, *, timeout: float | None = None) -> Object:
-        """Compare-and-swap on `metadata.resourceVersion`.
+        """Replace an object, as a compare-and-swap on `metadata.resourceVersion`.
 
         Raises:
-            Conflict: somebody wrote since; after a broken connection that may have been this very call, so read before
-                concluding anything.
-            ValueError: there is no resourceVersion, and the swap would be blind.
+            Conflict: The object has changed since it was read. After a broken connection, this same call may have
+                made that change, so read the object before drawing conclusions.
+            ValueError: The object has no resourceVersion, so the write would be unconditional.
         """
         row, name = kind_named(obj["kind"]), obj["metadata"]["name"]
         if not obj["metadata"].get("resourceVersion"):
@@ -187,23 +192,27 @@ class Kube:
         return await self._call("PUT", path, body=_named(row, obj), query=self._manager, timeout=timeout)
 
     async def apply(self, obj: Object, *, manager: str, force: bool = True, timeout: float | None = None) -> Object:
-        """Server-side apply: creates, or changes the fields given and drops those that `manager` gave before."""
+        """Create or update an object by server-side apply. Fields that `manager` no longer sets are removed."""
         return await self._apply(obj, manager, None, force=force, timeout=timeout)
 
     async def apply_new(self, obj: Object, *, manager: str) -> Object:
-        """As `apply`, for what is not there yet: Conflict if it is. What `create` gives, no later apply could drop."""
-        never = {**obj["metadata"], "resourceVersion": "1"}  # no object has it, and one that is made gets its own
+        """Like `apply`, but raise Conflict if the object already exists.
+
+        `create` is not a substitute, because a later apply could not remove the fields that it set.
+        """
+        # This version matches no existing object, and a new object is assigned its own.
+        never = {**obj["metadata"], "resourceVersion": "1"}
         try:
             return await self.apply({**obj, "metadata": never}, manager=manager)
-        except WebhookUnavailable:  # once more would take as long again
+        except WebhookUnavailable:  # a second attempt would wait for the same timeout
             raise
         except ApiError:
             if await self.get(obj["kind"], obj["metadata"].get("namespace"), obj["metadata"]["name"]) is not None:
                 raise
-        return await self.apply(obj, manager=manager)  # a server that wants no version here
+        return await self.apply(obj, manager=manager)  # this server rejects a resourceVersion on a new object
 
     async def apply_status(self, obj: Object, *, manager: str, timeout: float | None = None) -> Object:
-        """Server-side apply of `status` alone; NotFound if the object is gone."""
+        """Apply only the `status` subresource. Raise NotFound if the object no longer exists."""
         return await self._apply(obj, manager, "status", force=True, timeout=timeout)
 
     async def patch(
@@ -216,7 +225,7 @@ class Kube:
         subresource: str | None = None,
         timeout: float | None = None,
     ) -> Object:
-        """JSON merge patch; put `metadata.resourceVersion` in it for a compare-and-swap."""
+        """Apply a JSON merge patch. Include `metadata.resourceVersion` to make it a compare-and-swap."""
         path = kind_named(kind).path(namespace, name, subresource)
         return await self._call("PATCH", path, body=merge, content_type=_MERGE, query=self._manager, timeout=timeout)
 
@@ -230,10 +239,12 @@ class Kube:
         grace: int | None = None,
         timeout: float | None = None,
     ) -> bool:
-        """False if it was not there. `grace` in seconds (pods). Dependents go in the background.
+        """Delete an object, and return False if it did not exist.
+
+        `grace` is a Pod's grace period in seconds. Dependents are deleted in the background.
 
         Raises:
-            Conflict: there is one of that name, but not with this uid.
+            Conflict: An object with this name exists, but has a different UID.
         """
         options: Object = {"apiVersion": "v1", "kind": "DeleteOptions", "propagationPolicy": "Background"}
         if uid is not None:
@@ -249,16 +260,17 @@ class Kube:
     def watch(
         self, kind: str, namespace: str | None, *, labels: Mapping[str, str] | None = None, name: str | None = None
     ) -> AsyncIterator[tuple[str, Object]]:
-        """("ADDED" | "MODIFIED" | "DELETED", object), for ever: it lists first, reconnects and lists again by itself.
+        """Yield `("ADDED" | "MODIFIED" | "DELETED", object)` events until cancelled or closed with `aclose()`.
 
-        A deletion that was missed is reported with the last metadata seen. Ends only by cancellation or `aclose()`.
+        The watch starts with a list, and reconnects and relists automatically. A missed deletion is reported with the
+        last known metadata.
         """
         return watch_objects(self, kind, namespace, labels=labels, name=name)
 
     async def stream(
         self, kind: str, namespace: str | None, query: Mapping[str, str], *, inactivity: float
     ) -> AsyncIterator[bytes]:
-        """The raw lines of one watch request; Unavailable after `inactivity` seconds without a byte."""
+        """Yield the raw lines of one watch request. Raise Unavailable after `inactivity` seconds without data."""
         path = kind_named(kind).path(namespace)
         limits = aiohttp.ClientTimeout(total=None, sock_connect=self._timeout, sock_read=inactivity)
         try:
@@ -268,14 +280,14 @@ class Kube:
                     *lines, rest = (rest + chunk).split(b"\n")
                     for line in lines:
                         yield line
-        except aiohttp.ClientPayloadError as e:  # it had begun
+        except aiohttp.ClientPayloadError as e:  # the response had already started
             self._cut_at = self._cut_at or time.clock_gettime_ns(_CLOCK)
             raise Unavailable(f"watch {path}: {e}") from e
         except (aiohttp.ClientError, TimeoutError, OSError) as e:
             raise self._away(f"watch {path}: {type(e).__name__} {e}".strip()) from e
 
     async def close(self) -> None:
-        """Close all connections; running watches end with an error."""
+        """Close all connections. Running watches end with an error."""
         if self._session is not None:
             await self._session.close()
 
@@ -300,7 +312,8 @@ class Kube:
         if timeout is None:
             timeout = self._timeout if method == "GET" else self._writes
         try:
-            async with asyncio.timeout(timeout):  # covers login helpers and DNS too, which aiohttp's own limit does not
+            # Unlike aiohttp's own timeout, this also covers credential plugins and DNS.
+            async with asyncio.timeout(timeout):
                 async with await self._send(
                     method,
                     path,
@@ -330,7 +343,7 @@ class Kube:
         body: Object | None = None,
         content_type: str = "application/json",
     ) -> aiohttp.ClientResponse:
-        """The response, with its body unread, if it is a good one."""
+        """Send a request and return a successful response with its body unread. Raise for any other status."""
         where = self._where
         if self._session is None or self._session.closed:
             connector = aiohttp.TCPConnector(ssl=where.tls if where.tls is not None else False, limit=0)
@@ -358,7 +371,7 @@ class Kube:
                 return answer
             async with answer:
                 problem = from_answer(answer.status, await answer.read(), doing=f"{method} {path}")
-            if answer.status != 401 or attempt > 0:  # a rotated token is read again, once
+            if answer.status != 401 or attempt > 0:  # retry a 401 once, in case the token was rotated
                 raise problem
         raise AssertionError("unreachable")
 
@@ -378,7 +391,7 @@ def _kept(row: Kind, page: Object, keep: Keep | None) -> list[Object]:
 
 
 def _named(row: Kind, obj: Object) -> Object:
-    """Items of a list carry neither kind nor apiVersion; everything that leaves this module does."""
+    """Add `apiVersion` and `kind`, which list items lack, so that every object from this module has them."""
     return {"apiVersion": row.api_version, "kind": row.name, **{k: v for k, v in obj.items() if k not in _TYPE}}
 
 

@@ -1,4 +1,4 @@
-"""The Backups of one cluster, out of a namespace in which there may be tens of thousands of others."""
+"""List one cluster's Backups in a namespace that may contain tens of thousands of others."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from matriarch.kube.errors import Initializing, Invalid
 
 
 async def backups_of(kube: Kube, namespace: str, cluster: str) -> list[Object]:
-    """All whose `spec.cluster` it is, read consistently, without `managedFields`."""
+    """Return the Backups whose `spec.cluster` is `cluster`, from a consistent read and without `managedFields`."""
 
     def keep(backup: Object) -> Object | None:
         if backup["spec"].get("cluster") != cluster:
@@ -16,5 +16,6 @@ async def backups_of(kube: Kube, namespace: str, cluster: str) -> list[Object]:
 
     try:
         return await kube.list("Backup", namespace, fields={"spec.cluster": cluster}, keep=keep)
-    except (Invalid, Initializing):  # Kubernetes 1.30, the definition of an earlier version, or one that just came
+    # The field selector is unavailable on Kubernetes 1.30, with an older CRD, or just after the CRD is installed.
+    except (Invalid, Initializing):
         return await kube.list("Backup", namespace, keep=keep)

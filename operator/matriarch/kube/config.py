@@ -1,7 +1,7 @@
-"""Where the API server is and who we are: a service account in a pod, a kubeconfig elsewhere.
+"""Find the API server and the credentials: from the service account in a Pod, and from a kubeconfig elsewhere.
 
-Kubeconfigs are loaded by `kube/kubeconfig.py`. Environment proxies are not used: a database's agent must reach its API
-server directly.
+Kubeconfigs are loaded by `kube/kubeconfig.py`. Proxy environment variables are ignored, because an agent must reach its
+API server directly.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pathlib import Path
 from matriarch.common.errors import Refused
 
 _ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-_TOKEN_AGE = 60.0  # seconds: the kubelet rotates the token long before it expires, any small number does
+_TOKEN_AGE = 60.0  # seconds; any short time works, because the kubelet rotates the token long before it expires
 
 
 @dataclass(slots=True)
@@ -32,7 +32,7 @@ class Credentials:
     _read_at: float = float("-inf")
 
     async def headers(self, *, fresh: bool = False) -> list[tuple[str, str]]:
-        """`fresh`, after a 401, reads the token file or runs the credential plugin again."""
+        """Return the headers. `fresh`, used after a 401, rereads the token file or reruns the credential plugin."""
         if self.token_file is not None:
             if fresh or time.monotonic() - self._read_at > _TOKEN_AGE:
                 token = self.token_file.read_text().strip()
@@ -45,7 +45,7 @@ class Credentials:
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """How to reach one API server."""
+    """The address, TLS settings and credentials for one API server."""
 
     server: str
     tls: ssl.SSLContext | None
@@ -54,13 +54,13 @@ class Connection:
     server_name: str | None = None
     proxy: str | None = None
     by_certificate: bool = False
-    """`tls` logs in by itself, whatever the credentials are."""
+    """Whether `tls` has a client certificate, which authenticates regardless of `credentials`."""
 
     def bearing(self, token: str) -> Connection:
-        """The same API server, for whom the token names and nobody else.
+        """Return a connection to the same API server that authenticates with `token` only.
 
         Raises:
-            Refused: whoever calls this is known by a certificate, and every token would get his rights.
+            Refused: This connection uses a client certificate, so any token would get that certificate's permissions.
         """
         if self.by_certificate:
             raise Refused("A client certificate would overrule the token: use a kubeconfig without one.")
@@ -68,11 +68,13 @@ class Connection:
 
 
 def connection(kubeconfig: str | Path | None = None, context: str | None = None) -> Connection:
-    """The named kubeconfig, or those of $KUBECONFIG; else in a pod its service account, and elsewhere ~/.kube/config.
+    """Return the connection from the first source that applies.
+
+    The order is `kubeconfig`, the files in $KUBECONFIG, the Pod's service account, and ~/.kube/config.
 
     Raises:
-        Refused: there is none, or it lacks what is needed.
-        Unavailable: its credential plugin failed.
+        Refused: No configuration was found, or it is incomplete.
+        Unavailable: The credential plugin failed.
     """
     listed = [kubeconfig] if kubeconfig else [p for p in os.environ.get("KUBECONFIG", "").split(os.pathsep) if p]
     if not listed and context is None and "KUBERNETES_SERVICE_HOST" in os.environ and _ACCOUNT.exists():
@@ -82,8 +84,11 @@ def connection(kubeconfig: str | Path | None = None, context: str | None = None)
 
 
 def lenient(tls: ssl.SSLContext) -> ssl.SSLContext:
-    """The same, for API servers as they are: the certificates of Amazon EKS name no key of their issuer, and Python
-    refuses that from 3.13 on. Issuer, name and dates are verified as before, as kubectl does it."""
+    """Turn off strict X.509 checks, which Python enables by default from 3.13.
+
+    Amazon EKS certificates have no Authority Key Identifier, and fail those checks. The issuer, host name and validity
+    dates are still verified, as in kubectl.
+    """
     tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return tls
 

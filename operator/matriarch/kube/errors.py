@@ -1,15 +1,15 @@
-"""What the API server answers when it does not answer with an object.
+"""Exceptions for error responses from the Kubernetes API server.
 
-ApiError (a MatriarchError: the server understood the request and said no)
-├── NotFound    404
-├── Conflict    409: exists already, changed since it was read, or a precondition failed
-├── Forbidden   403, and 401 after the credentials were read again
-├── Invalid     400, 422: the object itself is wrong
-└── Gone        410: the resource version is too old (only watches and paged lists see it)
+    ApiError        a MatriarchError: the server understood the request and rejected it
+    ├── NotFound    404
+    ├── Conflict    409: already exists, changed since it was read, or a precondition failed
+    ├── Forbidden   403, or 401 after the credentials were reloaded
+    ├── Invalid     400, 422: the object is invalid
+    └── Gone        410: the resource version is too old (watches and paginated lists only)
 
-Everything after which the outcome is unknown (no connection, time-out, 429, 5xx) is
-`matriarch.common.errors.Unavailable`; Initializing is one that a list without a selection does not meet. WebhookAway is
-both: nothing was written, and it is nobody's fault who asked.
+Any failure with an unknown outcome (no connection, timeout, 429, 5xx) raises `matriarch.common.errors.Unavailable`. Its
+subclass `Initializing` does not occur for a list without selectors. `WebhookUnavailable` is both an `ApiError` and
+`Unavailable`: nothing was written, but the request was not at fault.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ __all__ = [
 
 
 class ApiError(MatriarchError):
-    """`status` is the HTTP code, `reason` the CamelCase word of the server's Status object, `said` its own sentence."""
+    """A rejected request. `status` is the HTTP code. `reason` and `said` are the Status object's reason and message."""
 
     def __init__(self, message: str, *, status: int, reason: str = "", said: str = "") -> None:
         super().__init__(message)
@@ -42,37 +42,37 @@ class ApiError(MatriarchError):
         self.said = said or message
 
 
-class NotFound(ApiError):  # noqa: N818 - reads as the outcome it is
-    """The object, or its kind, is not there."""
+class NotFound(ApiError):  # noqa: N818 - named after the outcome
+    """The object or its kind does not exist."""
 
 
 class Conflict(ApiError):  # noqa: N818
-    """Exists already, was changed by another, or is not the one (uid) that was meant."""
+    """The object already exists, was modified by another client, or has a different UID than expected."""
 
     @property
     def exists(self) -> bool:
-        """True after a create of something that is there already."""
+        """Whether a create failed because the object already exists."""
         return self.reason == "AlreadyExists"
 
 
 class Forbidden(ApiError):  # noqa: N818
-    """The account may not do this."""
+    """The caller is not authenticated, or lacks permission for the request."""
 
 
 class Invalid(ApiError):  # noqa: N818
-    """The schema, a CEL rule or an admission plugin refused the object; the message says which."""
+    """The schema, a CEL rule or an admission plugin rejected the object. The message explains which."""
 
 
 class Gone(ApiError):  # noqa: N818
-    """The resource version is no longer known; list again."""
+    """The resource version has expired. List again."""
 
 
 class Initializing(Unavailable):
-    """For up to half a minute after its start, or after a definition came or changed, the server selects nothing."""
+    """The server cannot serve selectors yet. This lasts up to 30 s after it starts or a CRD is added or changed."""
 
 
 class WebhookUnavailable(ApiError, Unavailable):  # noqa: N818
-    """An admission webhook that has to be asked does not answer, perhaps only for this kind of object."""
+    """A required admission webhook is not responding, which may affect only this kind of object."""
 
 
 _BY_STATUS: dict[int, type[ApiError]] = {
@@ -87,7 +87,7 @@ _BY_STATUS: dict[int, type[ApiError]] = {
 
 
 def from_answer(status: int, body: bytes | dict[str, Any], *, doing: str) -> ApiError | Unavailable:
-    """Turn an answer that is not 2xx, or the Status object of a watch's ERROR event, into an exception."""
+    """Convert a non-2xx response, or the Status object of a watch's ERROR event, into an exception."""
     details: dict[str, Any] = {}
     if isinstance(body, dict):
         details = body
@@ -104,7 +104,7 @@ def from_answer(status: int, body: bytes | dict[str, Any], *, doing: str) -> Api
     )
     text = f"{doing}: {message or 'no reason given'} ({status})"
     if status == 500 and "not declared in schema" in message:
-        # As the API server says of a field that its definitions do not know (kubernetes#139253).
+        # The API server reports a field that is missing from the CRD in this way (kubernetes#139253).
         text += "; apply the definitions of this version: kubectl apply --server-side -f crds/"
         return Invalid(text, status=status, reason=reason, said=message)
     if status == 500 and "failed calling webhook" in message:

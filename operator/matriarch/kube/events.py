@@ -1,8 +1,9 @@
-"""Events beside an object, so that `kubectl describe` tells its story in few lines.
+"""Record Kubernetes Events, deduplicated so that `kubectl describe` stays short.
 
-One Event per (object, type, reason, message): a repeat raises its count. Recording never fails the caller and never
-floods the API server: the same Event is written at most every `INTERVAL` seconds, the counts in between are kept. What
-the API server does not take in time is written later, for what happens in an outage is what people look for.
+There is one Event per object, type, reason and message, and a repeat increments its count. Recording never raises an
+API error to the caller. The same Event is written at most every `INTERVAL` seconds, and repeats in between are added to
+the next write. An Event that cannot be written in time is retried later, because the Events from an outage are the ones
+that users look for.
 """
 
 from __future__ import annotations
@@ -21,10 +22,10 @@ from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import ApiError, Conflict, NotFound
 
 INTERVAL = 10.0  # seconds
-PATIENCE = 5.0  # seconds: whoever records has other things to do, and a silent webhook may hold it up for long
-AGAIN = (1.0, 5.0, 30.0, 120.0, 600.0)  # seconds before each further try
-_LATE = 100  # Events that wait for one; more are lost until they happen again
-_REMEMBERED = 1000  # Events; older ones are looked up again
+PATIENCE = 5.0  # seconds per request, so that an unresponsive webhook does not block the caller for long
+AGAIN = (1.0, 5.0, 30.0, 120.0, 600.0)  # seconds before each retry
+_LATE = 100  # maximum Events awaiting a retry; any more are dropped until they recur
+_REMEMBERED = 1000  # maximum Events cached; older ones are looked up again
 
 log = logging.getLogger(__name__)
 
@@ -46,7 +47,7 @@ class Recorder:
         self._late: dict[str, asyncio.Task[None]] = {}
 
     async def record(self, about: Object, reason: str, message: str, *, kind: Literal["Normal", "Warning"]) -> None:
-        """`about` is the object itself (its kind, name, namespace and uid are taken); `reason` is CamelCase."""
+        """Record an Event for the object `about`, using its kind, name, namespace and UID. `reason` is CamelCase."""
         event = _event(about, kind, reason, message, self._source)
         key = f"{event['metadata']['namespace']}/{event['metadata']['name']}"
         seen = self._seen.setdefault(key, _Seen(0, 0, float("-inf")))
@@ -69,7 +70,7 @@ class Recorder:
             self._late.pop(key, None)
 
     async def _written(self, event: Object, seen: _Seen) -> bool:
-        """Whether there is nothing left to do; a refusal ends it, too."""
+        """Try to write the Event. Return False if that should be retried, and True if it was written or rejected."""
         try:
             await self._write(event, seen)
         except (ApiError, Unavailable) as e:
@@ -82,7 +83,7 @@ class Recorder:
         if seen.count == 0:
             try:
                 await self._kube.create({**event, "count": seen.pending}, timeout=PATIENCE)
-            except Conflict:  # from an earlier life of this process: go on counting where it stopped
+            except Conflict:  # written before this process restarted, so continue its count
                 there = await self._kube.get("Event", namespace, name)
                 seen.count = int((there or {}).get("count") or 0)
             else:
@@ -117,7 +118,7 @@ def _event(about: Object, kind: str, reason: str, message: str, source: Object) 
         },
         "type": kind,
         "reason": reason,
-        "message": message[:1024],  # the API server refuses longer ones
+        "message": message[:1024],  # the API server rejects longer messages
         "source": source,
         "firstTimestamp": now,
         "lastTimestamp": now,

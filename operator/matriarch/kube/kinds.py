@@ -1,4 +1,4 @@
-"""The kinds that Matriarch touches, by name: where the API server keeps them."""
+"""The Kubernetes kinds that Matriarch uses, and their API paths."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ VERSION = "v1alpha1"
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """One row of the table. `group` is empty for the core API."""
+    """The API coordinates of one kind. `group` is empty for the core API."""
 
     name: str
     group: str
@@ -26,7 +26,7 @@ class Kind:
         return f"{self.group}/{self.version}" if self.group else self.version
 
     def path(self, namespace: str | None, name: str | None = None, subresource: str | None = None) -> str:
-        """URL path; no namespace on a namespaced kind means all namespaces (lists and watches only)."""
+        """Return the URL path. A namespaced kind without a namespace means all namespaces (list and watch only)."""
         parts = ["apis", self.group, self.version] if self.group else ["api", self.version]
         if self.namespaced and namespace:
             parts += ["namespaces", namespace]
@@ -74,7 +74,7 @@ KINDS: Mapping[str, Kind] = _table(
 
 
 def kind_named(name: str) -> Kind:
-    """The row of a kind. Raises ValueError for one that the table lacks: add it there."""
+    """Look up a kind by name. Raise ValueError if it has not been added to `KINDS`."""
     try:
         return KINDS[name]
     except KeyError:

@@ -1,9 +1,9 @@
 """Load a kubeconfig with the official `kubernetes` package.
 
-Only the command and processes outside a Pod import this module: the images do not contain the package. Its loader
+Only the CLI and processes outside a Pod import this module, because the images do not contain the package. Its loader
 differs from kubectl in ways that would silently change the cluster or the identity, and this module corrects those
-(docs/decisions/kubernetes-client.md lists them). The package's error messages can quote credentials, so they are
-never shown.
+(docs/decisions/kubernetes-client.md lists them). The package's error messages can quote credentials, so they are never
+shown.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class KubeContext:
 
 @dataclass(frozen=True, slots=True)
 class _Entry:
-    """A cluster, user or context. Its relative paths start at the folder of the file that defines it."""
+    """A cluster, user or context. Its paths are relative to the directory of the file that defines it."""
 
     fields: dict[str, Any] = field(repr=False)
     folder: Path
@@ -75,7 +75,7 @@ def load_context(paths: Sequence[Path], name: str | None) -> KubeContext:
 
     def entry(section: str, wanted: object) -> _Entry:
         node = merger.config[section].get_with_name(wanted, safe=True) if merger.config else None
-        if node is None:  # the package would go on without a missing user, anonymously
+        if node is None:  # the package would continue anonymously if the user is missing
             raise Refused(f"{origin} has no entry {wanted!r} under {section}.")
         fields = node.value.get(section.removesuffix("s")) or {}
         return _Entry({key: value for key, value in fields.items() if value}, Path(node.path).absolute().parent)
@@ -96,7 +96,7 @@ def load_context(paths: Sequence[Path], name: str | None) -> KubeContext:
 
 
 def _merge(paths: Sequence[Path]) -> Any:
-    """Missing and empty files are skipped, as long as one file exists."""
+    """Merge the kubeconfig files. Missing and empty files are skipped, as long as one file exists."""
     existing = [path for path in paths if path.exists()]
     if not existing:
         raise Refused(f"No kubeconfig was found: there is no file {' or '.join(map(str, paths))}; set KUBECONFIG.")
@@ -111,7 +111,8 @@ def _merge(paths: Sequence[Path]) -> Any:
             where = f" in line {mark.line + 1}" if mark is not None else ""
             raise Refused(f"The kubeconfig {path} is not valid YAML: there is an error{where}.") from None
         except _MALFORMED as error:
-            if isinstance(error, ConfigException) and str(error).endswith("file is empty"):  # it has no type of its own
+            # The package has no separate exception type for an empty file.
+            if isinstance(error, ConfigException) and str(error).endswith("file is empty"):
                 continue
             raise Refused(
                 f"{path} is not a kubeconfig: it needs lists of named clusters, users and contexts."
@@ -168,7 +169,7 @@ def _log_in(cluster: _Entry, user: _Entry, namespace: str) -> KubeContext:
         namespace=namespace,
         tls=tls,
         server_name=loaded.tls_server_name,
-        proxy=cluster.fields.get("proxy-url"),  # `loaded.proxy` may come from the environment, whatever NO_PROXY says
+        proxy=cluster.fields.get("proxy-url"),  # `loaded.proxy` may come from the environment, regardless of NO_PROXY.
         by_certificate=_has(login, "client-certificate"),
         authorization=loaded.api_key.get("BearerToken"),
         token_file=user.folder / token_file if token_file else None,
@@ -178,7 +179,7 @@ def _log_in(cluster: _Entry, user: _Entry, namespace: str) -> KubeContext:
 
 
 def _with_absolute_paths(entry: _Entry, *keys: str) -> dict[str, Any]:
-    """Raises FileNotFoundError for a missing file that no inline data replaces."""
+    """Return the fields with absolute paths. Raise FileNotFoundError for a missing file without inline data."""
     files = (key for key in keys if key in entry.fields and f"{key}-data" not in entry.fields)
     return entry.fields | {key: str((entry.folder / entry.fields[key]).resolve(strict=True)) for key in files}
 
@@ -194,7 +195,7 @@ def _tls_context(loaded: Any) -> ssl.SSLContext:
 
 
 def _impersonation_headers(user: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
-    """The package ignores these fields. Raises TypeError where one has the wrong type."""
+    """Build the impersonation headers, which the package ignores. Raise TypeError for a field of the wrong type."""
     headers = {
         "Impersonate-User": [user["as"]] if "as" in user else [],
         "Impersonate-Uid": [user["as-uid"]] if "as-uid" in user else [],
@@ -228,7 +229,7 @@ def _run_plugin(plugin: Mapping[str, Any], cluster: _Entry, folder: Path) -> dic
         status = result.result(timeout)
     except TimeoutError:
         raise Unavailable(f"The credential plugin {command} did not finish within {timeout:.0f} s.") from None
-    except (OSError, *_MALFORMED) as error:  # these quote the plugin's stderr, but never its answer
+    except (OSError, *_MALFORMED) as error:  # these quote the plugin's stderr, but never its credentials
         raise Unavailable(f"The credential plugin {command} failed: {error}") from None
     status = status if isinstance(status, dict) else {}
     fields = {"token": status["token"]} if status.get("token") else {}

@@ -1,12 +1,12 @@
-"""Which of several processes is the active one: a `coordination.k8s.io` Lease.
+"""Leader election among controller replicas, using a `coordination.k8s.io` Lease.
 
-Nothing but work that may run twice hangs on it: failover is decided by the agents' own Leases. Still only one
-controller should act at a time, so:
+This Lease guards only work that is safe to run twice, because failover depends on the agents' own Leases. Still, only
+one controller should act at a time:
 
-- whoever stands by measures on its own clock how long the Lease went unchanged (clocks are never compared);
-- the holder counts its time from before the renewal was sent, and a thread of its own ends the process at two thirds
-  of the Lease's length, whatever the event loop is doing;
-- on a clean exit the holder lets go, and the one that stands by, which watches, takes over at once.
+- A standby measures on its own clock how long the Lease has been unchanged. Clocks are never compared.
+- The leader counts from just before it sent its last successful renewal. A separate thread exits the process after two
+  thirds of the Lease duration, even if the event loop is blocked.
+- On a clean exit the leader releases the Lease, and a standby sees that through its watch and takes over at once.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from matriarch.kube.errors import ApiError, Conflict
 
 log = logging.getLogger(__name__)
 
-EXIT_CODE = 75  # EX_TEMPFAIL: start again
+EXIT_CODE = 75  # EX_TEMPFAIL: the process should be restarted
 
 
 class Leadership:
-    """One candidate for one Lease. `duration` in seconds is how long a dead holder blocks the others."""
+    """One candidate for a Lease. `duration` is how long a dead leader blocks the others, in seconds."""
 
     def __init__(
         self,
@@ -52,18 +52,18 @@ class Leadership:
         self._labels = dict(labels or {})
         self._give_up = give_up
         self._lease: Object | None = None
-        self._renewed = float("-inf")  # monotonic, before the request that succeeded was sent
-        self._stale = False  # somebody else wrote since our last renewal: renew at once
+        self._renewed = float("-inf")  # monotonic time just before the last successful renewal was sent
+        self._stale = False  # the Lease has changed since the last renewal, so renew immediately
         self.written = ""  # spec.renewTime of the last successful renewal
         self.trouble = ""
-        """While it waits: why the Lease could not be read or taken at the last look."""
+        """While waiting for leadership: why the last attempt to read or acquire the Lease failed."""
 
     @asynccontextmanager
     async def held(self) -> AsyncIterator[None]:
-        """Wait until this process is the active one, stay it inside the block, let go at its end.
+        """Wait to become the leader, keep the Lease renewed inside the block, and release it afterwards.
 
-        A renewal that fails for two thirds of `duration` ends the process from inside (`give_up`), since by then
-        another may soon act.
+        If renewals fail for two thirds of `duration`, `give_up` exits the process, because another replica may soon
+        take over.
         """
         await self._acquire()
         log.info("active: %s holds the Lease %s/%s", self.identity, self._namespace, self._name)
@@ -81,8 +81,9 @@ class Leadership:
             await self._release()
 
     async def _acquire(self) -> None:
-        """Poll and watch: the watch makes a clean hand-over immediate, the poll finds a holder that died."""
-        seen: tuple[str, float] | None = None  # the Lease's version, and since when it is the same by our clock
+        """Wait for the Lease and acquire it. A watch detects a release at once, and polling detects a dead leader."""
+        # The Lease's resource version, and the local time at which it was first seen.
+        seen: tuple[str, float] | None = None
         wake = asyncio.Event()
         watcher = asyncio.create_task(self._wake_on_change(wake), name="lease-watch")
         try:
@@ -101,7 +102,7 @@ class Leadership:
                         seen = (version, now)
                     length = float(spec.get("leaseDurationSeconds") or self._duration)
                     holder = spec.get("holderIdentity")
-                    # our own name: an earlier life of this pod's container, which cannot be alive beside us
+                    # If the holder is this identity, it was an earlier run of this container, which has exited.
                     if (not holder or holder == self.identity or now - seen[1] > length) and await self._take(lease):
                         return
                 except (ApiError, Unavailable) as e:
@@ -110,11 +111,11 @@ class Leadership:
                 else:
                     self.trouble = ""
                 with suppress(TimeoutError):
-                    await asyncio.wait_for(wake.wait(), random.uniform(0.7, 1.0))  # noqa: S311 - spreads polls
-                await asyncio.sleep(0.05)  # a Lease that changes all the time must not make this loop spin
+                    await asyncio.wait_for(wake.wait(), random.uniform(0.7, 1.0))  # noqa: S311 - jitter, not security
+                await asyncio.sleep(0.05)  # avoid a busy loop if the Lease changes constantly
         finally:
             watcher.cancel()
-            await asyncio.gather(watcher, return_exceptions=True)  # closes its connection before anybody goes on
+            await asyncio.gather(watcher, return_exceptions=True)  # wait until the watch's connection is closed
 
     async def _wake_on_change(self, wake: asyncio.Event) -> None:
         async for _ in self._kube.watch("Lease", self._namespace, name=self._name):
@@ -163,7 +164,10 @@ class Leadership:
                 log.warning("the Lease %s/%s was not renewed: %s", self._namespace, self._name, e)
 
     async def _after_conflict(self) -> None:
-        """Our own earlier write whose answer was lost, a foreign hand on the labels, or another holder."""
+        """Handle a conflict on renewal, and exit if this process no longer holds the Lease.
+
+        Harmless causes are an earlier renewal whose response was lost, and another client's change to the labels.
+        """
         lease = await self._kube.get("Lease", self._namespace, self._name, timeout=self._duration / 5)
         if lease is not None and (lease.get("spec") or {}).get("holderIdentity") == self.identity:
             self._lease, self._stale = lease, True

@@ -1,8 +1,8 @@
-"""A watch that goes on: lists, follows, reconnects with a back-off, lists again when its version is no good any more.
+"""A self-healing watch: it lists, watches, reconnects with backoff, and relists when its version expires.
 
-What callers see is a level with edges: after any gap the differences to what they were told come as events, also
-deletions that nobody saw. A connection that says nothing, not even a bookmark, for `INACTIVITY` is given up: behind
-load balancers a dead watch looks like a quiet one.
+After any gap, the differences from the previously reported state are delivered as events, including missed deletions. A
+connection that delivers nothing for `INACTIVITY` seconds, not even a bookmark, is abandoned, because behind a load
+balancer a dead watch looks like a quiet one.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ from matriarch.kube.errors import ApiError, Gone, from_answer
 
 Object = dict[str, Any]
 
-INACTIVITY = 90.0  # seconds; the API server sends a bookmark every 60 s, with up to a quarter of jitter
-_LIFE = 290  # seconds after which the server ends a watch; a new one begins with a list
+INACTIVITY = 90.0  # seconds; the API server sends a bookmark every 60 s, with up to 25% jitter
+_LIFE = 290  # seconds after which the server ends a watch; the next one starts with a list
 _FIRST_RETRY, _LAST_RETRY = 0.1, 5.0  # seconds
-_SETTLED = 10.0  # a connection that lived this long starts the back-off anew
+_SETTLED = 10.0  # seconds; a connection that lasted this long resets the backoff
 _VALUE = re.compile(r"([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?")
 
 log = logging.getLogger(__name__)
 
 
 class WatchClient(Protocol):
-    """The two calls of the API client that a watch needs."""
+    """The two API client methods that a watch needs."""
 
     async def list_with_version(
         self, kind: str, namespace: str | None, *, labels: Mapping[str, str] | None, name: str | None
@@ -52,7 +52,7 @@ async def watch_objects(
     name: str | None = None,
     inactivity: float = INACTIVITY,
 ) -> AsyncIterator[tuple[str, Object]]:
-    """See `Kube.watch`."""
+    """Implement `Kube.watch`."""
     known: dict[tuple[str, str], Object] = {}
     version: str | None = None
     failures = 0
@@ -65,7 +65,7 @@ async def watch_objects(
                     yield event, obj
                 version = fresh
             lines = kube.stream(kind, namespace, _query(labels, name, version), inactivity=inactivity)
-            async with aclosing(lines):  # type: ignore[type-var]  # an async generator behind its protocol
+            async with aclosing(lines):  # type: ignore[type-var] # the protocol hides that this is an async generator
                 async for line in lines:
                     event, obj = _parse(line, kind)
                     version = obj["metadata"]["resourceVersion"]
@@ -75,8 +75,8 @@ async def watch_objects(
                     yield event, obj
             failures = 0
             if time.monotonic() - started > 1.0:
-                # Its time was over: the normal end. A list, for a store that was restored counts from further back, and
-                # a watch from a version that it has not reached yet hears nothing.
+                # The watch timed out normally. Relist, because a restored etcd has lower resource versions, and a watch
+                # from a version that it has not reached yet would receive nothing.
                 version = None
                 continue
             problem: Exception = Unavailable(f"watch {kind}: ended at once")
@@ -86,10 +86,10 @@ async def watch_objects(
         except (Unavailable, ApiError) as e:
             problem = e
         failures = 1 if time.monotonic() - started > _SETTLED else failures + 1
-        pause = min(_LAST_RETRY, _FIRST_RETRY * 2 ** min(failures - 1, 10)) * random.uniform(0.5, 1.0)  # noqa: S311 - spreads reconnects, no secret
+        pause = min(_LAST_RETRY, _FIRST_RETRY * 2 ** min(failures - 1, 10)) * random.uniform(0.5, 1.0)  # noqa: S311 - jitter, not security
         if failures >= 3:
-            version = None  # the server may refuse this version for ever, for the same reason
-        if failures in {3, 10, 100}:  # one or two are a restart of the API server
+            version = None  # after an etcd restore, the server may reject this version indefinitely
+        if failures in {3, 10, 100}:  # one or two failures are normal when the API server restarts
             log.warning("watch of %s in %s: %s; trying on", kind, namespace or "all namespaces", problem)
         await asyncio.sleep(pause)
 
@@ -97,10 +97,13 @@ async def watch_objects(
 def selectors(
     labels: Mapping[str, str] | None, name: str | None, fields: Mapping[str, str] | None = None
 ) -> dict[str, str]:
-    """Query parameters for a selection. A role limited to one name needs the field selector also for watch and list."""
+    """Return the query parameters for label and field selectors.
+
+    A Role that is limited to one resource name allows list and watch only with the matching field selector.
+    """
     query: dict[str, str] = {}
     for value in (labels or {}).values():
-        if not _VALUE.fullmatch(value):  # with a comma in it, it would select what nobody meant
+        if not _VALUE.fullmatch(value):  # a comma would inject another selector
             raise Refused(f"{value!r} is no value of a label.", reason="BadName")
     if labels:
         query["labelSelector"] = ",".join(f"{k}={v}" if v else k for k, v in sorted(labels.items()))
@@ -115,7 +118,7 @@ def _query(labels: Mapping[str, str] | None, name: str | None, version: str) -> 
         **selectors(labels, name),
         "resourceVersion": version,
         "allowWatchBookmarks": "true",
-        "timeoutSeconds": str(_LIFE + random.randrange(20)),  # noqa: S311 - spreads reconnects, no secret
+        "timeoutSeconds": str(_LIFE + random.randrange(20)),  # noqa: S311 - jitter, not security
     }
 
 
@@ -138,14 +141,15 @@ def _remember(known: dict[tuple[str, str], Object], event: str, obj: Object) -> 
     if event == "DELETED":
         known.pop(_key(obj), None)
     else:
-        metadata = {k: v for k, v in obj["metadata"].items() if k != "managedFields"}  # the largest part by far
+        # managedFields is by far the largest part of the metadata.
+        metadata = {k: v for k, v in obj["metadata"].items() if k != "managedFields"}
         known[_key(obj)] = {"apiVersion": obj.get("apiVersion"), "kind": obj.get("kind"), "metadata": metadata}
 
 
 def _differences(known: dict[tuple[str, str], Object], items: list[Object]) -> list[tuple[str, Object]]:
-    """What a fresh list tells beyond what was told already; `known` is brought up to date.
+    """Return the events that turn `known` into the fresh list `items`, and update `known`.
 
-    An object with another uid was deleted and made anew: both are told.
+    An object whose UID has changed was deleted and recreated, so it produces both events.
     """
     events: list[tuple[str, Object]] = []
     there = {_key(i): i for i in items}

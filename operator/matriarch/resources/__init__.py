@@ -1,1 +1,1 @@
-"""The Kubernetes objects that a spec asks for, as plain dictionaries. Pure."""
+"""Build the desired Kubernetes objects from a spec, as plain dictionaries. Pure."""

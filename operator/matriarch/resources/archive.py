@@ -1,7 +1,7 @@
-"""What instances need to archive, and to read the archive of another site: the store's place in their configuration,
-its credentials and the key as files.
+"""Build what instances need to archive WAL, and to read another site's archive.
 
-The files are optional in the Pod: a Secret that is missing must stop the archiving, which says so, and not PostgreSQL.
+The store's location goes into the agents' configuration, and its credentials and encryption key are mounted as files.
+The mounts are optional, so that a missing Secret stops only archiving, which reports the error, and not PostgreSQL.
 """
 
 from __future__ import annotations
@@ -16,13 +16,14 @@ KEY_PATH = "/etc/matriarch/archive-key"
 SOURCE_STORE_PATH = "/etc/matriarch/source-store"
 SOURCE_KEY_PATH = "/etc/matriarch/source-key"
 KEYS_KEPT = 4
-"""Of an archive: the present one and those before it."""
+"""The number of encryption keys kept for an archive, including the current one."""
 
 
 def keys(b: Blueprint) -> tuple[EncryptionKeyRef, ...]:
-    """The archive's key and, after it, those that it had: what is stored under them is still compared and replayed.
+    """Return the archive's current key, followed by the earlier keys needed to compare and replay older WAL.
 
-    The status keeps them. It is read before Pods are made and written after: who dies in between comes to the same.
+    The status stores the list. It is read before Pods are created and written afterwards, so a controller that crashes
+    in between computes the same list again.
     """
     wanted, had = b.defaults.wal_archive, tuple(b.cluster.status.archive_keys or ())
     key = b.defaults.backup_keys[wanted.name] if wanted is not None else None
@@ -30,7 +31,7 @@ def keys(b: Blueprint) -> tuple[EncryptionKeyRef, ...]:
 
 
 def document(b: Blueprint) -> Object | None:
-    """The part of `cluster.json` that agents read; None when nothing is archived now."""
+    """Return the archive section of the agents' `cluster.json`, or None if archiving is not active."""
     wanted = b.defaults.wal_archive
     if wanted is None or wanted.waits:
         return None
@@ -43,7 +44,10 @@ def document(b: Blueprint) -> Object | None:
 
 
 def source_document(b: Blueprint) -> Object | None:
-    """The same for the archive that a replica cluster follows; `prefix` leads to the source's own folder."""
+    """Return the same section for the archive that a replica cluster follows.
+
+    `prefix` includes the source cluster's own directory in the store.
+    """
     archive = b.defaults.replica.archive if b.defaults.replica is not None else None
     if archive is None:
         return None
@@ -62,7 +66,7 @@ def _place(store: BackupStore) -> Object:
             "project": gcs.project_id,
         }
     s3 = store.s3
-    assert s3 is not None  # the resource's rules
+    assert s3 is not None  # guaranteed by the resource's validation rules
     lock = s3.object_lock
     return {
         "bucket": s3.bucket,

@@ -1,4 +1,4 @@
-"""What all objects of one cluster are drawn from: the resource, its defaults filled in, and the operator's choices."""
+"""The input for building a cluster's objects: the resource, its resolved defaults and the operator's settings."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ Object = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class Blueprint:
-    """Pure input of every function in this package."""
+    """The input of the pure functions that build a cluster's objects."""
 
     cluster: DatabaseCluster
     defaults: ClusterDefaults
     image: str
     slice_family: str = "IPv4"
     pooler_image: str = ""
-    """The operator's own image, also where the cluster runs one of the user's."""
+    """The operator's own image, even if the cluster runs a custom one."""
 
     @property
     def name(self) -> str:
@@ -30,24 +30,24 @@ class Blueprint:
 
     @property
     def namespace(self) -> str:
-        """Where all of it lives."""
+        """The namespace of the cluster and all its objects."""
         return self.cluster.metadata.namespace
 
     @property
     def instances(self) -> tuple[str, ...]:
-        """The wanted instances."""
+        """The names of the desired instances."""
         return names.instances(self.name, self.defaults.instances)
 
     @property
     def owners(self) -> list[dict[str, object]]:
-        """The references of what goes with the resource."""
+        """The owner references for objects that are deleted with the DatabaseCluster."""
         meta = self.cluster.metadata
         return names.owned_by(
             {"apiVersion": self.cluster.api_version, "kind": "DatabaseCluster", "name": meta.name, "uid": meta.uid}
         )
 
     def metadata(self, name: str, *, instance: str | None = None, owned: bool = True) -> Object:
-        """Name, labels and, for what may go with the resource, the owner reference."""
+        """Build an object's metadata. With `owned=False` it has no owner reference, and outlives the cluster."""
         found: Object = {
             "name": name,
             "namespace": self.namespace,

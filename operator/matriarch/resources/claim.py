@@ -1,4 +1,7 @@
-"""The volume of one instance. No owner reference: data outlives the resource."""
+"""Build an instance's PVC, the Lease's annotations and the cluster's PodDisruptionBudget.
+
+PVCs have no owner reference, so the data outlives the DatabaseCluster.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ VERSION = "matriarch.dev/postgres-version"
 
 
 def claim(b: Blueprint, instance: str, size: str | None = None) -> Object:
-    """The claim as it is created. `size`: in place of the spec's."""
+    """Build the PVC to create. `size` overrides the size in the spec."""
     storage = b.cluster.spec.storage
     requests = {"storage": size or storage.size}
     spec: Object = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": requests}}
@@ -19,9 +22,14 @@ def claim(b: Blueprint, instance: str, size: str | None = None) -> Object:
 
 
 def lease_notes(b: Blueprint, uid: str = "") -> dict[str, str]:
-    """Annotations of the Lease, which outlives the resource too: what a deletion means, and of which Lease this was
-    said. One that a tool brings back from a copy has another uid, and its cluster was not deleted but is on its way.
-    And where WAL is archived, so that a resource that is made again leaves no hole; nothing while nobody knows."""
+    """Return the annotations for the Lease, which also outlives the DatabaseCluster.
+
+    They record the deletion policy and the UID of the Lease that it applies to. A Lease that a backup tool has restored
+    has a different UID, which shows that its cluster is about to be restored and was not deleted.
+
+    They also record the WAL archive's store, once that is known, so that a recreated resource leaves no gap in the
+    archive.
+    """
     notes = {names.DELETION_POLICY: b.defaults.deletion_policy, names.POLICY_OF: uid, **names.KEPT}
     backup, status = b.cluster.spec.backup, b.cluster.status.backup
     if backup is not None and backup.wal_archive is not None and backup.wal_archive.enabled is False:
@@ -32,15 +40,18 @@ def lease_notes(b: Blueprint, uid: str = "") -> dict[str, str]:
 
 
 def claim_notes(b: Blueprint, instance: str) -> Object:
-    """What is kept up to date on an existing claim: what a sweep must know once the resource is gone."""
+    """Return the PVC metadata that is kept up to date, for the cleanup after the DatabaseCluster is deleted."""
     metadata = b.metadata(instance, instance=instance, owned=False)
     metadata["annotations"] |= {names.DELETION_POLICY: b.defaults.deletion_policy, VERSION: b.defaults.version}
     return {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata}
 
 
 def disruption_budget(b: Blueprint, there: int = 0) -> Object | None:
-    """Lets a drain take one instance at a time; a single instance has none, or its node could never be drained.
-    `there`: Pods, of which some may stay for a while although they are to leave."""
+    """Build a PodDisruptionBudget that lets a drain evict one instance at a time.
+
+    Return None for a single instance, whose node could otherwise never be drained. `there` is the number of existing
+    Pods, including those that are still being scaled down.
+    """
     count = max(len(b.instances), there)
     if count < 2:
         return None

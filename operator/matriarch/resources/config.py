@@ -1,4 +1,4 @@
-"""The ConfigMap by which agents learn what the spec wants, with every default filled in (docs/architecture.md)."""
+"""Build the ConfigMap that gives the agents the spec, with all defaults filled in (docs/architecture.md)."""
 
 from __future__ import annotations
 
@@ -14,17 +14,19 @@ from matriarch.resources.blueprint import Blueprint, Object
 
 KEY = "cluster.json"
 ACCEPTED = "accepted-spec.json"
-"""The newest spec that was not refused, for the controller: by it the cluster is kept while a newer one is."""
+"""The key for the latest accepted spec. The controller keeps reconciling with it while a newer spec is rejected."""
 
 PRELOAD = (SYNC_WAIT, DOOR, "pg_stat_statements")
 
 
 def config(b: Blueprint, bootstrap: str, published: Mapping[str, Any] | None = None, *, closed_by: str = "") -> Object:
-    """`bootstrap` is the instance that the Lease was created for; `published` is the document as it is now.
-    `closed_by`: uid of the Restore in place for which instances refuse clients.
+    """Build the cluster's ConfigMap.
 
-    Its generation is the resource's, or one more than the published one where that says something else: agents can
-    tell two documents apart although the resource did not change between them.
+    `bootstrap` is the instance that the Lease was created for. `published` is the document currently in the ConfigMap.
+    `closed_by` is the UID of the in-place Restore during which instances reject clients.
+
+    The document's generation starts at the DatabaseCluster's, and increases by at least one whenever the content
+    changes. Agents can therefore distinguish two documents even if the resource did not change between them.
     """
     d, meta = b.defaults, b.cluster.metadata
     document: Object = {
@@ -87,13 +89,16 @@ def config(b: Blueprint, bootstrap: str, published: Mapping[str, Any] | None = N
 
 
 def _pooler_pause(pooler: PoolerDefaults | None) -> int | None:
-    """How long a switchover waits for transactions. Never for pooled sessions: they stay linked to the primary, so the
-    wait would always take its whole time, and each is ended by the stop all the same."""
+    """Return how long a switchover waits for pooled transactions, in milliseconds, or None for no wait.
+
+    Session pooling gets no wait. Its sessions stay linked to the primary, so the wait would always time out, and the
+    shutdown would end them anyway.
+    """
     if pooler is None or pooler.pool_mode == "session":
         return None
     return pooler.pause_timeout_milliseconds
 
 
 def generation_of(config_map: Object) -> int:
-    """The generation in a ConfigMap that `config` made."""
+    """Return the generation of a ConfigMap that `config` built."""
     return int(json.loads(config_map["data"][KEY])["generation"])

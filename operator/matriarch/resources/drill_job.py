@@ -1,8 +1,8 @@
-"""The Job of a drill: as the other Jobs beside a cluster, but with a volume of its own for a throwaway instance.
+"""Build the Job for a restore drill: a backup Job with an extra volume for a temporary PostgreSQL instance.
 
-It has no account and no certificate, reads the store and the key, and mounts a local store read-only: whatever it does,
-neither the cluster nor its backups can change by it. Its volume goes with its pod. A pod that was evicted counts as a
-failed attempt: an instance that outgrows the node would be evicted for ever.
+The Job has no ServiceAccount and no client certificate. It reads the store and the encryption key, and mounts a local
+store read-only, so it cannot change the cluster or its backups. Its volume is deleted with its Pod. An evicted Pod
+counts as a failed attempt, because an instance that outgrows the node would otherwise be evicted and retried forever.
 """
 
 from __future__ import annotations
@@ -18,40 +18,43 @@ Object = dict[str, Any]
 
 FOLDER = "/var/lib/matriarch-drill"
 RETRIES = 2
-"""Pods that may fail before the Job does."""
+"""The number of Pod failures that the Job tolerates."""
 START_WITHIN = 900
-"""Seconds beyond the drill's own time: for a node, a volume and the image, and for the pauses between attempts."""
+"""Seconds added to the drill's own timeout for scheduling, volume provisioning, the image pull and retry backoff."""
 KEPT = 24 * 3600
-"""Seconds that a finished Job and its log stay. A volume of a storage class stays as long as the Pod that ended, so
-such a Job is told to go earlier, once its result is in a status: a controller that was away must still find it."""
+"""Seconds that a finished Job and its log are kept, so that a controller still finds the result after an outage.
+
+A volume from a storage class exists as long as the finished Pod does. The controller therefore shortens the TTL of such
+a Job once its result is in a status.
+"""
 REQUESTS: Mapping[str, str] = {"cpu": "100m", "memory": "512Mi"}
 LIMITS: Mapping[str, str] = {"memory": "1Gi"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrillVolume:
-    """`size` is a quantity; `needed`: bytes that the node's disk must have for the pod to be placed there at all."""
+    """A drill's volume. `size` is a quantity. `needed` is the bytes of node disk required to schedule the Pod."""
 
     size: str
     needed: int
     storage_class: str | None = None
-    """None: the node's own disk."""
+    """None means an emptyDir on the node's disk."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrillJobTemplate:
-    """What tells a drill's Job from the others."""
+    """The settings that distinguish a drill's Job from other Jobs."""
 
     timeout: int
-    """Seconds that the drill itself may take."""
+    """The timeout of the drill itself, in seconds."""
     volume: DrillVolume
     requests: Mapping[str, str] = field(default_factory=dict)
     limits: Mapping[str, str] = field(default_factory=dict)
 
 
 def drill_job(wish: JobTemplate, drill: DrillJobTemplate) -> Object:
-    """The Job as it is created; nothing of it is changed later."""
-    made = job(replace(wish, account=None, priority_class=None))  # it can wait, and takes nobody's place
+    """Build the Job to create. Its Pod template is never changed afterwards."""
+    made = job(replace(wish, account=None, priority_class=None))  # a drill can wait, and must not preempt other Pods
     spec = made["spec"]
     spec["backoffLimit"] = RETRIES
     spec["activeDeadlineSeconds"] = drill.timeout + START_WITHIN
@@ -69,13 +72,13 @@ def drill_job(wish: JobTemplate, drill: DrillJobTemplate) -> Object:
 
 
 def has_claim(made: Object) -> bool:
-    """Whether a volume is allocated for this Job's Pods until they are deleted."""
+    """Return whether this Job's Pods have an ephemeral PVC, which stays allocated until they are deleted."""
     return any("ephemeral" in volume for volume in made["spec"]["template"]["spec"].get("volumes") or ())
 
 
 def _resources(drill: DrillJobTemplate, memory: str) -> Object:
     least = {**LIMITS, "memory": max(LIMITS["memory"], memory, key=quantity)}
-    # A default never contradicts what is given for the other of the two.
+    # Omit a default request if the user set that limit, and vice versa, so that the two never conflict.
     requests = {**{k: v for k, v in REQUESTS.items() if k not in drill.limits}, **drill.requests}
     limits = {**{k: v for k, v in least.items() if k not in drill.requests}, **drill.limits}
     if drill.volume.storage_class is None:

@@ -1,8 +1,10 @@
-"""The Job of one backup, check, restore, retention pass or look at a store: the postgres image with the engine in it.
+"""Build the Job for a backup, verification, restore, retention run or store inspection.
 
-A pod that was killed or found a store away is replaced a few times; what a person has to mend ends the Job at once
-(the engine's exit codes 20 and 30). A pod starts only after the one before it is gone, so that two never work on the
-same thing. The task holds no secret; secrets are files, mounted where `jobs/spec.py` says.
+The Job runs the backup engine in the postgres image. A Pod that was killed or could not reach the store is retried a
+few times. Errors that need manual intervention (exit codes 20 and 30) fail the Job at once. A replacement Pod starts
+only after the previous one has terminated, so two never work on the same task.
+
+The task contains no secrets. They are mounted as files, at the paths that `jobs/spec.py` defines.
 """
 
 from __future__ import annotations
@@ -23,82 +25,86 @@ TLS_PATH = "/etc/matriarch/tls"
 KEY_PATH = "/etc/matriarch/key"
 STORE_PATH = "/etc/matriarch/store"
 LOCAL_PATH = "/var/lib/matriarch-backups"
-"""Where the volume of a local store is mounted."""
+"""The mount path of a local store's volume."""
 
 MEMBER_PATH = "/var/lib/matriarch"
-"""Where the volume of the member that a physical backup reads is mounted, as in the member's own Pod."""
+"""The mount path of the member's volume that a physical backup reads. It is the same as in the member's own Pod."""
 PGDATA = f"{MEMBER_PATH}/pgdata"
 
 RETRIES = 3
-"""Pods that may fail before the Job does; pods that a drain evicted do not count."""
+"""The number of Pod failures that the Job tolerates. Evictions by a drain do not count."""
 DEADLINE = 24 * 3600
-"""Seconds that all attempts of one Job may take together."""
+"""The time limit in seconds for all attempts of a Job together."""
 SLOW_DEADLINE = 7 * DEADLINE
-"""The same for one that is told to go slowly, and for a restore: it loads, builds indexes and compares, which takes
-longer than the backup took, and who had to begin anew would be no nearer to the end."""
+"""The time limit for rate-limited Jobs and for restores. A restore loads data, builds indexes and compares the result,
+which takes longer than the backup did, and a retry would have to start from the beginning.
+"""
 FINISHED_KEPT = 3600
-"""Seconds that a finished Job and its log stay; its result is in a status long before."""
+"""Seconds that a finished Job and its log are kept. Its result is copied to a status long before that."""
 VOLUME_KEPT = 300
-"""The same for a Job that mounts an instance's volume: no claim is deleted while a Pod names it, even an ended one, and
-a deleted cluster would wait for it. A result that nobody read in time is told again by the same task."""
+"""Seconds that a finished Job is kept if it mounts an instance's volume.
+
+A PVC cannot be deleted while any Pod refers to it, even a finished one, so the Job would delay the cluster's deletion.
+If the result is not read in time, running the same task again reports it again.
+"""
 NODE_GONE = 30
-"""Seconds that a pod waits for a node that is not heard of, in place of Kubernetes' 300."""
+"""Seconds that a Pod tolerates an unreachable or not-ready node, instead of Kubernetes' default of 300."""
 GRACE = 60
-"""Seconds for the engine to abort its upload."""
+"""The termination grace period in seconds, in which the engine aborts its upload."""
 MEMORY = "256Mi"
 _PARTS = 7000
-"""Of the 10,000 that S3 takes for one object; the rest is for what was not expected."""
+"""The number of upload parts to plan for. S3 allows 10,000 per object, and the rest is a safety margin."""
 _NOT_MOVED = {"cluster-autoscaler.kubernetes.io/safe-to-evict": "false", "karpenter.sh/do-not-disrupt": "true"}
-"""Annotations for whoever removes nodes to save money: a Job that is moved begins anew, perhaps after hours."""
+"""Annotations that keep node autoscalers from evicting the Pod. An evicted Job starts over, perhaps after hours."""
 FINAL_EXIT_CODES = (20, 30)
-"""Refused, corrupt: `jobs/spec.py`."""
+"""The exit codes for refused requests and corrupt data; see `jobs/spec.py`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobTemplate:
-    """All that tells one Job from another."""
+    """The settings that differ between Jobs."""
 
     name: str
     namespace: str
     cluster: str
-    """For the labels: Jobs are found by it and their owners are told of their end."""
+    """The cluster name for the labels, which are used to find the Job and to notify its owner when it finishes."""
     owner: Mapping[str, Any]
-    """The Backup, BackupSchedule or Restore that it works for, as a manifest."""
+    """The manifest of the Backup, BackupSchedule or Restore that owns the Job."""
     image: str
     task: str
-    """JSON of a JobSpec."""
+    """A JobSpec as JSON."""
     command: tuple[str, ...]
     purpose: str
     """The value of the label `matriarch.dev/job`."""
     account: str | None = None
-    """ServiceAccount that may report progress; None: no access to the API."""
+    """The ServiceAccount for reporting progress, or None for no API access."""
     pull_secrets: tuple[str, ...] = ()
     tls: str | None = None
-    """Secret with the client certificate."""
+    """The Secret with the client certificate."""
     keys: tuple[SecretFiles, ...] = ()
     store: tuple[SecretFiles, ...] = ()
     claim: str | None = None
-    """Claim of a local store."""
+    """The PVC of a local store."""
     member: str | None = None
-    """Instance whose volume is mounted, read-only, on the node where that instance runs."""
+    """The instance whose volume is mounted read-only. The Job runs on that instance's node."""
     password: str | None = None
-    """Secret whose `password` the server wants besides the certificate."""
+    """The Secret with a `password`, if the server requires one in addition to the certificate."""
     node_selector: Mapping[str, str] = field(default_factory=dict)
     tolerations: tuple[Mapping[str, Any], ...] = ()
     priority_class: str | None = None
     fills: str | None = None
-    """Instance whose volume is mounted to be written; none of its Pods runs."""
+    """The instance whose volume is mounted for writing. Its own Pod is not running."""
     requests: Mapping[str, str] = field(default_factory=lambda: {"cpu": "100m", "memory": "128Mi"})
     memory: str = MEMORY
-    """Limit of memory."""
+    """The memory limit."""
     deadline: int = DEADLINE
     suspended: bool = False
     keep: bool = False
-    """Stays until its owner goes; else it is removed an hour after its end."""
+    """Keep the Job until its owner is deleted, instead of removing it after a TTL."""
 
 
 def job(wish: JobTemplate) -> Object:
-    """The Job as it is created. Nothing of it is changed later but `suspend`."""
+    """Build the Job to create. Only `suspend` is changed afterwards."""
     spec: Object = {
         "backoffLimit": RETRIES,
         "activeDeadlineSeconds": wish.deadline,
@@ -120,7 +126,7 @@ def job(wish: JobTemplate) -> Object:
             ]
         },
         "template": {
-            # A mesh's proxy would go on when the Job's container has ended, and the Job with it.
+            # A service mesh sidecar would outlive the main container and keep the Job from finishing.
             "metadata": {
                 "labels": {**labels(wish.cluster, wish.purpose), **names.NO_MESH, **_volume(wish)},
                 "annotations": {**names.NO_MESH_ANNOTATIONS, **_NOT_MOVED},
@@ -144,27 +150,30 @@ def job(wish: JobTemplate) -> Object:
 
 
 def deadline(purpose: str, max_rate: int | None) -> int:
-    """Seconds for a Job that moves so many bytes a second at most."""
+    """Return the Job's time limit in seconds. `max_rate` is its rate limit in bytes per second, if any."""
     return DEADLINE if max_rate is None and purpose != "restore" else SLOW_DEADLINE
 
 
 def logical_memory(volume: int, *, compressed: bool) -> str:
-    """Limit for a logical backup of a server whose volume has so many bytes: 112 MiB and twice a part of the upload,
-    which is the bigger the more there may be to store (bytea is twice as long in SQL); never less than 256 MiB."""
+    """Return the memory limit for a logical backup of a server with a volume of `volume` bytes.
+
+    The limit is 112 MiB plus two upload parts, and at least 256 MiB. The part size grows with the possible size of the
+    dump, which uncompressed can be twice the volume because bytea doubles in SQL text.
+    """
     needed = 112 + 2 * -(-volume * (1 if compressed else 2) // _PARTS >> 20)
     return MEMORY if needed <= 256 else f"{needed}Mi"
 
 
 def job_name(cluster: str, purpose: str, uid: str, attempt: int) -> str:
-    """`orders-backup-1a2b3c4d5e-1`: at most 63 characters for a cluster's name of 40."""
+    """Return a name such as `orders-backup-1a2b3c4d5e-1`. It fits in 63 characters for a cluster name of 40."""
     return f"{cluster}-{purpose}-{uid.replace('-', '')[:10]}-{attempt}"
 
 
 def labels(cluster: str, purpose: str) -> dict[str, str]:
-    """On Jobs, their pods, and what is kept for backups.
+    """Return the labels for Jobs, their Pods, and objects that are kept for backups.
 
-    Not the cluster's own labels: what selects the cluster's pods, asks them for their status, or erases what belongs to
-    a cluster must never meet a Job or a volume of backups.
+    They differ from the cluster's own labels. Code that selects the cluster's Pods, polls their status or deletes the
+    cluster's objects must never match a Job or a backup volume.
     """
     return {
         "app.kubernetes.io/name": "postgresql",
@@ -212,11 +221,11 @@ def _pod(wish: JobTemplate) -> Object:
     beside: Object = {}
     if wish.member is not None:
         member = {names.CLUSTER_LABEL: wish.cluster, names.INSTANCE_LABEL: wish.member}
-        # Its volume is ReadWriteOnce, which is one node, not one Pod. By the member and not by the node's name, so that
-        # an attempt that is repeated follows a member that moved.
+        # The member's volume is ReadWriteOnce, so other Pods can mount it only on the same node. Pod affinity is used
+        # instead of a node name, so that a retry follows a member that has moved.
         beside["requiredDuringSchedulingIgnoredDuringExecution"] = [_on_the_node_of(member)]
     if volume := _volume(wish):
-        # So is the store's, mostly, and a drill or a Restore may read it for hours.
+        # The store's volume is usually ReadWriteOnce too, and a drill or Restore may have it mounted for hours.
         preferred = {"weight": 100, "podAffinityTerm": _on_the_node_of(volume)}
         beside["preferredDuringSchedulingIgnoredDuringExecution"] = [preferred]
     if beside:
@@ -230,7 +239,7 @@ def _pod(wish: JobTemplate) -> Object:
 
 
 def _volume(wish: JobTemplate) -> dict[str, str]:
-    """As a label, which is shorter than a claim's name may be."""
+    """Return the label that identifies a local store's PVC. It is a hash, because a PVC name can be too long."""
     return {names.VOLUME_LABEL: hashlib.sha256(wish.claim.encode()).hexdigest()[:16]} if wish.claim is not None else {}
 
 
@@ -239,7 +248,7 @@ def _on_the_node_of(selected: Mapping[str, str]) -> Object:
 
 
 def _gone_nodes(given: Iterable[Mapping[str, Any]]) -> list[Object]:
-    """A backup leaves a node that is gone soon; what the cluster's spec says of such nodes goes first."""
+    """Return tolerations that evict the Pod soon from a failed node, unless the cluster's spec has its own."""
     said = {toleration.get("key") for toleration in given}
     keys = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
     return [
@@ -250,11 +259,11 @@ def _gone_nodes(given: Iterable[Mapping[str, Any]]) -> list[Object]:
 
 
 def _container(wish: JobTemplate) -> Object:
-    env: list[Object] = [{"name": "MATRIARCH_JOB", "value": wish.task}, {"name": "HOME", "value": "/tmp"}]  # noqa: S108 - an emptyDir of this pod alone
+    env: list[Object] = [{"name": "MATRIARCH_JOB", "value": wish.task}, {"name": "HOME", "value": "/tmp"}]  # noqa: S108 - an emptyDir private to this Pod
     if wish.password is not None:
         source = {"secretKeyRef": {"name": wish.password, "key": "password"}}
         env.append({"name": "PGPASSWORD", "valueFrom": source})
-    mounts: list[Object] = [{"name": "tmp", "mountPath": "/tmp"}]  # noqa: S108 - the same
+    mounts: list[Object] = [{"name": "tmp", "mountPath": "/tmp"}]  # noqa: S108 - as above
     if wish.tls is not None:
         mounts.append({"name": "tls", "mountPath": TLS_PATH, "readOnly": True})
     if wish.keys:
@@ -264,7 +273,7 @@ def _container(wish: JobTemplate) -> Object:
     if wish.claim is not None:
         mounts.append({"name": "backups", "mountPath": LOCAL_PATH})
     if wish.member is not None:
-        # All of the volume: where a subPath is missing the kubelet makes it, in a volume that is not ours to change.
+        # Mount the whole volume. The kubelet would create a missing subPath, and the Job must not modify this volume.
         mounts.append({"name": "member", "mountPath": MEMBER_PATH, "readOnly": True})
     if wish.fills is not None:
         mounts.append({"name": "data", "mountPath": MEMBER_PATH})

@@ -1,4 +1,4 @@
-"""What the objects of a cluster are called and how they are labelled: docs/architecture.md in code."""
+"""The names, labels and annotations of a cluster's objects, as described in docs/architecture.md."""
 
 from __future__ import annotations
 
@@ -6,48 +6,56 @@ import re
 from collections.abc import Mapping
 
 NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?")
-"""Of an object, as Kubernetes takes it."""
+"""A valid Kubernetes object name."""
 
 GIVEN = "matriarch.dev/given"
-"""Annotation on the accounts of instances and Jobs: the names of those that the spec gives them."""
+"""Annotation on the ServiceAccounts of instances and Jobs. It lists the annotation keys that come from the spec."""
 CLUSTER_LABEL = "matriarch.dev/cluster"
 BACKUP_OF_LABEL = "matriarch.dev/backup-of"
-"""In place of the first on Jobs and Backups, and on the key and the volumes that outlive a cluster."""
+"""Replaces `CLUSTER_LABEL` on Jobs and Backups, and on the encryption key and backup volumes that outlive a cluster."""
 INSTANCE_LABEL = "matriarch.dev/instance"
 POOLER_LABEL = "matriarch.dev/pooler"
-"""`rw` or `ro`: on a pooler's Service, its slices and its Pods."""
+"""Label on a pooler's Service, EndpointSlices and Pods. The value is `rw` or `ro`."""
 VOLUME_LABEL = "matriarch.dev/volume"
-"""On Pods of Jobs with the volume of a local store: which one."""
+"""Label on Job Pods that mount a local store. The value identifies the store's volume."""
 MANAGED_BY = "app.kubernetes.io/managed-by=matriarch"
 
 POD_HASH = "matriarch.dev/pod-hash"
 IMAGE = "matriarch.dev/image"
-"""On a database Pod: the image that was asked for. A policy may have put a mirror's name in its place."""
+"""Annotation on a database Pod with the requested image, which an admission policy may rewrite to a mirror's name."""
 DELETION_POLICY = "matriarch.dev/deletion-policy"
 POLICY_OF = "matriarch.dev/deletion-policy-of"
 ARCHIVES_TO = "matriarch.dev/archives-to"
-"""On the Lease: the store of a WAL archive that has worked, for a resource that is made again over the same data."""
+"""Annotation on the Lease that names the store of a working WAL archive. It is used if the DatabaseCluster is recreated
+over the same data.
+"""
 RESTART = "matriarch.dev/restart"
 SWITCHOVER = "matriarch.dev/switchover"
 TAKEOVER = "matriarch.dev/forced-takeover"
 FILLED_BY = "matriarch.dev/filled-by"
-"""On a DatabaseCluster whose first data a Restore brings: `<name>/<uid>` of it. It counts when the Lease is made."""
+"""Annotation on a DatabaseCluster whose initial data comes from a Restore, as `<name>/<uid>` of that Restore. It takes
+effect when the Lease is created.
+"""
 
 
 KEPT = {"argocd.argoproj.io/sync-options": "Prune=false,Delete=false"}
-"""Annotations on what must outlive the resource, and so has no owner. An Argo CD that tracks by label takes all that
-carries `app.kubernetes.io/instance` for an Application's of that name, and what is not in Git for left over: it would
-delete volumes."""
+"""Annotations for objects that must outlive the DatabaseCluster, and therefore have no owner.
+
+With label tracking, Argo CD assigns every object with `app.kubernetes.io/instance` to the Application of that name, and
+prunes those that are not in Git. It would delete the volumes.
+"""
 
 NO_MESH = {"sidecar.istio.io/inject": "false"}
 NO_MESH_ANNOTATIONS = {"linkerd.io/inject": "disabled"}
-"""On database Pods and Jobs. A service mesh's proxy hides who streams, and PostgreSQL brings its own TLS."""
+"""Opt database Pods and Jobs out of service meshes. A proxy hides the address of a streaming replica, and PostgreSQL
+has its own TLS.
+"""
 
 _ORDINAL = re.compile(r"-([1-9])$")
 
 
 def labels(cluster: str, instance: str | None = None) -> dict[str, str]:
-    """On everything that belongs to a cluster; with `instance` also what belongs to one instance."""
+    """Return the labels for a cluster's objects. Pass `instance` for an object that belongs to one instance."""
     found = {
         "app.kubernetes.io/name": "postgresql",
         "app.kubernetes.io/instance": cluster,
@@ -61,32 +69,32 @@ def labels(cluster: str, instance: str | None = None) -> dict[str, str]:
 
 
 def selector(cluster: str) -> dict[str, str]:
-    """What a cluster's Pods are found by. Never changes after a release: Kubernetes keeps selectors for life."""
+    """Return the selector for a cluster's Pods. It must never change, because Kubernetes selectors are immutable."""
     return {CLUSTER_LABEL: cluster, "app.kubernetes.io/component": "database"}
 
 
 def selector_text(cluster: str) -> str:
-    """The same as kubectl writes it."""
+    """Return the same selector in kubectl's text format."""
     return ",".join(f"{k}={v}" for k, v in sorted(selector(cluster).items()))
 
 
 def instance(cluster: str, ordinal: int) -> str:
-    """`orders`, 2 → `orders-2`: name of Pod, PVC and member slice."""
+    """Return the name of an instance's Pod, PVC and EndpointSlice, such as `orders-2`."""
     return f"{cluster}-{ordinal}"
 
 
 def instances(cluster: str, count: int) -> tuple[str, ...]:
-    """The wanted instances, lowest number first."""
+    """Return the names of the first `count` instances, in order."""
     return tuple(instance(cluster, i) for i in range(1, count + 1))
 
 
 def is_instance(cluster: str, name: str) -> bool:
-    """Whether a Pod or a volume of this name is, or was, an instance's of the cluster."""
+    """Return whether a Pod or PVC with this name could belong to a current or former instance of the cluster."""
     return name in instances(cluster, 9)
 
 
 def ordinal(name: str) -> int:
-    """`orders-2` → 2. Raises ValueError for a name that is no instance's."""
+    """Return 2 for `orders-2`. Raise ValueError if `name` is not an instance name."""
     match = _ORDINAL.search(name)
     if match is None:
         raise ValueError(f"{name} is not an instance's name")
@@ -94,87 +102,87 @@ def ordinal(name: str) -> int:
 
 
 def config(cluster: str) -> str:
-    """ConfigMap with the ClusterConfig."""
+    """Return the name of the ConfigMap with the ClusterConfig."""
     return f"{cluster}-config"
 
 
 def authority(cluster: str) -> str:
-    """Secret of the cluster's certificate authority."""
+    """Return the name of the Secret with the cluster's CA."""
     return f"{cluster}-ca"
 
 
 def instance_tls(name: str) -> str:
-    """Secret with one instance's certificate."""
+    """Return the name of the Secret with an instance's certificate."""
     return f"{name}-tls"
 
 
 def backup_tls(cluster: str) -> str:
-    """Secret with the backup Jobs' client certificate."""
+    """Return the name of the Secret with the backup Jobs' client certificate."""
     return f"{cluster}-backup-tls"
 
 
 def replica_tls(cluster: str) -> str:
-    """Secret with which another cluster follows this one."""
+    """Return the name of the Secret that a replica cluster uses to follow this cluster."""
     return f"{cluster}-replica-tls"
 
 
 def member_host(cluster: str, namespace: str, name: str) -> str:
-    """One instance, by a name that is in its certificate."""
+    """Return a DNS name for one instance that its certificate is valid for."""
     return f"{name}.{members_service(cluster)}.{namespace}.svc"
 
 
 def app_secret(cluster: str) -> str:
-    """Secret with the application's credentials."""
+    """Return the name of the Secret with the application's credentials."""
     return f"{cluster}-app"
 
 
 def superuser_secret(cluster: str) -> str:
-    """Secret with the superuser's credentials."""
+    """Return the name of the Secret with the superuser's credentials."""
     return f"{cluster}-superuser"
 
 
 def members_service(cluster: str) -> str:
-    """Headless Service by which agents find each other."""
+    """Return the name of the headless Service through which agents find each other."""
     return f"{cluster}-members"
 
 
 def pooler(cluster: str) -> str:
-    """ServiceAccount, Role and ConfigMap of the pooler."""
+    """Return the name of the pooler's ServiceAccount, Role and ConfigMap."""
     return f"{cluster}-pooler"
 
 
 def pooler_door(cluster: str, door: str) -> str:
-    """Deployment and Service of one of the pooler's doors, `rw` or `ro`."""
+    """Return the name of the Deployment and Service of the `rw` or `ro` pooler."""
     return f"{cluster}-pooler-{door}"
 
 
 def pooler_host(cluster: str, namespace: str, door: str) -> str:
-    """Where clients of the pooler connect."""
+    """Return the DNS name that the pooler's clients connect to."""
     return f"{pooler_door(cluster, door)}.{namespace}.svc"
 
 
 def pooler_tls(cluster: str) -> str:
-    """Secret with the pooler's certificate."""
+    """Return the name of the Secret with the pooler's certificate."""
     return f"{cluster}-pooler-tls"
 
 
 def pooler_selector(cluster: str, door: str) -> dict[str, str]:
-    """What a pooler's Pods are found by; never a part of the cluster's own selector."""
+    """Return the selector for a pooler's Pods. The cluster's own selector never matches them."""
     return {"matriarch.dev/pooler-of": cluster, "app.kubernetes.io/component": "pooler", POOLER_LABEL: door}
 
 
 def backup_account(cluster: str) -> str:
-    """ServiceAccount of the backup Jobs."""
+    """Return the name of the backup Jobs' ServiceAccount."""
     return f"{cluster}-backup"
 
 
 def write_host(cluster: str, namespace: str) -> str:
-    """Where clients that write connect."""
+    """Return the DNS name of the read-write Service."""
     return f"{cluster}-rw.{namespace}.svc"
 
 
 def owned_by(cluster: Mapping[str, object]) -> list[dict[str, object]]:
-    """Owner references to a DatabaseCluster, given its apiVersion, kind, name and uid."""
+    """Return the owner references to a DatabaseCluster, given its apiVersion, kind, name and UID."""
     return [
         {
             "apiVersion": cluster["apiVersion"],

@@ -1,7 +1,7 @@
-"""The Pod of one instance (docs/architecture.md, "A database pod").
+"""Build the Pod of one instance (docs/architecture.md, "A database pod").
 
-The hash of the wanted Pod goes into an annotation: when it differs from the running Pod's, the rollout replaces that
-Pod in its turn. So whatever is not part of the wish (the claim's uid) stays out of it.
+An annotation holds a hash of the desired Pod. If it differs from the running Pod's, the rolling update replaces that
+Pod. Values that are not part of the desired state, such as the PVC's UID, are therefore left out of the hash.
 """
 
 from __future__ import annotations
@@ -14,16 +14,19 @@ from matriarch.resources.blueprint import Blueprint, Object
 
 CONTAINER = "postgres"
 USER = 999
-GRACE = 90  # seconds: covers a switchover and a stop after one that failed, or a single instance's checkpoint
-_DEFAULT_REQUESTS = {"cpu": "100m", "memory": "256Mi"}  # without any, the kernel would kill a database first
+# Seconds. This covers a switchover and the shutdown after a failed one, or a single instance's final checkpoint.
+GRACE = 90
+# Without requests, the database would be the kernel's first choice to kill.
+_DEFAULT_REQUESTS = {"cpu": "100m", "memory": "256Mi"}
 _SPREAD_WEIGHT = 100
 
 
 def pod(b: Blueprint, instance: str, claim_uid: str) -> Object:
-    """The Pod as it is created."""
+    """Build the Pod to create."""
     spec = _spec(b, instance)
     restart = b.cluster.metadata.annotations.get(names.RESTART, "")
-    metadata = b.metadata(instance, instance=instance)  # without a controller, `kubectl drain` would refuse its node
+    # The Pod needs a controller reference, or `kubectl drain` would refuse to drain its node.
+    metadata = b.metadata(instance, instance=instance)
     metadata["annotations"] = {
         names.POD_HASH: pod_hash(b, instance),
         names.IMAGE: b.image,
@@ -34,14 +37,16 @@ def pod(b: Blueprint, instance: str, claim_uid: str) -> Object:
         metadata["annotations"][names.RESTART] = restart
     container = spec["containers"][0]
     source = b.defaults.replica.secret if b.defaults.replica is not None else ""
-    own = {"MATRIARCH_CLAIM_UID": claim_uid, "MATRIARCH_SOURCE_SECRET": source or ""}  # no part of the hash
+    own = {"MATRIARCH_CLAIM_UID": claim_uid, "MATRIARCH_SOURCE_SECRET": source or ""}  # not part of the hash
     container["env"] = [*container["env"], *({"name": name, "value": value} for name, value in own.items() if value)]
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
 
 def pod_hash(b: Blueprint, instance: str) -> str:
-    """Of everything in the wanted spec that a running Pod cannot take on, and of its account's annotations: clouds look
-    at them when a Pod is made."""
+    """Hash the desired Pod spec, which a running Pod cannot adopt, and the ServiceAccount's annotations.
+
+    The annotations are included because cloud providers read them only when a Pod is created.
+    """
     text = json.dumps(_spec(b, instance), sort_keys=True)
     if given := b.cluster.spec.service_account_annotations:
         text += json.dumps(given, sort_keys=True)
@@ -101,8 +106,8 @@ def _container(b: Blueprint, instance: str) -> Object:
             {"name": "heartbeat", "containerPort": 7431, "protocol": "UDP"},
             {"name": "presence", "containerPort": 7432, "protocol": "TCP"},
         ],
-        # No startup probe: a recovery may take hours. Liveness asks PID 1 alone, never the database: an overloaded
-        # primary must not be killed for being slow.
+        # There is no startup probe, because recovery can take hours. The liveness probe checks only PID 1 and never the
+        # database, so that an overloaded primary is not killed for being slow.
         "readinessProbe": {
             "httpGet": {"path": "/readyz", "port": 7080},
             "periodSeconds": 1,
@@ -125,8 +130,8 @@ def _container(b: Blueprint, instance: str) -> Object:
         "volumeMounts": [
             {"name": "data", "mountPath": "/var/lib/matriarch"},
             {"name": "run", "mountPath": "/run/matriarch"},
-            {"name": "tmp", "mountPath": "/tmp"},  # noqa: S108 - an emptyDir of this pod alone
-            {"name": "shm", "mountPath": "/dev/shm"},  # noqa: S108 - the same
+            {"name": "tmp", "mountPath": "/tmp"},  # noqa: S108 - an emptyDir private to this Pod
+            {"name": "shm", "mountPath": "/dev/shm"},  # noqa: S108 - as above
             {"name": "tls", "mountPath": "/etc/matriarch/tls", "readOnly": True},
             {"name": "app", "mountPath": "/etc/matriarch/app", "readOnly": True},
             {"name": "superuser", "mountPath": "/etc/matriarch/superuser", "readOnly": True},
@@ -147,7 +152,7 @@ def _from_pod(name: str, path: str) -> Object:
 def _resources(b: Blueprint) -> Object:
     wanted = b.cluster.spec.resources
     limits = dict(wanted.limits or {}) if wanted else {}
-    # a limit without a request is its own request in Kubernetes; ours must not lie above it
+    # Kubernetes uses a limit as the request if none is set. A default request could exceed the user's limit.
     requests = {k: v for k, v in _DEFAULT_REQUESTS.items() if k not in limits}
     requests |= (wanted.requests if wanted else None) or {}
     return {"requests": requests, **({"limits": limits} if limits else {})}
@@ -162,7 +167,7 @@ def _volumes(b: Blueprint, instance: str) -> list[Object]:
         _secret("tls", names.instance_tls(instance)),
         _secret("app", names.app_secret(b.name)),
         _secret("superuser", names.superuser_secret(b.name), optional=True),
-        # Optional: a cluster that was promoted starts without what opened its former source.
+        # Optional, so that a promoted cluster can start without the credentials for its former source.
         *(
             [_secret("source", b.defaults.replica.secret, optional=True)]
             if b.defaults.replica and b.defaults.replica.secret
@@ -180,7 +185,7 @@ def _secret(volume: str, name: str, *, optional: bool = False) -> Object:
 
 
 def _affinity(b: Blueprint) -> Object:
-    """Anti-affinity rather than topology spread: `required` then means what it says, one instance per place."""
+    """Build anti-affinity rules. Unlike topology spread, `required` then guarantees one instance per domain."""
     scheduling = b.cluster.spec.scheduling
     wanted = [(s.topology_key, s.rule or "preferred") for s in (scheduling.spread if scheduling else None) or ()]
     if not wanted:

@@ -1,7 +1,10 @@
-"""The pooler's objects: a Deployment, a Service and a disruption budget for each door, and what they share.
+"""Build the pooler's objects.
 
-Its Pods do not carry the cluster's own label: what selects a cluster's instances must never meet them. The settings
-come by a ConfigMap that a running pooler reads again, so that changing them disconnects nobody.
+Each endpoint (`door` in the code, `rw` or `ro`) has a Deployment, a Service and a PodDisruptionBudget. The endpoints
+share a ConfigMap and RBAC objects.
+
+Pooler Pods do not have the cluster label, so that selectors for database instances never match them. A running pooler
+reloads its ConfigMap, so changing the settings disconnects no client.
 """
 
 from __future__ import annotations
@@ -20,13 +23,15 @@ SETTINGS = "/etc/matriarch/pooler"
 TLS = "/etc/matriarch/tls"
 RUN = "/run/matriarch"
 GRACE = 60
-"""Seconds in which clients may end by themselves before transactions are all that is waited for."""
+"""The termination grace period in seconds. The pooler first waits for clients to disconnect, and then only for open
+transactions.
+"""
 COMMAND = ("python", "-m", "matriarch.agent.pooler.main")
 _DEFAULT_REQUESTS = {"cpu": "50m", "memory": "64Mi"}
 
 
 def pooler(b: Blueprint) -> list[Object]:
-    """Everything but the certificate; nothing for a cluster without a pooler."""
+    """Build all pooler objects except the certificate. The list is empty if the cluster has no pooler."""
     d = b.defaults.pooler
     if d is None:
         return []
@@ -39,7 +44,7 @@ def pooler(b: Blueprint) -> list[Object]:
 
 
 def settings(b: Blueprint, d: PoolerDefaults, door: str) -> str:
-    """pgbouncer.ini of one door."""
+    """Render pgbouncer.ini for the `rw` or `ro` pooler."""
     pool = Pool(
         host=f"{b.name}-{door}.{b.namespace}.svc",
         mode=d.pool_mode,
@@ -55,7 +60,7 @@ def settings(b: Blueprint, d: PoolerDefaults, door: str) -> str:
 
 
 def hosts(b: Blueprint) -> frozenset[str]:
-    """The names that the pooler's certificate is valid for."""
+    """Return the DNS names for the pooler's certificate."""
     found = set()
     for door in ("rw", "ro"):
         name = names.pooler_door(b.name, door)
@@ -79,7 +84,7 @@ def _settings(b: Blueprint, d: PoolerDefaults) -> Object:
 
 
 def _account(b: Blueprint, d: PoolerDefaults) -> list[Object]:
-    """May watch where the Services lead, to see a failover, and nothing else."""
+    """Build the pooler's RBAC objects. It may only read the Services' EndpointSlices, to detect a failover."""
     rbac, name = "rbac.authorization.k8s.io", names.pooler(b.name)
     rule = {
         "apiGroups": ["discovery.k8s.io"],
@@ -102,13 +107,14 @@ def _account(b: Blueprint, d: PoolerDefaults) -> list[Object]:
 
 def _service(b: Blueprint, door: str) -> Object:
     metadata = _metadata(b, names.pooler_door(b.name, door))
-    metadata["labels"][names.POOLER_LABEL] = door  # Kubernetes copies it to the slices, where agents look for it
+    # Kubernetes copies this label to the EndpointSlices, where the agents look for it.
+    metadata["labels"][names.POOLER_LABEL] = door
     port = {"name": "postgres", "port": PORT, "protocol": "TCP", "targetPort": PORT}
     spec = {
         "type": "ClusterIP",
         "selector": names.pooler_selector(b.name, door),
         "ports": [port],
-        # To cancel a query is another connection, which only the PgBouncer that runs it understands.
+        # A cancel request uses a new connection, which must reach the PgBouncer that runs the query.
         "sessionAffinity": "ClientIP",
     }
     return {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}
@@ -219,7 +225,7 @@ def _container(b: Blueprint, door: str) -> Object:
         },
         "volumeMounts": [
             {"name": "run", "mountPath": RUN},
-            {"name": "tmp", "mountPath": "/tmp"},  # noqa: S108 - an emptyDir of this pod alone
+            {"name": "tmp", "mountPath": "/tmp"},  # noqa: S108 - an emptyDir private to this Pod
             {"name": "settings", "mountPath": SETTINGS, "readOnly": True},
             {"name": "tls", "mountPath": TLS, "readOnly": True},
         ],

@@ -1,4 +1,8 @@
-"""What agents and Jobs may do in the Kubernetes API: this cluster's own objects, and no Secret."""
+"""Build the RBAC objects for agents and Jobs.
+
+An agent's access is limited to its cluster's own objects, except that it can list and watch all EndpointSlices and
+write Events in the namespace. Jobs can read Backups and Restores and patch their status. Neither can read Secrets.
+"""
 
 from __future__ import annotations
 
@@ -8,19 +12,19 @@ from matriarch.resources.services import DOORS
 
 
 def access(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:
-    """ServiceAccounts, Roles and RoleBindings. `instances` are those that exist or are wanted."""
+    """Build the ServiceAccounts, Roles and RoleBindings. `instances` includes both existing and desired ones."""
     return [*_granted(b, b.name, _agent_rules(b, instances)), *_granted(b, names.backup_account(b.name), _JOB_RULES)]
 
 
 def _agent_rules(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:
     slices = [*(f"{b.name}-{door}" for door in DOORS), *instances]
     return [
-        # list and watch are granted for one name, so agents select by metadata.name
+        # List and watch are granted for a single name, so agents must select by metadata.name.
         _rule("coordination.k8s.io", "leases", ["get", "list", "watch", "update", "patch"], [b.name]),
         _rule("", "configmaps", ["get", "list", "watch"], [names.config(b.name)]),
         _rule("discovery.k8s.io", "endpointslices", ["list", "watch"]),
         _rule("discovery.k8s.io", "endpointslices", ["get", "update", "patch"], slices),
-        # OpenShift asks for this of whoever writes Pods' addresses into a slice
+        # OpenShift requires this permission for writing Pod addresses into an EndpointSlice.
         _rule("discovery.k8s.io", "endpointslices/restricted", ["create"], slices),
         _rule("", "pods", ["get", "patch"], list(instances)),
         _rule("", "events", ["create", "patch"]),

@@ -1,4 +1,4 @@
-"""Secrets: credentials in every form that clients like, certificates, keys. Values come from the caller."""
+"""Build the Secrets for client credentials, certificates and keys. The caller supplies the secret values."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from urllib.parse import quote
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint, Object
 
-# A server that is gone without a word: 2 s to connect, 2 s for data that nobody acknowledges.
+# Detect a silently failed server: 2 s to connect, and 2 s for unacknowledged data.
 _TRANSPORT = {
     "connect_timeout": "2",
     "tcp_user_timeout": "2000",
@@ -19,24 +19,25 @@ _TRANSPORT = {
     "keepalives_interval": "1",
     "keepalives_count": "2",
 }
-# libpq counts the login, which waits while the pooler holds its clients. `tcp_user_timeout` ends what nobody answers.
+# libpq's connect timeout includes the login, which waits while the pooler holds its clients. `tcp_user_timeout` still
+# detects a dead pooler.
 _TO_POOLER = {**_TRANSPORT, "connect_timeout": "35"}
 _JDBC = "sslmode=require&connectTimeout=2&tcpKeepAlive=true"
 
 
 def credentials(b: Blueprint, name: str, *, user: str, database: str, password: str, authority: str) -> Object:
-    """Kept when the resource is deleted, so it has no owner.
+    """Build a Secret with credentials in the common client formats. It has no owner, so it outlives the cluster.
 
-    The plain `uri` carries no parameters: asyncpg sends keys that it does not know to the server, SQLAlchemy hands
-    them to the driver, JDBC has names of its own. Most drivers try TLS first by themselves, and the server lets nobody
-    in without it. Those of Node.js do not, and node-postgres takes `sslmode=require` for a wish to verify by the
-    system's authorities: they need `ca.crt` in their own settings, and no parameter here would do.
+    The plain `uri` has no parameters, because drivers disagree on them: asyncpg sends unknown keys to the server,
+    SQLAlchemy passes them to the driver, and JDBC uses its own names. The server requires TLS, which most drivers try
+    first by default. Node.js drivers do not, and node-postgres treats `sslmode=require` as a request to verify against
+    the system CAs. They need `ca.crt` in their own settings, which no URI parameter here could replace.
 
-    `uri-libpq`, `jdbc-uri` and `service` add what lets a client notice a failover early. None asks for a server that
-    writes: one whose volume is full would let nobody in, not even to read or to make room, and a standby turns away by
-    itself who came for the primary (`decide/instance/routing.py`).
+    `uri-libpq`, `jdbc-uri` and `service` add timeouts that let a client notice a failover early. None of them requires
+    a writable server, because a primary with a full volume would then be unreachable even for reading or freeing space.
+    A standby itself rejects clients that were routed to it as the primary (`decide/instance/routing.py`).
 
-    The fields that begin with `pooler` lead through the pooler, which lets no superuser in.
+    The keys that start with `pooler` connect through the pooler, which does not admit superusers.
     """
     login = _Login(user, password, database)
     host, port = names.write_host(b.name, b.namespace), "5432"
@@ -93,17 +94,17 @@ class _Login:
 
 
 def authority(b: Blueprint, data: Mapping[str, str]) -> Object:
-    """The certificate authority and the heartbeat key; kept when the resource is deleted."""
+    """Build the Secret with the CA and the heartbeat key. It is kept when the cluster is deleted."""
     return _secret(b, names.authority(b.name), data, owned=False)
 
 
 def certificate(b: Blueprint, name: str, data: Mapping[str, str], *, instance: str | None = None) -> Object:
-    """A certificate with its key and what it trusts."""
+    """Build a Secret with a certificate, its private key and the trusted CAs."""
     return _secret(b, name, data, instance=instance)
 
 
 def hosts(b: Blueprint, instance: str) -> frozenset[str]:
-    """The names that an instance's server certificate is valid for."""
+    """Return the DNS names for an instance's server certificate."""
     members = names.members_service(b.name)
     found = {instance, "localhost"}
     for host in (f"{instance}.{members}", *(f"{b.name}-{door}" for door in ("rw", "ro", "r"))):

@@ -1,8 +1,8 @@
-"""Services and their EndpointSlices.
+"""Build a cluster's Services and their EndpointSlices.
 
-No Service has a selector: Kubernetes would move its endpoints when it sees a Pod change, and hold back the second of
-two changes within a second. The agents write the addresses; the slices are only made here, without endpoints, and
-never given any by the controller.
+The Services have no selector. With one, Kubernetes would update the endpoints whenever it saw a Pod change, and would
+delay the second of two changes within a second. Instead, the agents write the addresses. The controller only creates
+the slices, and never sets their endpoints.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ DOORS = ("rw", "ro", "r")
 
 
 def services(b: Blueprint) -> list[Object]:
-    """`-rw` (the primary), `-ro` (replicas), `-r` (all), and the headless one by which agents find each other."""
+    """Build the Services `-rw` (primary), `-ro` (replicas) and `-r` (all), and the agents' headless Service."""
     made = [_service(b, f"{b.name}-{door}", {"type": "ClusterIP", "ports": [_port(POSTGRES)]}) for door in DOORS]
     members = {
         "type": "ClusterIP",
@@ -33,9 +33,9 @@ def services(b: Blueprint) -> list[Object]:
 
 
 def slices(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:
-    """One slice per door and one per instance, without endpoints: that field belongs to the agents.
+    """Build one EndpointSlice per client Service and one per instance, without `endpoints`, which the agents own.
 
-    `instances` are those that exist or are wanted: one that leaves is still looked for by the others.
+    `instances` includes both existing and desired ones, because its peers must still find an instance that is leaving.
     """
     made = [_slice(b, f"{b.name}-{door}", f"{b.name}-{door}", [POSTGRES]) for door in DOORS]
     members = names.members_service(b.name)

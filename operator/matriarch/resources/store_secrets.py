@@ -1,4 +1,4 @@
-"""Which Secrets a store needs, as files: for the Jobs of backups, and for instances that archive."""
+"""Map a backup store's Secrets to the files that backup Jobs and archiving instances mount."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from matriarch.api.backup.stores import BackupStore, EncryptionKeyRef, GcsStore,
 
 ACCESS_KEY_ID, SECRET_ACCESS_KEY, CA, KEY = "ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "ca.crt", "key"
 KEY_JSON = "key.json"
-"""Keys within Secrets where the resource names no others."""
+"""The default keys within the Secrets."""
 KEY_FILE = "backup-key"
-"""Name under which Jobs and instances find the encryption key; the store's earlier ones are beside it."""
+"""The file name of the encryption key in Jobs and instances. The store's earlier keys are mounted next to it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SecretFiles:
-    """Keys of a Secret as files: `files` maps the Secret's key to the file's name."""
+    """A Secret to mount. `files` maps each of its keys to a file name."""
 
     secret: str
     files: Mapping[str, str]
@@ -24,7 +24,10 @@ class SecretFiles:
 
 
 def key_files(key: EncryptionKeyRef, earlier: Iterable[EncryptionKeyRef] = ()) -> tuple[SecretFiles, ...]:
-    """The key, and those that open what was stored before it; see `Kek.read_all`. One of these may be gone."""
+    """Return the files for the current encryption key and for earlier ones (see `Kek.read_all`).
+
+    Earlier keys decrypt older data. They are optional, because their Secrets may have been deleted.
+    """
     others = (
         SecretFiles(secret=old.name, files={old.key or KEY: f"{KEY_FILE}.{number}"}, optional=True)
         for number, old in enumerate(earlier, start=1)
@@ -33,9 +36,9 @@ def key_files(key: EncryptionKeyRef, earlier: Iterable[EncryptionKeyRef] = ()) -
 
 
 def files_of(store: BackupStore, *, deleting: bool = False) -> tuple[SecretFiles, ...]:
-    """The credentials, and the CA where the store has one of its own; a volume needs none.
+    """Return the files for the store's credentials and its custom CA, if any. A local store needs none.
 
-    `deleting`: those that may, where there are others.
+    `deleting` selects the credentials with delete permission, if the store has separate ones.
     """
     if store.s3 is not None:
         return _s3_files(store.s3, deleting=deleting)
