@@ -1,7 +1,8 @@
-"""Whether a standby may stream from the holder as it is, must be rewound first, or waits.
+"""Decide whether a standby can stream from the primary as it is, must be rewound first, or has to wait.
 
-A timeline's history says where it left its parent. Whoever is on an ancestor and not beyond the fork follows as it
-is; whoever wrote past the fork holds WAL that nobody acknowledged, and has to be rewound.
+A timeline's history records where it forked from its parent. A standby that is on an ancestor timeline and not past the
+fork can follow directly. A standby whose WAL extends past the fork holds records that were never acknowledged, and has
+to be rewound.
 """
 
 from __future__ import annotations
@@ -17,22 +18,26 @@ from matriarch.postgres.timeline import WalPosition, follows
 
 @dataclass(frozen=True, slots=True)
 class AttachFacts:
-    """`confirmed`: voters of S that the holder saw flush past its promotion record, or None while it doesn't answer."""
+    """What a standby knows when it decides whether to follow the Lease holder.
+
+    `confirmed` lists the voters of S that the primary saw flush past its promotion record. It is None while the primary
+    does not answer.
+    """
 
     me: Member
     position: WalPosition
     lease: LeaseState
     promised: int
     confirmed: tuple[Member, ...] | None = None
-    streaming: tuple[Member, ...] = ()  # voters that stream from the live holder now
-    waited: bool = False  # this standby has waited for long enough that those who are away will not help
+    streaming: tuple[Member, ...] = ()  # voters that currently stream from the live primary
+    waited: bool = False  # this standby has waited so long that the unavailable voters are not expected to help
     rewind_failed: bool = False
 
 
 def replaced(
     facts: AttachFacts, *, confirmed: tuple[Member, ...] | None, streaming: tuple[Member, ...] = ()
 ) -> AttachFacts:
-    """The same facts after the holder was asked."""
+    """Return the facts updated with the primary's response."""
     return replace(facts, confirmed=confirmed, streaming=streaming)
 
 
@@ -43,9 +48,9 @@ class AttachDecision:
 
 
 def verdict(f: AttachFacts) -> AttachDecision:
-    """What this standby does about the Lease's holder. Sources: `docs/protocol.md`, step 9; S3, I3."""
+    """Return the standby's next action towards the Lease holder. See step 9, S3 and I3 in `docs/protocol.md`."""
     lease = f.lease
-    if f.promised > lease.epoch and lease.mode != "follow":  # where nobody writes it is of a time before
+    if f.promised > lease.epoch and lease.mode != "follow":  # in mode `follow`, any promise predates the mode
         return AttachDecision("wait", f"epoch {f.promised} is promised, the Lease is at {lease.epoch}")
     if f.rewind_failed:
         return AttachDecision("clone", "a rewind failed, or the WAL that is needed is gone")
@@ -55,8 +60,8 @@ def verdict(f: AttachFacts) -> AttachDecision:
         case "unknown":
             return AttachDecision("wait", "the holder's promotion is not recorded yet")
         case "diverged" if lease.mode == "follow":
-            # The designated primary is past the fork by its own rules (`decide/replica_cluster/source.py`); nobody
-            # writes here.
+            # The designated primary has already moved past the fork under the rules of
+            # `decide/replica_cluster/source.py`, and a replica cluster takes no writes.
             if lost := unsaved(f.position, lease.site, lease.timeline, lease.lineage):
                 return AttachDecision("wait", lost)
             return AttachDecision("rewind", "the source's line left the WAL here")
@@ -71,7 +76,8 @@ def verdict(f: AttachFacts) -> AttachDecision:
     if f.me not in lease.voters or len(others) < lease.k or enough:
         return AttachDecision("rewind", "the WAL here goes past the fork")
     if f.waited and sum(v in f.streaming for v in others) < lease.k:
-        # No k other live voters are left: from the live holder, then (two would wait for each other for ever).
+        # Fewer than k other voters are alive, so rewind from the live primary without their confirmation. Otherwise two
+        # diverged standbys would wait for each other forever.
         return AttachDecision("rewind", "the other voters are away")
     return AttachDecision("wait", "too few other voters hold the new timeline: this one may still be needed as it is")
 
@@ -79,10 +85,10 @@ def verdict(f: AttachFacts) -> AttachDecision:
 def _relation(position: WalPosition, lease: LeaseState) -> Literal["ancestor", "unknown", "diverged"]:
     promoting = lease.promoting
     if lease.mode == "follow" and position.timeline > lease.timeline:
-        return "unknown"  # a timeline comes with the stream before the designated primary records it
+        return "unknown"  # a new timeline arrives by streaming before the designated primary records it
     if promoting is not None:
         if position.timeline == promoting.parent:
-            # The fork will be at promoting.lsn or after it: beyond that, only the recorded history can tell.
+            # The fork will be at or after promoting.lsn. A later position can only be judged by the recorded history.
             return "ancestor" if position.lsn <= promoting.lsn else "unknown"
         if promoting.parent != lease.timeline or position.timeline > lease.timeline:
             return "unknown"

@@ -1,9 +1,9 @@
-"""When a primary that does not commit is given up: alive, but useless.
+"""Detect a primary that is running but no longer commits.
 
-A commit on a new connection is begun every half second, whatever became of the ones before. One that is late says
-little; none that ended for DEADLINE, with two of them waiting for most of it, says that PostgreSQL or its disk hangs.
-On a machine that starves for CPU everything is late, the agent's own turns too: a failover would help nobody, so
-what was seen meanwhile does not count.
+The agent starts a commit on a new connection every half second, regardless of earlier attempts. One slow attempt proves
+little. If none has succeeded for DEADLINE, and two have failed or waited for most of that time, then PostgreSQL or its
+disk hangs. On a machine that is starved of CPU everything is slow, including the agent's own ticks. A failover would
+not help there, so observations from such a period are ignored.
 """
 
 from __future__ import annotations
@@ -13,38 +13,44 @@ from dataclasses import dataclass
 from typing import Literal
 
 EVERY = 500_000_000
-"""Between the beginnings of two attempts (ns)."""
+"""Nanoseconds between the starts of two attempts."""
 DEADLINE = 2_000_000_000
-"""An attempt that takes so long (ns) is broken off."""
+"""Nanoseconds after which an attempt is aborted."""
 STARVED = 400_000_000
-"""A turn of the agent that comes so much too late (ns) is a sign of a machine without CPU."""
+"""An agent tick that is late by this many nanoseconds indicates CPU starvation."""
 MOST_WAITING = 8
-"""More attempts than this are never under way: each holds a connection."""
+"""The maximum number of concurrent attempts. Each holds a connection."""
 
 
 AT_THE_DOOR = 2_000_000_000
-"""Before clients are let in a primary is watched from so long (ns) after its start or promotion on: mostly the door is
-open long before, and until then the machine has better things to do."""
+"""Nanoseconds after a start or promotion before the canary probes a primary that does not admit clients yet.
+
+The connection gate usually opens much earlier, and until then the probes would only compete with that work.
+"""
 
 
 def is_watched(*, clients: bool, stopping: bool, primary_for: int) -> bool:
-    """Whether a primary is tried now. `clients`: they are let in; it may hang before that as well, and then nobody ever
-    would be. `stopping`: its end is wanted."""
+    """Return whether the canary should probe the primary now.
+
+    `clients` means that the primary admits clients. It is also probed before that, because a hang at that stage would
+    keep clients out forever. `stopping` means that a shutdown was requested.
+    """
     return clients or (not stopping and primary_for >= AT_THE_DOOR)
 
 
 @dataclass(frozen=True, slots=True)
 class CanaryFacts:
-    """Instants are boot-time nanoseconds. `waiting`: when each attempt under way began, oldest first.
+    """The state of the canary's attempts. Timestamps are boot-time nanoseconds.
 
-    `succeeded`: when the newest attempt that ended well ended; the moment of watching at first. `starved`: when the
-    agent's own turn last came too late, 0 for never.
+    `waiting` holds the start times of the running attempts, oldest first. `succeeded` is when the latest successful
+    attempt ended, and initially when probing began. `starved` is when the agent's own tick was last late, or 0 if it
+    never was.
     """
 
     now: int
     succeeded: int
     waiting: Sequence[int]
-    failed: int = 0  # attempts that ended badly since the last good one
+    failed: int = 0  # attempts that failed since the last successful one
     starved: int = 0
 
 
@@ -52,7 +58,7 @@ Verdict = Literal["good", "late", "hung"]
 
 
 def verdict(seen: CanaryFacts) -> Verdict:
-    """`hung` when nothing committed for DEADLINE while two attempts at least had most of that time."""
+    """Return `hung` if nothing committed for DEADLINE and at least two attempts failed or waited most of that time."""
     since = max(seen.succeeded, seen.starved)
     old = sum(began >= seen.succeeded and seen.now - began >= DEADLINE - EVERY for began in seen.waiting)
     if seen.now - since < DEADLINE:

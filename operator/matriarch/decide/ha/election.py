@@ -1,9 +1,11 @@
-"""Elections: who may promise, who may stand, who wins, and when a winner may let readers in.
+"""Election rules: when a voter may promise or run as a candidate, who wins, and when the winner may serve reads.
 
-Write safety needs no clock: a candidate lets enough voters promise to stop streaming from older epochs, takes the one
-that holds most, and swaps the Lease. Clocks only bound stale reads. All instants are boot-time nanoseconds of one
-machine; durations travel between machines, instants never do. Sources of the rules: `docs/protocol.md`; the letters
-S, L, T with a number name the scenarios of the protocol's review that a rule closes.
+In mode `quorum`, write safety does not depend on clocks. A candidate collects enough promises from voters to stop
+streaming from older epochs, and the voter with the most WAL takes the Lease by compare-and-swap. Clocks only bound
+stale reads. All timestamps are boot-time nanoseconds of one machine: machines exchange durations, never timestamps.
+
+The rules are specified in `docs/protocol.md`. A label made of S, L or T and a number names the failure scenario that a
+rule prevents.
 """
 
 from __future__ import annotations
@@ -17,47 +19,57 @@ from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import Switch, WalPosition, follows
 
 if TYPE_CHECKING:
-    from matriarch.decide.ha.lease import LeaseState  # 0.4 MiB, and the heartbeat needs the times below alone
+    # The import costs 0.4 MiB, and the heartbeat process needs only the timeouts below.
+    from matriarch.decide.ha.lease import LeaseState
 
 SECOND = 1_000_000_000
 T_FENCE = 1_600_000_000
-"""A holder without answers and without a renewed Lease ends itself after this (deadline), plus 0.2 s for the kill."""
+"""A primary with neither voter responses nor a Lease renewal for this long fences itself. The kill adds 0.2 s."""
 LEASE = 2_000_000_000
-"""Observers wait this long after the last sign of a silent holder. L (1-rho) >= (T_FENCE + kill) (1+rho)."""
+"""How long observers wait after the last sign of life from a silent primary.
+
+This is L in the protocol. With clock drift rho it must satisfy L (1-rho) >= (T_FENCE + kill) (1+rho).
+"""
 ASYNC_FENCE = 10_000_000_000
-"""Mode async: a holder that has not renewed the Lease for so long ends itself. No answer of others counts for it."""
+"""In mode `async`, a primary that has not renewed the Lease for this long fences itself, even if peers respond."""
 ASYNC_LEASE = 15_000_000_000
-"""Mode async: nobody is elected before the Lease was not renewed for so long. The clock is the safety there."""
+"""In mode `async`, an election waits until the Lease has not been renewed for this long. Safety relies on clocks."""
 MOST_BEHIND = 16 * 1024 * 1024
-"""Mode async: who lacks more of the WAL that the last renewal told of is not elected. The rest of the loss is what was
-written after that renewal."""
+"""In mode `async`, a replica is not elected if it lags the last renewal's WAL position by more bytes than this.
+
+A failover also loses whatever was written after that renewal.
+"""
 DEFAULT_PRIORITY = 100
-"""Of an instance that `spec.replication.priorities` does not name."""
+"""The priority of an instance that `spec.replication.priorities` does not list."""
 REPLAYED_ALIKE = SEGMENT_SIZE
-"""Replicas whose replay is no further apart than this are equally good: what is left of it is done in a moment."""
+"""Replicas whose replay positions differ by at most this many bytes rank equally. The difference replays quickly."""
 LONG_REPLAY = 1 << 30
-"""Who has more bytes than this to replay does not lead yet. Its promotion would wait for the replay in any case, and
-until then the old holder or another voter may be back, which a successor in the Lease would keep out."""
+"""A replica with more than this many bytes left to replay does not take the Lease yet.
+
+Its promotion would have to wait for the replay anyway. Meanwhile the old primary or another voter may return, and a
+successor that already held the Lease would keep it from leading.
+"""
 SUSPECT = 1_000_000_000
-"""Five beats of 200 ms missed."""
+"""The silence after which a voter suspects the primary: five missed heartbeats of 200 ms."""
 
 Evidence = Literal["fresh", "silent", "gone", "fenced"]
 
 
 @dataclass(frozen=True, slots=True)
 class LeaderLiveness:
-    """What one voter sees of the Lease's holder, by its own eyes.
+    """One voter's own observations of the Lease holder.
 
-    `granted_until` is the end of the newest peer lease it gave that holder at that epoch. A heartbeat process that
-    started later may have forgotten one, so nothing is older than `started + T_FENCE`.
+    `granted_until` is the end of the latest peer lease that this voter granted to that holder in that epoch. A
+    restarted heartbeat process may have forgotten a grant, so the peer lease is assumed to last until at least `started
+    + T_FENCE`.
     """
 
     now: int
     started: int
     granted_until: int | None = None
-    fenced: int = 0  # the highest epoch at which the holder said "fenced"
-    since: int = 0  # when this member became a voter of this holder, as far as it knows: no beat was due before
-    gone: bool = False  # FIN or RST on PID 1's socket, and two refusals after
+    fenced: int = 0  # the highest epoch for which the primary reported "fenced"
+    since: int = 0  # when this member learned that it is a voter of this primary; no heartbeat was due earlier
+    gone: bool = False  # the socket of the primary's PID 1 closed (FIN or RST), and two connects were then refused
 
     @property
     def lease_until(self) -> int:
@@ -65,12 +77,15 @@ class LeaderLiveness:
 
     @property
     def last_sign(self) -> int:
-        """When the newest answered beat came, or when listening began."""
+        """When the latest answered heartbeat arrived, or when this process began to listen."""
         return self.lease_until - T_FENCE
 
     @property
     def suspected_at(self) -> int:
-        """When silence becomes a reason to stand. It guards nothing else: a new holder is not suspected at once."""
+        """When silence becomes a reason to start an election.
+
+        Safety does not depend on this time. It includes `since` only so that a new primary is not suspected at once.
+        """
         return max(self.last_sign, self.since) + SUSPECT
 
     def evidence(self, lease: LeaseState) -> Evidence:
@@ -83,7 +98,10 @@ class LeaderLiveness:
 
 @dataclass(frozen=True, slots=True)
 class Voter:
-    """A voter as it answers: its newest Lease, what it promised, what it sees, and why it can't (empty: it can)."""
+    """The state on which a voter bases its response: its latest Lease, its promise and its view of the primary.
+
+    `unable` is the reason why it cannot vote, and is empty if it can.
+    """
 
     me: Member
     lease: LeaseState
@@ -95,7 +113,10 @@ class Voter:
 
 @dataclass(frozen=True, slots=True)
 class VoteResponse:
-    """`wait`: nanoseconds after which the same question may find a yes; None when time does not help."""
+    """The response to a vote request.
+
+    `wait` is the number of nanoseconds after which the same request may succeed, or None if waiting does not help.
+    """
 
     yes: bool
     why: str = ""
@@ -103,7 +124,10 @@ class VoteResponse:
 
 
 def would_promise(voter: Voter, epoch: int) -> VoteResponse:
-    """Whether `voter` may promise `epoch`. Asked before (pre-vote, without effect) and again at the promise itself."""
+    """Return whether `voter` may promise `epoch`.
+
+    This is checked for the pre-vote, which has no side effects, and again for the promise itself.
+    """
     lease, sight = voter.lease, voter.sight
     if lease.mode == "alone":
         return VoteResponse(yes=False, why=f"nobody is elected in mode {lease.mode}")
@@ -126,10 +150,11 @@ def would_promise(voter: Voter, epoch: int) -> VoteResponse:
 
 
 def lease_is_over(voter: Voter) -> VoteResponse:
-    """Mode async: whether the holder's time is over, as far as this voter saw.
+    """Return whether the primary's lease has expired in mode `async`, as far as this voter has observed.
 
-    A holder that said "fenced" is over at once, but for one that stopped cleanly: what it hands over is awaited, for
-    nothing is lost then. That its sockets ended proves nothing here: whoever forges that would make two primaries.
+    The lease ends at once when the primary reports "fenced", unless it stopped cleanly. In that case the voter waits
+    for the switchover, which loses nothing. Closed sockets are not accepted as evidence in this mode, because forging
+    them would produce two primaries.
     """
     lease, sight = voter.lease, voter.sight
     if sight.evidence(lease) == "fenced" and lease.clean_stop is None:
@@ -141,7 +166,7 @@ def lease_is_over(voter: Voter) -> VoteResponse:
 
 
 def shortfall(lease: LeaseState, position: WalPosition) -> str:
-    """Mode async: why a member whose WAL ends at `position` must not be elected; empty when it may be."""
+    """Return why a member whose WAL ends at `position` must not be elected in mode `async`, or an empty string."""
     wal = lease.wal
     if lease.mode != "async" or wal is None or position.timeline > wal.timeline:
         return ""
@@ -156,14 +181,18 @@ def shortfall(lease: LeaseState, position: WalPosition) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """A voter that thinks of standing."""
+    """A voter that considers starting an election."""
 
     voter: Voter
-    others_answering: int = 0  # other voters that answered the pre-vote
+    others_answering: int = 0  # the number of other voters that answered the pre-vote
 
 
 def may_stand(candidate: Candidate) -> VoteResponse:
-    """Whether to begin an election at all: suspicion, and the second witness where one vote would be enough (L5)."""
+    """Return whether the candidate may start an election.
+
+    It must suspect the primary. Where a single vote would win, the Lease must also confirm the failure as a second
+    witness (L5).
+    """
     lease, sight = candidate.voter.lease, candidate.voter.sight
     if lease.mode == "async":
         return lease_is_over(candidate.voter)
@@ -182,8 +211,11 @@ def may_stand(candidate: Candidate) -> VoteResponse:
 
 @dataclass(frozen=True, slots=True)
 class PreVoteReply:
-    """One voter in a pre-vote that failed. `why`: it said no. None: it did not answer, and was last heard `age` ns ago
-    (None: never)."""
+    """One voter's reply in a failed pre-vote.
+
+    `why` is the reason for a refusal, and None if the voter did not answer. In that case `age` is the number of
+    nanoseconds since it was last heard, or None if it never was.
+    """
 
     instance: str
     yes: bool = False
@@ -192,7 +224,10 @@ class PreVoteReply:
 
 
 def no_quorum(need: int, replies: Sequence[PreVoteReply]) -> str:
-    """Why nobody is elected, for people: how many are missing, what each said, and when the silent were last seen."""
+    """Return a message that explains a failed pre-vote.
+
+    It gives the vote count, each refusal, and when each silent voter was last seen.
+    """
     yes = sum(r.yes for r in replies)
     answered = sum(r.yes or r.why is not None for r in replies)
     if answered < need:
@@ -205,7 +240,7 @@ def no_quorum(need: int, replies: Sequence[PreVoteReply]) -> str:
 
 
 def _seen(age: int | None) -> str:
-    """In steps, so that what is said does not change with every look."""
+    """Format `age` in coarse steps, so that the message does not change with every poll."""
     if age is None:
         return "was never seen from here"
     seconds = age // SECOND
@@ -215,7 +250,7 @@ def _seen(age: int | None) -> str:
 
 
 def next_epoch(lease: LeaseState, promised: int, heard: int) -> int:
-    """Step 2: above the Lease, the own promise and every promise heard of."""
+    """Return an epoch above the Lease's, this member's promise and every promise it has heard of (election step 2)."""
     return max(lease.epoch, promised, heard) + 1
 
 
@@ -224,11 +259,12 @@ def best(
     priorities: Mapping[str, int],
     replayed: Mapping[Member, int] | None = None,
 ) -> Member:
-    """The winner among those that promised: most WAL first, then who has replayed it, then priority, then the lower
-    name (I4).
+    """Return the winner among the voters that promised (I4).
 
-    `replayed`: LSNs; who does not tell counts as current. They move while several may choose, and each choice is safe:
-    only who holds the most is ever chosen from.
+    Voters rank by most WAL, then replay progress, then priority, then lowest name.
+
+    `replayed` holds replay LSNs. A member that reports none counts as fully replayed. Replay advances, so concurrent
+    candidates may choose different winners. Each choice is safe, because only members with the most WAL are considered.
     """
     if not positions:
         raise ValueError("nobody promised")
@@ -239,17 +275,18 @@ def best(
 
 
 def to_replay(position: WalPosition, replayed: int) -> int:
-    """Bytes of WAL that a member holds and has not replayed. `replayed`: 0 where it is not known; then none."""
+    """Return the bytes of WAL that a member has but has not replayed, or 0 if `replayed` is 0 (unknown)."""
     return max(0, position.lsn - replayed) if replayed else 0
 
 
 def door_waits_until(
     *, evidence: Evidence, clean: bool, strict: bool, renewal_seen: int, last_grant: int, swapped: int
 ) -> int:
-    """When a winner may serve readers: not before the old holder can't serve any (L3).
+    """Return when the winner may open its connection gate: once the old primary can no longer serve reads (L3).
 
-    No wait for a holder that said "fenced", stopped cleanly, or whose PID 1 was seen gone, nor with bounded reads.
-    `last_grant`: the newest sign that a promised voter had of the old holder. A swap is no renewal.
+    There is no wait if the old primary reported "fenced" or stopped cleanly, if its PID 1 was seen to be gone, or if
+    reads are bounded rather than strict. `last_grant` is the latest sign of life from the old primary at any voter that
+    promised. The winner's own compare-and-swap does not count as a renewal.
     """
     if clean or not strict or evidence in ("fenced", "gone"):
         return swapped

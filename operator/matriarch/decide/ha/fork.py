@@ -1,11 +1,14 @@
-"""What a voter's word is worth right after a promotion: it may have flushed the new timeline without its beginning.
+"""Decide whether a standby's flush position can be trusted just after a promotion.
 
-A primary that dies may leave the first part of a record. A standby waits for the page that goes on, and where that page
-begins a new segment, PostgreSQL (17.12) asks the heir for the new timeline from that segment on, although the timeline
-begins before. Once the heir has got so far the standby receives and flushes, and says so, and lacks what lies between:
-it cannot replay past the fork, and finds out some seconds later. Until then its word that it has flushed a later record
-would open the door to clients, and let their commits go, on the strength of a copy with a hole. So nobody is asked for
-commits, or becomes a voter, before `vouches` says so. Pure; model/halves.pml checks the rules.
+A standby can flush WAL of the new timeline without having the start of that timeline. A primary that dies may leave the
+first part of a record, and the standby then waits for the page that continues it. If that page starts a new segment,
+PostgreSQL (17.12) requests the new timeline from that segment onwards, although the timeline begins earlier. Once the
+new primary has written that far, the standby receives, flushes and reports WAL, but lacks the part in between. It
+cannot replay past the fork, and only notices some seconds later.
+
+Until then, its flush reports would open the connection gate and release commits on the strength of a copy with a gap. A
+standby therefore does not count for commits, or become a voter, until `vouches` returns True. Pure; model/halves.pml
+checks the rules.
 """
 
 from __future__ import annotations
@@ -14,10 +17,11 @@ from matriarch.postgres.lsn import SEGMENT_SIZE
 
 
 def vouches(*, record: int, fork: int, sent: int, flushed: int, replayed: int) -> bool:
-    """Whether a standby has all up to `record`, the first record that counts after a promotion at `fork`. LSNs all.
+    """Return whether a standby has all WAL up to `record`, the first record that counts after a promotion at `fork`.
 
-    What was not sent beyond the fork's segment was asked for from that segment's beginning at the latest, for streams
-    begin with segments. The others have to have replayed something behind the fork. `fork` 0: there was no promotion.
+    All arguments are LSNs, and `fork` is 0 if there was no promotion. Streams start at segment boundaries, so a stream
+    that has not been sent anything beyond the fork's segment started no later than the beginning of that segment. Any
+    other standby must have replayed past the fork.
     """
     if flushed < record:
         return False

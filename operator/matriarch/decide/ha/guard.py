@@ -1,8 +1,9 @@
-"""What keeps the fence away from a holder: answers of k voters, renewals of the Lease, or both.
+"""Decide what a primary needs to avoid fencing itself: responses from k voters, Lease renewals, or both.
 
-In mode quorum the voters' answers count, and a renewed Lease in their place; in mode async only the Lease does, with
-longer times; alone, and where nobody is primary, there is none, for nobody else can be elected. While the mode changes,
-old and new Lease may both be what an election starts from: then the holder goes on only while both rules let it. Pure.
+In mode `quorum` it needs voter responses, or a Lease renewal in their place. In mode `async` only renewals count, with
+longer timeouts. Modes `alone` and `follow` have no fencing, because no other primary can be elected. During a mode
+change an election may start from either the old or the new Lease, so the primary continues only while it satisfies both
+rules. Pure.
 """
 
 from __future__ import annotations
@@ -14,15 +15,21 @@ from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import VoterChange
 
 RESTART = 30_000_000_000
-"""A start may take so long (ns) before the lead is given up. In mode async it loses nothing, and an election may. In
-mode quorum an election takes seconds where a replica is ready; but whoever is deposed while it recovers begins anew,
-and after a restart of all instances the replicas are ready about when their primary is."""
+"""Nanoseconds that PostgreSQL may take to start before the Lease holder lets others win an election.
+
+In mode `async` a local restart loses nothing, while an election may. In mode `quorum` an election takes seconds if a
+replica is ready. However, a primary that is deposed during recovery has to start over, and after a restart of all
+instances the replicas become ready at about the same time as the primary.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Guard:
-    """`k` above 0: answers of so many of `voters`, or the Lease, within T_FENCE. `by_lease`: also the Lease within
-    ASYNC_FENCE."""
+    """The condition that a primary must keep meeting, or else fence itself.
+
+    If `k` is above 0, it needs responses from `k` of `voters`, or a Lease renewal, within T_FENCE. With `by_lease`, it
+    also needs a Lease renewal within ASYNC_FENCE.
+    """
 
     voters: tuple[Member, ...]
     k: int
@@ -30,25 +37,27 @@ class Guard:
 
 
 def guard_of(lease: LeaseState) -> Guard | None:
-    """What the Lease asks for; None: no fence."""
+    """Return the guard that the Lease requires, or None if the mode has no fencing."""
     if lease.mode in ("alone", "follow"):
         return None
     return Guard(lease.voters, lease.k, by_lease=lease.mode == "async")
 
 
 def gives_way(lease: LeaseState, since_served: int) -> bool:
-    """Whether a holder whose PostgreSQL has not run for `since_served` leaves Lease and voters alone now.
+    """Return whether a Lease holder whose PostgreSQL has been down for `since_served` ns should stay silent now.
 
-    In turns, each as long as a start may take: what cannot start must leave the lead to others in the end, and where
-    nobody else may be elected it must go on trying. The turn is longer than others wait.
+    A silent holder sends neither renewals nor heartbeats. It alternates between active and silent periods of RESTART
+    each: an instance that cannot start must eventually let another one lead, but must keep trying if no other can be
+    elected. A silent period is longer than the voters wait before an election.
     """
     return lease.mode in ("async", "quorum") and since_served // RESTART % 2 == 1
 
 
 def guard_during(lease: LeaseState, change: VoterChange) -> Guard | None:
-    """What must be in force before the first step of `change`, until its last; None: what the Lease asks for.
+    """Return the guard that must be in force from before the first step of `change` until its last step.
 
-    From alone to quorum it is put in force right before the last step (`agent/election/voters.py`).
+    None means that the Lease's own guard applies. For the change from `alone` to `quorum`, `agent/election/voters.py`
+    installs the guard just before the last step.
     """
     modes = (lease.mode, change.mode)
     if modes == ("quorum", "async"):
@@ -58,6 +67,6 @@ def guard_during(lease: LeaseState, change: VoterChange) -> Guard | None:
     if modes == ("alone", "async"):
         return Guard((), 0, by_lease=True)
     if change.kind in ("remove", "raise-k"):
-        # Whoever may elect by the new Lease must be among those whose answers keep the fence away.
+        # Only voters that can elect under the new Lease may keep the primary from fencing itself.
         return Guard(change.voters, change.k)
     return None

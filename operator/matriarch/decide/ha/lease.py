@@ -1,8 +1,8 @@
-"""What the Lease says, and how two states of it compare.
+"""The state stored in a cluster's Lease, and how two such states compare.
 
-One object per cluster holds all that decides leadership, so that one compare-and-swap covers a takeover and a change
-of the voters alike. Every change that it may see is in `decide/ha/lease_changes.py`. The invariants I1, I2, I6 and I8
-are the project's failover protocol: `docs/protocol.md`.
+One object per cluster holds everything that determines leadership, so a single compare-and-swap covers both a takeover
+and a change of voters. `decide/ha/lease_changes.py` lists the allowed changes. The invariants I1, I2, I6 and I8 are
+defined in `docs/protocol.md`.
 """
 
 from __future__ import annotations
@@ -15,21 +15,22 @@ from matriarch.decide.replica_cluster.site import Site
 from matriarch.postgres.timeline import Switch, WalPosition
 
 Mode = Literal["alone", "async", "quorum", "follow"]
-"""`follow` is a replica cluster's: `decide/replica_cluster/following.py`."""
+"""`follow` is the mode of a replica cluster; see `decide/replica_cluster/following.py`."""
 
 
 LINEAGE = 1000
-"""So many of the newest timelines are in the lineage: each has 27 bytes, and annotations 256 KiB in all."""
+"""How many of the newest timelines the lineage keeps. Each takes 27 bytes, and annotations are limited to 256 KiB."""
 
 REPLACED = 16
-"""So many replaced database systems are remembered: a member that was away through more of them needs a hand."""
+"""How many replaced system identifiers are kept. A member that missed more restores needs manual intervention."""
 
 
 @dataclass(frozen=True, slots=True)
 class Promotion:
-    """A number that was claimed by a swap and is not known to be real yet.
+    """A timeline number that was claimed in the Lease but is not yet known to exist.
 
-    The winner stood at `lsn` of `parent` when it claimed: whoever is on `parent` and not beyond `lsn` may follow it.
+    The winner's WAL ended at `lsn` on `parent` when it made the claim. A standby that is on `parent` and not beyond
+    `lsn` may follow the winner.
     """
 
     timeline: int
@@ -39,7 +40,7 @@ class Promotion:
 
 @dataclass(frozen=True, slots=True)
 class CleanStop:
-    """The holder stopped by a shutdown checkpoint whose record begins at `lsn` of `timeline`, for `heir` to go on."""
+    """The primary's clean shutdown for a switchover. Its shutdown checkpoint record begins at `lsn` on `timeline`."""
 
     timeline: int
     lsn: int
@@ -47,10 +48,10 @@ class CleanStop:
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """A takeover that may have lost writes: an election in mode async, or one that somebody `forced`.
+    """A takeover that may have lost writes: an election in mode `async`, or a takeover that a user `forced`.
 
-    `wal` is where the WAL of `holder` ended at its last renewal (`UNKNOWN`: that told nothing), `position` where the
-    winner of `epoch` went on.
+    `wal` is where the WAL of `holder`, the old primary, ended at its last renewal (`UNKNOWN` if the renewal carried no
+    position). `position` is where the winner of `epoch` continued.
     """
 
     epoch: int
@@ -61,7 +62,7 @@ class Loss:
 
     @property
     def missing(self) -> int:
-        """Bytes of WAL that are known to be missing; what was written after that renewal comes on top."""
+        """The bytes of WAL known to be lost. Anything written after the last renewal is lost as well."""
         return max(0, self.wal.lsn - self.position.lsn)
 
 
@@ -70,11 +71,12 @@ UNKNOWN = WalPosition(0, 0)
 
 @dataclass(frozen=True, slots=True)
 class RestoreHold:
-    """The data comes from the Restore of this uid, and nobody starts before it is `done`.
+    """A hold by the Restore with this UID, which provides the data. No instance starts until the Restore is `done`.
 
-    At epoch 0 it is the first data, which then never comes from initdb. Above it replaces what there is: until `done`
-    that can be taken back, and it is void at any epoch but `epoch`: whoever led after it was written (an agent that
-    does not know it) has writes that the Restore knows nothing of.
+    At epoch 0 the Restore provides the initial data, and initdb never runs. At a later epoch it replaces the existing
+    data, and can be withdrawn until it is `done`. The hold is void at any epoch other than `epoch`: a primary that led
+    after the hold was written (under an older agent that ignores holds) has writes that the Restore does not know
+    about.
     """
 
     restore: str
@@ -84,36 +86,36 @@ class RestoreHold:
 
 @dataclass(frozen=True, slots=True)
 class LeaseState:
-    """What the Lease says. LSNs are byte positions."""
+    """The content of the Lease. LSNs are byte positions."""
 
     epoch: int
-    holder: Member | None  # None at epoch 0 only
+    holder: Member | None  # None only at epoch 0
     bootstrap: str  # the instance that may run initdb while the epoch is 0
     mode: Mode = "alone"
     voters: tuple[Member, ...] = ()  # sorted
     k: int = 0
-    nonce: str = ""  # of the attempt that wrote this epoch: tells an own write of unknown outcome from a rival's
+    nonce: str = ""  # identifies the attempt that wrote this epoch, so a writer can recognize its own unconfirmed write
     system_identifier: str = ""
-    opened: bool = False  # clients were let in at least once
-    lineage: tuple[Switch, ...] = ()  # the line of the newest real timeline, oldest first; see LINEAGE
+    opened: bool = False  # whether clients were admitted at least once
+    lineage: tuple[Switch, ...] = ()  # the history of the newest existing timeline, oldest first; see LINEAGE
     claimed: int = 1  # the highest timeline number ever claimed
     promoting: Promotion | None = None
     heir: Member | None = None
     clean_stop: CleanStop | None = None
     leaving: tuple[str, ...] = ()  # instances that the controller wants to remove
-    no_voters: bool = False  # the holder's renewals say that no voter answers
-    site: Site | None = None  # what there is to remember of other sites
-    wal: WalPosition | None = None  # where the holder's WAL ended at its last renewal
-    loss: Loss | None = None  # the newest takeover that may have lost writes
-    revision: int = 0  # counts what is written, renewals apart; 0: an agent wrote it that knows no such count
-    filling: RestoreHold | None = None  # a Restore brings the data
-    replaced: tuple[str, ...] = ()  # identifiers of the database systems that Restores in place did away with
+    no_voters: bool = False  # the primary's renewals report that no voter responds
+    site: Site | None = None  # promotion and demotion history, for replica clusters
+    wal: WalPosition | None = None  # where the primary's WAL ended at its last renewal
+    loss: Loss | None = None  # the latest takeover that may have lost writes
+    revision: int = 0  # counts writes other than renewals; 0 if written by an older agent without this counter
+    filling: RestoreHold | None = None  # set while a Restore provides the data
+    replaced: tuple[str, ...] = ()  # system identifiers of the data that in-place Restores replaced
 
     @property
     def election_quorum(self) -> int:
-        """How many voters must promise: every set that can acknowledge (k of S) meets each set of this size (I2).
+        """How many voters must promise. Every set of this size intersects every set that can acknowledge, k of S (I2).
 
-        In mode async nobody's acknowledgement is waited for: the clock keeps the old holder out, and one is enough.
+        In mode `async` commits wait for no replica and the lease timeout excludes the old primary, so one is enough.
         """
         if self.mode == "async":
             return 1
@@ -121,40 +123,43 @@ class LeaseState:
 
     @property
     def timeline(self) -> int:
-        """The newest timeline that is known to be real."""
+        """The newest timeline that is known to exist."""
         return self.lineage[-1].timeline if self.lineage else 1
 
     @property
     def held(self) -> bool:
-        """A Restore has not filled the first volume yet: no instance may start."""
+        """Whether a Restore has yet to fill the first volume, in which case no instance may start."""
         return self.epoch == 0 and self.filling is not None and not self.filling.done
 
     @property
     def replacing(self) -> bool:
-        """A Restore in place holds the cluster up, or its data counts and nobody has recorded that he runs on it."""
+        """Whether an in-place Restore is in progress.
+
+        It is either preparing the data, or is done and no instance has yet recorded that it runs on that data.
+        """
         return self.epoch > 0 and self.filling is not None
 
     @property
     def suspended(self) -> bool:
-        """A Restore in place is preparing other data: no instance may run what is there, which may be gone on with."""
+        """Whether an in-place Restore is preparing new data. No instance may run, but the old data is intact."""
         return self.replacing and self.filling is not None and not self.filling.done
 
     def names(self, member: Member) -> bool:
-        """Whether `member` may hold something that only it holds: nothing of it may be deleted (I8)."""
+        """Return whether the Lease names `member`, which may then hold unique data and must not be deleted (I8)."""
         return member == self.holder or member in self.voters or member == self.heir
 
     def names_instance(self, instance: str) -> bool:
-        """The same for any incarnation of `instance`."""
+        """Return whether the Lease names any incarnation of `instance`."""
         members = (*self.voters, *(m for m in (self.holder, self.heir) if m is not None))
         return any(m.instance == instance for m in members)
 
 
 def is_older(state: LeaseState, than: LeaseState) -> bool:
-    """Whether `state` is void for somebody who knows `than`: restored from an older copy, or derived from such a one.
+    """Return whether `state` is void compared with `than`, because it was restored or derived from an older copy.
 
-    Epoch and claimed timelines (I6) never go back, nor does the revision within an epoch. One that an unknowing member
-    wrote on from an older copy may have a higher epoch, and lacks timelines. Revisions of different epochs are not
-    compared: an agent that knows no such count may have led in between, and it began anew.
+    The epoch and the claimed timeline (I6) never decrease, nor does the revision within an epoch. A member that
+    unknowingly continued from an older copy may reach a higher epoch, but lacks the claimed timelines. Revisions of
+    different epochs are not compared, because an older agent without the counter may have led in between and reset it.
     """
     if state.epoch < than.epoch or state.claimed < than.claimed:
         return True
@@ -162,10 +167,10 @@ def is_older(state: LeaseState, than: LeaseState) -> bool:
 
 
 def powers(state: LeaseState) -> tuple[object, ...]:
-    """Who may acknowledge and who may elect."""
+    """Return the fields that determine which members may acknowledge commits and which may elect."""
     return state.holder, state.mode, state.voters, state.k, state.heir
 
 
 def plain(state: LeaseState) -> LeaseState:
-    """Without what renewals carry: that never makes a swap void."""
+    """Return the state without the fields that renewals carry. Changes to those never invalidate a compare-and-swap."""
     return replace(state, no_voters=False, wal=None)

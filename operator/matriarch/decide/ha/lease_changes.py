@@ -1,13 +1,13 @@
-"""Every change that the Lease may see.
+"""The allowed changes to the Lease.
 
-Each function here returns the state that a compare-and-swap writes; none reads a clock or the network. The invariants
-I1, I2, I6 and I8 are the project's failover protocol: `docs/protocol.md`.
+Each function returns the state that a compare-and-swap then writes. None of them uses a clock or the network. The
+invariants I1, I2, I6 and I8 are defined in `docs/protocol.md`.
 
     epoch 0 ── bootstrapped ──▶ epoch 1 ── voters_set, opened_set, history_recorded … (same epoch)
-        any epoch e ── taken_over / heir_takes / reclaimed ──▶ an epoch above every promise heard
-        any epoch e ── forced_over ──▶ the same, by a person's word: what only others had is lost
-        any epoch e ── suspended ──▶ nobody runs ── filled, bootstrapped ──▶ an epoch above, other data
-                                                 └─ resumed ──▶ the same epoch, as if nothing had been
+        any epoch e ── taken_over / heir_takes / reclaimed ──▶ an epoch above every known promise
+        any epoch e ── forced_over ──▶ the same, at a user's request; writes that only others had are lost
+        any epoch e ── suspended ──▶ all stopped ── filled, bootstrapped ──▶ a higher epoch, restored data
+                                                 └─ resumed ──▶ the same epoch, original data
 """
 
 from __future__ import annotations
@@ -32,15 +32,18 @@ from matriarch.postgres.timeline import Switch, WalPosition
 
 
 def initial(bootstrap: str, restore: str = "") -> LeaseState:
-    """Epoch 0: nobody leads, `bootstrap` may initialise; with `restore`, the Restore of that uid fills its volume."""
+    """Return the state at epoch 0, which has no primary.
+
+    The `bootstrap` instance may run initdb. If `restore` is given, the Restore with that UID fills its volume instead.
+    """
     return LeaseState(epoch=0, holder=None, bootstrap=bootstrap, filling=RestoreHold(restore) if restore else None)
 
 
 def suspended(state: LeaseState, restore: str, instance: str = "") -> LeaseState:
-    """The Restore of that uid is to replace the data, on the volume of `instance`, the present holder's if empty.
-    Nobody runs from here on.
+    """Stop all instances so that the Restore with UID `restore` can replace the data.
 
-    All else stays as it is, for `resumed`. It may follow on another Restore whose data counts and was lost.
+    The Restore writes to the volume of `instance`, which defaults to the current Lease holder. The rest of the state is
+    kept for `resumed`. The hold may supersede that of a Restore that was done but whose data was then lost.
     """
     _require(state.epoch > 0 and state.holder is not None, "nobody leads this cluster")
     _require(state.mode != "follow", "a replica cluster has its source's data")
@@ -50,14 +53,14 @@ def suspended(state: LeaseState, restore: str, instance: str = "") -> LeaseState
 
 
 def resumed(state: LeaseState, restore: str) -> LeaseState:
-    """The Restore gave up before its data counted: everything goes on with what is there."""
+    """Remove the hold of a Restore that gave up before it was done. The cluster resumes with its existing data."""
     _require(state.suspended, "no restore holds this cluster up")
     _require(state.filling is not None and state.filling.restore == restore, "another restore fills this cluster")
     return replace(state, filling=None)
 
 
 def filled(state: LeaseState, restore: str) -> LeaseState:
-    """The volume of the bootstrap instance holds what the Restore brought back: it counts from here on."""
+    """Record that the bootstrap instance's volume holds the restored data, which is authoritative from now on."""
     _require(state.filling is not None and state.filling.restore == restore, "another restore fills this cluster")
     assert state.filling is not None
     return replace(state, filling=replace(state.filling, done=True))
@@ -71,10 +74,11 @@ def bootstrapped(
     line: Sequence[Switch] = (),
     promises: Iterable[int] = (),
 ) -> LeaseState:
-    """Epoch 1 after initdb, or a new epoch on data that a Restore brought, which is on the timeline that `line` leads
-    to. `promises` are those heard, as in `reclaimed`.
+    """Start epoch 1 after initdb, or a new epoch on restored data.
 
-    Nobody else can be elected (`alone`) until a first voter holds everything: the voters of before hold none of it.
+    `line` is the timeline history of that data, and `promises` are the known promises, as in `reclaimed`. The mode is
+    `alone` until a first voter has caught up, so no other member can be elected. The previous voters have none of the
+    new data.
     """
     _require(me.instance == state.bootstrap, f"{me.instance} is not the bootstrap instance {state.bootstrap}")
     _require(state.filling is None or state.filling.done, "a restore has not filled the volume")
@@ -100,7 +104,7 @@ def bootstrapped(
         nonce=nonce,
         system_identifier=system_identifier,
         lineage=known,
-        claimed=claimed,  # never back (I6), also where the new line has fewer
+        claimed=claimed,  # never decreases (I6), even if the restored history has fewer timelines
         leaving=state.leaving,
         site=state.site,
         loss=state.loss,
@@ -110,10 +114,11 @@ def bootstrapped(
 
 
 def taken_over(state: LeaseState, winner: Member, epoch: int, position: WalPosition, nonce: str) -> LeaseState:
-    """The swap of an election: S' = (S + old holder) - winner, from the Lease just read, never from who answered.
+    """Record an election. The new voters are S' = (S + old holder) - winner, and k is unchanged.
 
-    `position` is where the winner's WAL ends. k stays. The old holder is a voter of the new epoch:
-    what only it and one other acknowledged is still found by the next election.
+    S comes from the Lease that was just read, never from the set of voters that answered. `position` is where the
+    winner's WAL ends. The old primary becomes a voter of the new epoch, so that the next election still finds a commit
+    that only it and one other member acknowledged.
     """
     _require(epoch > state.epoch, f"epoch {epoch} is not above {state.epoch}")
     _require(state.mode != "alone", f"nobody is elected in mode {state.mode}")
@@ -127,18 +132,23 @@ def taken_over(state: LeaseState, winner: Member, epoch: int, position: WalPosit
 
 
 def taken_over_alone(state: LeaseState, winner: Member, epoch: int, position: WalPosition, nonce: str) -> LeaseState:
-    """As `taken_over`, for `durability: preferred` where fewer than k others answered: the winner leads alone."""
+    """Record an election after which the winner leads alone.
+
+    This applies with `durability: preferred` when fewer than k other voters answered.
+    """
     led = taken_over(state, winner, epoch, position, nonce)
     return replace(led, mode="alone", voters=(), k=0)
 
 
 def forced_over(state: LeaseState, winner: Member, epoch: int, position: WalPosition, nonce: str) -> LeaseState:
-    """Somebody gives up what only the lost holder and lost voters have: `winner` leads alone, whoever it was.
+    """Record a forced takeover, in which a user gives up the writes that only the lost primary and lost voters have.
 
-    The holder itself may be it, on a volume that was put back (`stale_volume.py`). Nobody of before is a voter of the
-    new epoch: their WAL goes past the fork, and would win over that of the winner. They come back rewound or as copies.
-    `opened` goes, so that with `durability: required` clients wait until as many replicas hold everything as are asked
-    for.
+    `winner` leads alone and can be any member, including the Lease holder itself if its volume was rolled back
+    (`stale_volume.py`). The new epoch has none of the previous voters, because their WAL may extend past the fork and
+    would then beat the winner's in an election. They rejoin after a rewind or a re-clone.
+
+    `opened` is cleared, so that with `durability: required` clients wait until the requested number of replicas have
+    caught up.
     """
     _require(epoch > state.epoch > 0, f"epoch {epoch} is not above {state.epoch}")
     _require(state.mode != "follow", "a replica cluster is promoted by its spec")
@@ -149,7 +159,11 @@ def forced_over(state: LeaseState, winner: Member, epoch: int, position: WalPosi
 
 
 def heir_takes(state: LeaseState, epoch: int, position: WalPosition, nonce: str) -> LeaseState:
-    """The second half of a switchover: no promises, since the only one who could acknowledge is final and named it."""
+    """Complete a switchover by giving the Lease to the target.
+
+    No promises are needed, because the only member that could acknowledge commits has stopped for good and named the
+    target.
+    """
     _require(state.heir is not None and state.clean_stop is not None, "no heir is named")
     _require(epoch > state.epoch, f"epoch {epoch} is not above {state.epoch}")
     assert state.heir is not None
@@ -157,7 +171,7 @@ def heir_takes(state: LeaseState, epoch: int, position: WalPosition, nonce: str)
 
 
 def successors(state: LeaseState, winner: Member) -> tuple[Member, ...]:
-    """S' = (S + old holder) - winner: from the Lease, never from who answered (S2)."""
+    """Return the next voters, S' = (S + old holder) - winner. S comes from the Lease, never from the responses (S2)."""
     assert state.holder is not None
     return _sorted({*state.voters, state.holder} - {winner})
 
@@ -183,9 +197,10 @@ def _led_by(state: LeaseState, winner: Member, epoch: int, position: WalPosition
 
 
 def reclaimed(state: LeaseState, promises: Iterable[int], nonce: str) -> LeaseState:
-    """The incarnation that the Lease names goes on above every promise heard: S, k and timeline unchanged.
+    """Let the Lease holder continue at an epoch above every known promise, with S, k and the timeline unchanged.
 
-    Safe at any time: it holds all that was acknowledged, and the swap excludes a rival (L1).
+    This is safe at any time, because that incarnation has every acknowledged commit and the compare-and-swap excludes a
+    rival (L1).
     """
     _require(state.holder is not None, "nobody holds epoch 0")
     epoch = max((state.epoch, *promises)) + 1
@@ -193,7 +208,7 @@ def reclaimed(state: LeaseState, promises: Iterable[int], nonce: str) -> LeaseSt
 
 
 def voters_set(state: LeaseState, mode: Mode, voters: Iterable[Member], k: int) -> LeaseState:
-    """The Lease's half of a change of voters; `decide/ha/voters.py` says when."""
+    """Write the Lease's part of a change of voters. `decide/ha/voters.py` determines the order of the steps."""
     chosen = _sorted(set(voters))
     _require(state.holder not in chosen, "the holder is no voter")
     if mode == "alone":
@@ -207,21 +222,23 @@ def voters_set(state: LeaseState, mode: Mode, voters: Iterable[Member], k: int) 
 
 
 def newest_switches(line: Iterable[Switch]) -> tuple[Switch, ...]:
-    """A line as the Lease has it, oldest first. Whoever is on a timeline that fell out counts as past its fork: it is
-    not elected, and is rewound or copied anew."""
+    """Return a timeline history as the Lease stores it: the newest LINEAGE switches, oldest first.
+
+    A member on a timeline that was dropped counts as past its fork. It is not elected, and is rewound or re-cloned.
+    """
     return tuple(sorted(line, key=lambda s: s.timeline))[-LINEAGE:]
 
 
 def opened_set(state: LeaseState) -> LeaseState:
-    """The door opened: from now on a lost cluster is never initialised again."""
+    """Record that clients were admitted. From then on, a cluster that loses its data is never initialized again."""
     return replace(state, opened=True)
 
 
 def history_recorded(state: LeaseState, history: Sequence[Switch]) -> LeaseState:
-    """The promotion that was claimed is real: the holder's history replaces the lineage.
+    """Record that the claimed promotion has happened, and replace the lineage with the primary's timeline history.
 
-    More than the newest switch, because a predecessor may have died between its promotion and its record: its number
-    then is real, and only the history file of its follower tells.
+    The whole history is needed, not only the newest switch. A predecessor may have died between its promotion and
+    recording it. Its timeline then exists, but only its successor's history file shows that.
     """
     line = newest_switches(history)
     _require(not line or line[-1].timeline <= state.claimed, "a timeline that was never claimed")
@@ -229,34 +246,45 @@ def history_recorded(state: LeaseState, history: Sequence[Switch]) -> LeaseState
 
 
 def claimed_again(state: LeaseState, holder: Member, position: WalPosition) -> LeaseState:
-    """Another number: the holder's own WAL reached the one that it had claimed, in a promotion that a crash broke off;
-    or its promotion was recorded, and it was started as a standby since, by an older copy of the Lease."""
+    """Claim another timeline number for the Lease holder.
+
+    This is needed if a crash interrupted its promotion after its WAL had reached the claimed timeline. It is also
+    needed if the promotion was recorded, but the instance has since started as a standby from an older copy of the
+    Lease.
+    """
     _require(state.holder == holder, f"{holder} does not hold epoch {state.epoch}")
     claim = max(state.claimed, position.timeline) + 1
     return replace(state, claimed=claim, promoting=Promotion(claim, position.timeline, position.lsn))
 
 
 def heir_named(state: LeaseState, heir: Member, clean: CleanStop) -> LeaseState:
-    """The holder stopped cleanly and hands over to `heir`."""
+    """Record that the primary stopped cleanly and hands over to `heir`, the switchover target."""
     _require(heir in state.voters or state.mode == "alone", f"{heir} is no voter")
     _require(state.filling is None, "a restore replaces the data")
     return replace(state, heir=heir, clean_stop=clean)
 
 
 def leaving_set(state: LeaseState, leaving: Iterable[str]) -> LeaseState:
-    """The controller wants these instances gone; the holder removes them from the voters first (I8)."""
+    """Record the instances that the controller wants to remove. The primary first removes them from the voters (I8)."""
     return replace(state, leaving=tuple(sorted(set(leaving))))
 
 
 def revised(before: LeaseState, after: LeaseState) -> LeaseState:
-    """`after` as it is to be written in place of `before`. Every writer goes through here: by the count a Lease that
-    was restored from an older copy is told from a newer one also within an epoch (L7)."""
+    """Return `after` with the revision that it needs to replace `before`.
+
+    Every writer calls this. The revision distinguishes a Lease restored from an older copy from a newer one, even
+    within an epoch (L7).
+    """
     return after if plain(before) == plain(after) else replace(after, revision=before.revision + 1)
 
 
 def renewed_with(state: LeaseState, *, no_voters: bool, wal: WalPosition | None = None) -> LeaseState:
-    """What renewals carry: a second witness for an election of one (L5), and how far the WAL reaches: where it may be
-    nowhere else, that says what an election may lose, and everywhere whether a volume is the one of before."""
+    """Set the fields that a renewal carries.
+
+    `no_voters` is the second witness for an election that a single vote can win (L5). `wal` is the end of the primary's
+    WAL. Where that WAL may exist nowhere else, it shows what an election can lose. In every mode with a primary, it
+    reveals a volume that was rolled back.
+    """
     return replace(state, no_voters=no_voters, wal=(wal or state.wal) if state.mode != "follow" else None)
 
 

@@ -1,6 +1,7 @@
-"""The Lease as text: the state in its annotation, which is also what a member keeps on its volume, and the object.
+"""Serialize the Lease state, and convert it to and from the Kubernetes object.
 
-What an older agent does not know is written only where it says something; what can't be read is never acted upon.
+The state is stored in an annotation, and each member keeps the same text on its volume. Fields that older agents do not
+know are written only when they are set. A state that cannot be parsed is never acted upon.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ _MODES: dict[str, Mode] = {"alone": "alone", "async": "async", "quorum": "quorum
 
 
 def encode(state: LeaseState) -> str:
-    """One line of JSON with sorted keys: equal states have equal text."""
+    """Return the state as one line of JSON with sorted keys, so that equal states have equal text."""
     doc: dict[str, Any] = {
         "epoch": state.epoch,
         "holder": _member(state.holder),
@@ -41,14 +42,14 @@ def encode(state: LeaseState) -> str:
     }
     if state.site is not None:
         doc["site"] = encode_site(state.site)
-    # Only where they say something: an agent that does not know them must find the text that it would write itself.
+    # Omit these keys when unset: an older agent that does not know them must find the text that it would write itself.
     if state.wal is not None:
         doc["wal"] = [state.wal.timeline, state.wal.lsn]
     if (loss := state.loss) is not None:
         ends = [*_position(loss.wal), *_position(loss.position)]
         doc["loss"] = [loss.epoch, loss.holder.instance, loss.holder.incarnation, *ends]
         if loss.forced:
-            doc["forced"] = True  # apart: an older agent reads a list of just so many
+            doc["forced"] = True  # a separate key, because older agents expect a `loss` list of fixed length
     if state.revision:
         doc["revision"] = state.revision
     if state.filling is not None:
@@ -59,7 +60,7 @@ def encode(state: LeaseState) -> str:
 
 
 def decode(text: str) -> LeaseState:
-    """The reverse of `encode`. Raises ValueError for anything else: a Lease that can't be read is never acted upon."""
+    """Parse the output of `encode`. Raise ValueError for any other text, so that it is never acted upon."""
     try:
         doc = json.loads(text)
         return LeaseState(
@@ -108,7 +109,7 @@ def _parse_loss(value: list[Any] | None, *, forced: bool) -> Loss | None:
 
 
 def _parse_filling(value: list[Any] | None, epoch: int) -> RestoreHold | None:
-    """None for one of another epoch: it is void."""
+    """Parse a Restore's hold. Return None if it belongs to another epoch, which makes it void."""
     if not value:
         return None
     found = RestoreHold(str(value[0]), bool(value[1]), int(value[2]) if len(value) > 2 else 0)
@@ -121,7 +122,7 @@ def _parse(value: list[str] | None) -> Member | None:
 
 @dataclass(frozen=True, slots=True)
 class LeaseRead:
-    """A Lease as read: the state and the version that a swap must name."""
+    """A Lease as read from the API server, with the resourceVersion that a compare-and-swap must name."""
 
     state: LeaseState
     resource_version: str
@@ -130,7 +131,7 @@ class LeaseRead:
 
 
 def from_manifest(manifest: Mapping[str, Any]) -> LeaseRead:
-    """Raises ValueError when the object carries no readable state."""
+    """Parse a Lease object. Raise ValueError if it has no readable state."""
     meta = manifest["metadata"]
     text = (meta.get("annotations") or {}).get(ANNOTATION)
     if text is None:
@@ -149,7 +150,10 @@ def to_manifest(
     labels: Mapping[str, str],
     resource_version: str,
 ) -> dict[str, Any]:
-    """The object to create (`resource_version` empty) or to swap in. `renew_time`: RFC 3339 with microseconds."""
+    """Return the Lease object to write, or to create if `resource_version` is empty.
+
+    `renew_time` is an RFC 3339 timestamp with microseconds.
+    """
     meta: dict[str, Any] = {
         "name": cluster,
         "namespace": namespace,

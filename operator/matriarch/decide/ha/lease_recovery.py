@@ -1,12 +1,12 @@
-"""A Lease that was deleted, cannot be read, or was restored from an older copy (L7).
+"""Recover a Lease that was deleted, is unreadable, or was restored from an older copy (L7).
 
-Every member keeps the newest Lease that it knew, on its volume. From these copies the Lease is written again, when it
-is certain that none is missing which matters: by that of the holder that still leads, when k of its voters confirm that
-nobody else was elected; else when every member answers. It names the same holder, voters and timelines, above every
-promise: what a reclaim would write. Anything else is refused and said. Pure.
+Every member keeps the newest Lease that it has seen on its volume. The Lease is rewritten from these copies only when
+no relevant copy can be missing. That is the case if the primary still leads and k of its voters confirm that no other
+member was elected, or else if every member answers. The result is what a reclaim would write: the same holder, voters
+and timelines, at an epoch above every promise. In any other case recovery is refused with a reason. Pure.
 
-The controller does it, and not the holder: agents may not create Leases (RBAC cannot limit that to one name), and here
-all copies are seen at once. Its write is a compare-and-swap like any other.
+The controller does this rather than the primary, because it sees all copies at once and because agents may not create
+Leases (RBAC cannot restrict `create` to one name). Its write is an ordinary compare-and-swap.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from matriarch.decide.ha.member import Member
 
 @dataclass(frozen=True, slots=True)
 class RecoveredLease:
-    """The Lease to write, and from whose copy."""
+    """The Lease state to write, and the instance whose copy it is based on."""
 
     state: LeaseState
     source: str
@@ -30,15 +30,16 @@ class RecoveredLease:
 
 @dataclass(frozen=True, slots=True)
 class LeaseUnrecoverable:
-    """Why it cannot be written again, for people."""
+    """The user-facing reason why the Lease cannot be recovered."""
 
     why: str
 
 
 def newest(instances: Iterable[Instance]) -> LeaseState | None:
-    """The newest copy that a member tells of; None when nobody has one of a cluster that was ever initialised."""
+    """Return the newest copy that any member reports, or None if no member has a copy above epoch 0."""
     told = (i.agent.lease for i in instances if i.agent is not None)
-    # Takeovers count first: an older copy that somebody wrote on from has more epochs, and fewer of these.
+    # Claimed timelines rank first. A Lease that was continued from an older copy can have a higher epoch, but has seen
+    # fewer takeovers.
     return max(
         (t for t in told if t is not None and t.epoch > 0),
         key=lambda t: (t.claimed, t.epoch, t.revision),
@@ -47,13 +48,13 @@ def newest(instances: Iterable[Instance]) -> LeaseState | None:
 
 
 def is_behind(lease: LeaseState | None, instances: Iterable[Instance]) -> bool:
-    """Whether members know more than the Lease says."""
+    """Return whether a member has a newer copy than `lease`."""
     known = newest(instances)
     return known is not None and (lease is None or is_older(lease, known))
 
 
 def mend(lease: LeaseState | None, instances: Sequence[Instance]) -> RecoveredLease | LeaseUnrecoverable:
-    """What to write in place of `lease` (None: it is gone, or cannot be read)."""
+    """Return the state to write in place of `lease`, or why there is none. `lease` is None if missing or unreadable."""
     known = newest(instances)
     if known is None or known.holder is None:
         silent = [i.name for i in instances if i.agent is None]
@@ -75,7 +76,7 @@ def mend(lease: LeaseState | None, instances: Sequence[Instance]) -> RecoveredLe
 
 
 def _leads(i: Instance, known: LeaseState) -> bool:
-    """It runs as the primary that the newest copy names, and has not given that up."""
+    """Return whether the instance runs as the primary that the newest copy names, and has not fenced itself."""
     agent = i.agent
     if agent is None or agent.role != "primary" or known.holder != Member(i.name, agent.incarnation):
         return False
@@ -83,10 +84,10 @@ def _leads(i: Instance, known: LeaseState) -> bool:
 
 
 def _unconfirmed(known: LeaseState, instances: Sequence[Instance]) -> str:
-    """Why somebody else may have been elected without the holder's knowledge; empty when nobody can have been.
+    """Return why another member may have been elected without the primary's knowledge, or an empty string.
 
-    Each set that can elect meets each k of the voters: if k promised nothing above, nobody won. In the other modes the
-    clock says so (async), or nobody is ever elected (alone).
+    Every set that can elect intersects every set of k voters, so no election succeeded if k voters promised no higher
+    epoch. In mode `async` the lease timeout rules out such an election, and mode `alone` has no elections.
     """
     if known.mode != "quorum":
         return ""
@@ -102,17 +103,20 @@ def _unconfirmed(known: LeaseState, instances: Sequence[Instance]) -> str:
 
 
 def _missing(known: LeaseState, instances: Sequence[Instance]) -> list[str]:
-    """Who may have a newer copy and does not tell: every volume, and whoever the newest copy names."""
+    """Return the instances that may have a newer copy but have not reported one.
+
+    Every instance that has a volume counts, and so does every member that the newest copy names.
+    """
     assert known.holder is not None
     named = {m.instance for m in (known.holder, *known.voters)}
     told = {i.name for i in instances if i.agent is not None and i.agent.lease is not None}
-    # An instance that was never cloned has no incarnation and nothing to tell.
+    # An instance that was never cloned has no incarnation and no copy to report.
     new = {i.name for i in instances if i.agent is not None and not i.agent.incarnation}
     return sorted((named | {i.name for i in instances if i.claim is not None}) - told - (new - named))
 
 
 def _differs(i: Instance, known: LeaseState) -> bool:
-    """Two copies of one age that name different holders or voters: two histories."""
+    """Return whether the instance has an equally new copy with another holder, voters or k: a second history."""
     told = i.agent.lease if i.agent is not None else None
     if told is None or is_older(told, known) or not told.revision:
         return False
@@ -120,7 +124,7 @@ def _differs(i: Instance, known: LeaseState) -> bool:
 
 
 def _again(known: LeaseState, found: LeaseState | None, instances: Sequence[Instance]) -> LeaseState:
-    """The newest copy above every promise and every epoch that anybody tells of."""
+    """Return the newest copy, reclaimed at an epoch above every reported promise and epoch."""
     seen = [i.agent for i in instances if i.agent is not None]
     above = [a.promised for a in seen] + [a.lease.epoch for a in seen if a.lease is not None]
     if found is not None:
@@ -129,8 +133,9 @@ def _again(known: LeaseState, found: LeaseState | None, instances: Sequence[Inst
     counts = known.filling if known.filling is not None and known.filling.done else None
     return replace(
         state,
-        # What a Restore in place brought counts from then on, whoever has taken note of it; one that still prepares
-        # begins anew, above an epoch that nobody can have led beside it.
+        # The hold of a finished in-place Restore is kept, because its data is authoritative whether or not the members
+        # have seen that. The hold of an unfinished one is dropped. That Restore starts again at the new epoch, in which
+        # no primary can have been running alongside it.
         filling=replace(counts, epoch=state.epoch) if counts is not None else None,
         nonce=f"restored-{state.epoch}",
         revision=max(known.revision, found.revision if found is not None else 0) + 1,

@@ -1,8 +1,9 @@
-"""Whose flush a consumer of a logical slot waits for, so that no failover takes back what it has seen.
+"""Choose the standbys that logical replication consumers wait for, so that no failover undoes what they received.
 
-PostgreSQL sends a change of a slot that survives failovers only when every slot in `synchronized_standby_slots` has
-flushed it. Any k of the voters S will do: whoever is elected holds what k of S flushed, because each set of k meets
-each set that can elect (I2). k and not all, so that one voter that is away holds up no consumer. Pure.
+PostgreSQL sends a change from a failover slot only after every slot in `synchronized_standby_slots` has flushed it. Any
+k of the voters S are enough: the winner of an election has everything that k of S flushed, because every set of k
+intersects every set that can elect (I2). Listing k voters rather than all keeps one unavailable voter from blocking the
+consumers. Pure.
 """
 
 from __future__ import annotations
@@ -18,10 +19,13 @@ from matriarch.decide.ha.voters import VoterChange
 def waited_for(
     lease: LeaseState, streaming: Collection[Member] = (), present: Sequence[Member] = ()
 ) -> tuple[Member, ...]:
-    """k voters: those in force (`present`) that stream stay, others that stream come next, then any.
+    """Return the k voters to list in `synchronized_standby_slots`.
 
-    Empty outside of mode quorum. Alone, nobody else can be elected. In mode async whoever is elected may lack what a
-    consumer has seen, as he may lack what was acknowledged: PossibleLoss tells of both.
+    Streaming voters that are already listed (`present`) come first, then other streaming voters, then the rest.
+
+    The list is empty outside mode `quorum`. In mode `alone` no other member can be elected. In mode `async` the winner
+    may lack changes that a consumer received, just as it may lack acknowledged commits. The PossibleLoss condition
+    covers both.
     """
     if lease.mode != "quorum":
         return ()
@@ -29,8 +33,11 @@ def waited_for(
 
 
 def waited_for_if_elected(lease: LeaseState, me: Member) -> tuple[Member, ...]:
-    """The voters that `waited_for` will name right after `me` was elected. A voter runs with them, as it does with
-    `names_if_elected`: PostgreSQL minds them on a primary only, and an election has no configuration to wait for."""
+    """Return the voters that `waited_for` will list right after `me` is elected.
+
+    A voter runs with this list in advance, as with `names_if_elected`. PostgreSQL applies it only on a primary, and the
+    election then needs no configuration reload.
+    """
     if lease.mode != "quorum" or me not in lease.voters or lease.holder is None:
         return ()
     return _chosen(successors(lease, me), lease.k, (), ())
@@ -39,22 +46,23 @@ def waited_for_if_elected(lease: LeaseState, me: Member) -> tuple[Member, ...]:
 def waited_for_after(
     change: VoterChange, streaming: Collection[Member] = (), present: Sequence[Member] = ()
 ) -> tuple[Member, ...]:
-    """The same under the rule that `change` brings."""
+    """Return the voters to list once `change` is in effect."""
     return _chosen(change.voters, change.k, streaming, present) if change.mode == "quorum" else ()
 
 
 def ends_consumers(change: VoterChange, used: Collection[Member], number: int) -> bool:
-    """Whether what was sent under an earlier list may be unknown to k of the voters that `change` brings.
+    """Return whether consumers must be disconnected because k of the new voters may lack what they were already sent.
 
-    `used`: every member that a list named since consumers last began anew; `number`: the shortest of those lists. A
-    consumer's process reads a new list at its next turn and not before, so the list alone proves nothing: it is ended,
-    and what it was sent is older than the records of the barrier that follows.
+    `used` holds every member that was listed since the consumers were last disconnected, and `number` is the length of
+    the shortest of those lists. A consumer's WAL sender reads a new list only on its next iteration, so changing the
+    list proves nothing. Terminating the sender ensures that all it sent is older than the records of the barrier that
+    follows.
     """
     return change.mode == "quorum" and (number < change.k or not set(used) <= set(change.voters))
 
 
 def missing_slots(here: Collection[str], there: Collection[str]) -> tuple[str, ...]:
-    """Logical slots of the primary that an heir has no whole copy of."""
+    """Return the primary's logical slots of which the switchover target has no complete copy."""
     return tuple(sorted(set(here) - set(there)))
 
 

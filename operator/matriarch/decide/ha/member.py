@@ -1,7 +1,7 @@
-"""Who takes part: one incarnation of an instance.
+"""A member of the failover protocol: one incarnation of an instance.
 
-A voter is a memory, not a name: a volume that was initialised, cloned or restored anew is somebody else, even in a
-Pod of the same name, because it does not hold what its predecessor acknowledged.
+A voter is identified by its data, not by its name. A volume that was initialized, cloned or restored again is a new
+member even in a Pod of the same name, because it does not hold what its predecessor acknowledged.
 """
 
 from __future__ import annotations
@@ -11,7 +11,10 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, order=True)
 class Member:
-    """`incarnation` is random and lives on the volume, outside PGDATA. The text form is the `application_name`."""
+    """An instance name and a random `incarnation`, which is stored on the volume outside PGDATA.
+
+    The string form is used as the `application_name`.
+    """
 
     instance: str
     incarnation: str
@@ -21,6 +24,6 @@ class Member:
 
     @classmethod
     def parse(cls, text: str) -> Member | None:
-        """The member that an `application_name` stands for, or None when it is no member's name."""
+        """Return the member that an `application_name` stands for, or None if it is not a member's name."""
         instance, _, incarnation = text.rpartition("-")
         return cls(instance, incarnation) if instance and incarnation else None

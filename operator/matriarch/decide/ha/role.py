@@ -1,7 +1,7 @@
-"""What an agent does next with its PostgreSQL.
+"""Decide what an agent does next with its PostgreSQL server.
 
-One look at the local facts and the newest Lease gives one step; the agent carries it out and looks again. So an agent
-that starts after any crash, of itself, of PostgreSQL or between two steps, finds its way by the same rules.
+The local facts and the latest Lease determine one step. The agent carries it out and then decides again. The same rules
+therefore recover from any crash, whether of the agent, of PostgreSQL, or between two steps.
 """
 
 from __future__ import annotations
@@ -13,34 +13,42 @@ from matriarch.decide.ha.lease import LeaseState, RestoreHold
 from matriarch.decide.ha.member import Member
 
 Data = Literal["none", "primary", "standby", "broken"]
-"""What the volume holds: nothing; a PGDATA without or with standby.signal; one that a rewind left half done."""
+"""What the volume holds: no data, a PGDATA without or with standby.signal, or one left by an unfinished rewind."""
 
 Server = Literal["stopped", "starting", "primary", "standby"]
 
 ELECTION_GRACE = 2_000_000_000
-"""A holder that said "fenced", or hears a promise right after its start, leaves that election so long to end."""
+"""How long a Lease holder waits for an election to finish before it reclaims.
+
+This applies after it reported "fenced", or if it hears of a promise right after starting.
+"""
 LISTEN = 600_000_000
-"""A holder that has just started listens so long for promises before it reclaims."""
+"""How long a Lease holder that has just started listens for promises before it reclaims."""
 UNHEARD = 3_000_000_000
-"""So long, where too few others were heard: the API server, which tells where they are, may just have come back with a
-Lease from before an election (L7)."""
+"""How long it listens if it has heard from too few peers.
+
+The API server, which provides the peers' addresses, may just have come back with a Lease from before an election (L7).
+"""
 AGAIN = 100_000_000
-"""Until the next look at a Lease of which a peer knows more: it mostly comes within that."""
+"""The retry delay while a peer knows a newer Lease. The update usually arrives within this time."""
 CLAIMED_AGAIN = 10_000_000
-"""Until the next look while an own swap is under way; its end is a nudge."""
+"""The retry delay while this agent's own compare-and-swap is in flight. Its completion also wakes the agent."""
 PROMOTION_FIRST = 700_000_000
-"""A primary of before starts so much later as a standby, while its successor promotes and can do without it: a start
-writes to disk all that it finds, and on a shared disk or a busy machine clients would wait for that."""
+"""How long a former primary delays its start as a standby while its successor is promoted and does not need it.
+
+A start syncs all existing files to disk, which would delay clients on a shared disk or a busy machine.
+"""
 HEIR_GRACE = 1_000_000_000
-"""The same for the heir of a switchover, who needs no promises."""
+"""The equivalent of ELECTION_GRACE for a switchover, whose target needs no promises."""
 
 
 @dataclass(frozen=True, slots=True)
 class RoleFacts:
-    """`me` is None while the volume has no incarnation. Instants: boot-time nanoseconds.
+    """The local facts on which an agent decides. Timestamps are boot-time nanoseconds.
 
-    `authority`: the epoch of the last swap that this very agent process made, 0 for none. `lease_fresh`: the Lease was
-    read from the API server by this process, not from the copy on the volume.
+    `me` is None while the volume has no incarnation. `authority` is the epoch of the last compare-and-swap by this
+    agent process, or 0 if it made none. `lease_fresh` means that this process read the Lease from the API server,
+    rather than from the copy on the volume.
     """
 
     instance: str
@@ -49,57 +57,57 @@ class RoleFacts:
     server: Server
     lease: LeaseState | None
     lease_fresh: bool
-    timeline: int = 0  # the newest that the control file knows; of a stopped server only
+    timeline: int = 0  # the newest timeline in the control file; set only while the server is stopped
     system_identifier: str = ""
     authority: int = 0
     promised: int = 0
     promise_heard: int = 0
-    epoch_heard: int = 0  # the highest that a peer spoke of
+    epoch_heard: int = 0  # the highest epoch that a peer reported
     fenced: int = 0
-    single: bool = False  # the spec wants this instance and no other
+    single: bool = False  # the spec lists only this instance
     now: int = 0
-    gives_way: bool = False  # PostgreSQL did not come up for long, and it is the others' turn
-    outdated: str = ""  # why the data here is older than what was acknowledged (`stale_volume.py`)
-    claiming: bool = False  # an own swap to a higher epoch is under way
+    gives_way: bool = False  # PostgreSQL has been down for long, and other members get a chance to be elected
+    outdated: str = ""  # why the local data is older than what was acknowledged (`stale_volume.py`)
+    claiming: bool = False  # this agent's compare-and-swap to a higher epoch is in flight
     epoch_seen: int = 0  # when the Lease's epoch was first seen
-    quiet_since: int = 0  # when this agent started, or said "fenced"
-    told_since: int = 0  # since when this agent has the Lease from the API server, and that one answers
-    heard: int = 0  # voters, or where there are none others, that were heard since then
-    api_away: bool = False  # the API server does not answer
-    settled: bool = False  # no write of an own agent that changes the voters can still land
-    following: int = 0  # voters that just answered a beat of this epoch, and promised none above it
-    filled_by: str = ""  # uid of the Restore that made the data, by the mark in it; asked for where the Lease waits
-    beside: tuple[str, ...] = ()  # uids of the Restores whose data lies whole beside that of this instance
+    quiet_since: int = 0  # when this agent started, or reported "fenced"
+    told_since: int = 0  # since when this agent has had the Lease from a responsive API server
+    heard: int = 0  # voters heard from since `told_since`; if there are no voters, any peers
+    api_away: bool = False  # the API server does not respond
+    settled: bool = False  # no change of voters that this agent or an earlier one sent can still take effect
+    following: int = 0  # voters that just answered a heartbeat of this epoch and promised no higher one
+    filled_by: str = ""  # UID of the Restore whose marker is in the data; read only while the Lease has a hold
+    beside: tuple[str, ...] = ()  # UIDs of the Restores whose complete data is staged next to this instance's data
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """`kind` is what to do now; `why` is for people."""
+    """The next action (`kind`) and a user-facing explanation (`why`)."""
 
     kind: Literal[
         "wait",
         "initialize",  # initdb
-        "record-bootstrap",  # swap to a new epoch, on what initdb or a Restore made
-        "halt",  # a clean stop: a Restore replaces the data
-        "exchange",  # the data of a Restore takes the place of what was there, which is kept
-        "clone",  # a new incarnation by base backup
-        "reclaim",  # swap the epoch up for itself
+        "record-bootstrap",  # start a new epoch in the Lease, on data from initdb or a Restore
+        "halt",  # stop cleanly, because a Restore replaces the data
+        "exchange",  # move the restored data into place, and keep the previous data
+        "clone",  # create a new incarnation from a base backup
+        "reclaim",  # raise the Lease's epoch and remain its holder
         "start-primary",
-        "start-standby",  # without upstream: `decide/ha/attach.py` says when and whom to follow
-        "claim",  # swap in a timeline to be promoted to, for a holder that runs as a standby without one
+        "start-standby",  # start without an upstream; `decide/ha/attach.py` decides when to follow the primary
+        "claim",  # claim a timeline for promotion, if the Lease holder runs as a standby and has claimed none
         "promote",
         "lead",
         "follow",
-        "inherit",  # the heir of a clean stop takes the Lease without promises
-        "depose",  # SIGKILL of everything that runs
-        # in a replica cluster
-        "clone-source",  # a new incarnation by base backup of the source
-        "record-copy",  # swap to epoch 1
-        "take-place",  # swap: this new copy is the designated primary, as the one on its volume was
+        "inherit",  # the switchover target takes the Lease without promises after a clean stop
+        "depose",  # kill all PostgreSQL processes with SIGKILL
+        # Steps of a replica cluster:
+        "clone-source",  # create a new incarnation from a base backup of the source
+        "record-copy",  # start epoch 1 in the Lease
+        "take-place",  # record this new incarnation as the designated primary, in place of its predecessor
         "follow-source",
     ]
     why: str = ""
-    again_in: int | None = None  # ns
+    again_in: int | None = None  # nanoseconds until the next decision
 
 
 _LASTING = frozenset(
@@ -108,18 +116,22 @@ _LASTING = frozenset(
         "promote", "inherit",
     }
 )  # fmt: skip
-"""Steps that lead, or destroy, by what the Lease says."""
+"""Steps that take the lead or destroy data on the strength of the Lease."""
 
 
 def next_step(f: RoleFacts) -> Step:
-    """The next step. Nothing that lasts is done by a Lease of which a peer knows a newer one: it may have been restored
-    from an older copy, and this member been away meanwhile (L7)."""
+    """Return the agent's next step.
+
+    No lasting step is taken while a peer knows a newer Lease. The Lease may have been restored from an older copy while
+    this member was unavailable (L7).
+    """
     step = _by_the_lease(f)
     if step.kind in ("clone", "clone-source") and not f.lease_fresh:
         return Step("wait", "the Lease was not read yet; by the copy on the volume nothing is copied anew", AGAIN)
-    replaced = f.lease is not None and f.system_identifier in f.lease.replaced  # no newer Lease takes that back
+    replaced = f.lease is not None and f.system_identifier in f.lease.replaced  # no newer Lease can undo this
     if step.kind in ("depose", "halt") and not f.lease_fresh and _may_lead(f) and not replaced:
-        # The agent restarted beside it, and the copy may be of before its election. If it is deposed the fence ends it.
+        # The agent restarted while PostgreSQL kept running, and the copy may predate this primary's election. If the
+        # primary really was deposed, fencing stops it.
         return Step("wait", "the Lease was not read yet; by the copy on the volume no primary is ended", AGAIN)
     if f.lease is not None and f.epoch_heard > f.lease.epoch and step.kind in _LASTING:
         why = f"a peer knows epoch {f.epoch_heard}, the Lease is at {f.lease.epoch}: it is late, or was restored"
@@ -128,12 +140,12 @@ def next_step(f: RoleFacts) -> Step:
 
 
 def _may_lead(f: RoleFacts) -> bool:
-    """Whether PostgreSQL runs as primary, or will when its start is over."""
+    """Return whether PostgreSQL runs as a primary, or will once it has started."""
     return f.server == "primary" or (f.server == "starting" and f.data == "primary")
 
 
 def _by_the_lease(f: RoleFacts) -> Step:
-    """Chain of small checks; the first that applies decides."""
+    """Return the step that the Lease calls for. The first check that applies decides."""
     lease = f.lease
     if lease is None:
         return _without_lease(f)
@@ -162,7 +174,8 @@ def _bootstrap(f: RoleFacts, lease: LeaseState) -> Step:
     if lease.bootstrap != f.instance:
         return Step("wait", f"{lease.bootstrap} initialises the cluster")
     if lease.filling is not None and (not lease.filling.done or f.filled_by != lease.filling.restore):
-        # Whatever else is here, or nothing: an empty database in place of the wanted one would look like a success.
+        # Wait even if the volume is empty or has other data. An empty database in place of the restored one would look
+        # like a success.
         return Step("wait", f"Restore {lease.filling.restore} is to fill this volume, and has not")
     if f.data == "none":
         return Step("initialize", "the cluster is new")
@@ -172,7 +185,7 @@ def _bootstrap(f: RoleFacts, lease: LeaseState) -> Step:
 
 
 def _replaced(f: RoleFacts, lease: LeaseState, filling: RestoreHold) -> Step:
-    """A Restore replaces the data of all: nobody runs what was there, and one instance starts on what it brought."""
+    """Return the step during an in-place Restore: all instances stop, then one starts on the restored data."""
     if f.server != "stopped":
         return Step("halt", f"Restore {filling.restore} replaces the data")
     if not filling.done:
@@ -191,7 +204,7 @@ def _replaced(f: RoleFacts, lease: LeaseState, filling: RestoreHold) -> Step:
 
 
 def _of_before(f: RoleFacts, lease: LeaseState) -> Step:
-    """Data of a system that a Restore in place did away with, on purpose: a copy of the present one replaces it."""
+    """Return the step for a volume whose data an in-place Restore replaced on purpose. It is re-cloned."""
     if f.server != "stopped":
         return Step("depose", f"a Restore replaced database system {f.system_identifier}")
     if not f.lease_fresh:
@@ -202,8 +215,9 @@ def _of_before(f: RoleFacts, lease: LeaseState) -> Step:
 
 
 def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
-    # Not after "fenced": a demotion may have landed since the copy was written. Nor where a Restore left other data:
-    # only the Lease says which of the two counts.
+    # A single instance may start from its own copy of the Lease, with two exceptions. After "fenced", a demotion may
+    # have been recorded since the copy was written. If a Restore staged other data, only the real Lease shows which
+    # data is authoritative.
     own_copy = f.single and lease.mode == "alone" and not f.lease_fresh and f.fenced < lease.epoch and not f.beside
     if not f.lease_fresh and not own_copy:
         return Step("wait", "the Lease was not read yet; the copy on the volume may be old")
@@ -211,12 +225,13 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
         return Step("wait", "PostgreSQL starts")
     if f.outdated and f.server in ("stopped", "standby"):
         return Step("start-standby" if f.server == "stopped" else "wait", f.outdated)
-    # "Fenced" is final: after it only a swap gives authority back (S11).
+    # "Fenced" is final: only a new compare-and-swap restores the authority to lead (S11).
     authorised = f.authority == lease.epoch and f.fenced < lease.epoch
     if not authorised and not own_copy:
         if f.claiming:
             return Step("wait", "the answer to an own swap is on its way", CLAIMED_AGAIN)
-        # A postmaster that still runs as primary proves that nobody was elected: the fence would have ended it.
+        # A postmaster that still runs as primary proves that no other member was elected, because fencing would have
+        # stopped it.
         if f.server == "primary" and max(f.promise_heard, f.promised) <= lease.epoch and f.fenced < lease.epoch:
             return Step("lead")
         if _goes_on(f, lease):
@@ -227,7 +242,8 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
         if f.server != "primary" and lease.mode != "alone" and waited < grace:
             return Step("wait", "an election may be under way", grace - waited)
         deaf = f.authority == 0 and f.heard < max(lease.k, 1)
-        # Where it led alone, the copy on its volume is newer than any Lease from before somebody else could be elected.
+        # Mode `alone` needs no wait. The copy on the volume is then newer than any Lease from before another member
+        # could be elected, so a restored Lease would be recognized.
         if (
             f.server != "primary"
             and lease.mode != "alone"
@@ -243,7 +259,8 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
     if f.server == "standby":
         if lease.promoting is not None:
             return Step("promote")
-        # Started by a copy of the Lease from before its promotion. It has all that it acknowledged as a primary.
+        # The instance started from a copy of the Lease that predates its promotion. It still has every commit that it
+        # acknowledged as primary.
         if f.lease_fresh:
             return Step("claim", "named as holder, and runs as a standby")
         return Step("wait", "named as holder, and runs as a standby; the Lease can't be asked for a timeline yet")
@@ -259,14 +276,16 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
 
 
 def _is_unfinished(f: RoleFacts, lease: LeaseState) -> bool:
-    """Whether a crash broke the claimed promotion off."""
+    """Return whether a crash interrupted the claimed promotion."""
     return lease.promoting is not None and f.timeline < lease.promoting.timeline
 
 
 def _goes_on(f: RoleFacts, lease: LeaseState) -> bool:
-    """Whether a primary that crashed may start without a swap, which the API server can't take now (S11). That keeps no
-    two from writing: the door does, which opens only when k voters have flushed what was written since
-    (`docs/decisions/crash-without-the-api-server.md`)."""
+    """Return whether a crashed primary may restart without a compare-and-swap while the API server is down (S11).
+
+    This check is not what prevents two writers. The connection gate does that, because it opens only after k voters
+    have flushed WAL written since the restart (`docs/decisions/crash-without-the-api-server.md`).
+    """
     if not f.api_away or f.server != "stopped" or f.data != "primary" or _is_unfinished(f, lease) or f.beside:
         return False
     if not f.settled or f.fenced >= lease.epoch or max(f.promise_heard, f.promised) > lease.epoch:
@@ -280,7 +299,7 @@ def _as_member(f: RoleFacts, lease: LeaseState) -> Step:
     if _may_lead(f):
         return Step("depose", f"{holder.instance} holds epoch {lease.epoch}")
     if holder.instance == f.instance and (f.server != "stopped" or f.data in ("none", "broken")):
-        # Its address is the own one: to copy or to follow from there would be from itself.
+        # The Lease holder has this instance's address, so the instance would clone or follow itself.
         return Step("wait", "another volume of this instance led, and there is nobody to follow")
     if f.data in ("none", "broken"):
         return Step("clone", f"from {holder.instance}")
@@ -297,22 +316,26 @@ def _as_member(f: RoleFacts, lease: LeaseState) -> Step:
 
 
 def _can_spare(f: RoleFacts, lease: LeaseState) -> bool:
-    """Whether the voters other than this member are enough for the holder's commits."""
+    """Return whether the primary can commit with the voters other than this member."""
     return lease.mode != "quorum" or len(set(lease.voters) - {f.me, lease.holder}) >= lease.k
 
 
 def _in_replica_cluster(f: RoleFacts, lease: LeaseState) -> Step:
-    """Nobody is primary here, whatever the volume says: the Lease is the only way out of this mode."""
+    """Return the step in a replica cluster.
+
+    No instance may run as primary, whatever its volume holds. Only a change of the Lease ends this mode.
+    """
     if _may_lead(f):
         return Step("depose", "this is a replica cluster")
     if lease.holder is None:
         return _first_copy(f, lease)
     if f.data in ("none", "broken"):
-        if lease.holder.instance == f.instance:  # its volume is this one, so there is nobody here to copy from
+        if lease.holder.instance == f.instance:  # this is the designated primary, so it has no peer to clone
             return Step("clone-source", "the designated primary lost its data")
         return Step("clone", f"from {lease.holder.instance}")
     if f.me is not None and f.me != lease.holder and f.me.instance == lease.holder.instance:
-        # Before its start: a copy from an archive becomes consistent only by that, which nobody else here reads.
+        # This must precede the start. A copy from an archive becomes consistent only by replaying that archive, which
+        # only the designated primary reads.
         return Step("take-place", "a new copy in the place of the designated primary")
     if f.server == "stopped":
         return Step("start-standby", "this is a replica cluster")

@@ -1,9 +1,11 @@
-"""Whether the volume of a holder was put back to an older state: a snapshot, or a disk that lost what it had confirmed.
+"""Detect that the primary's volume was rolled back, by a snapshot restore or by a disk that lost confirmed writes.
 
-PostgreSQL would start on it and write other records where its replicas have those that are gone here. They could not
-tell: they would follow, with pages of a database that never was. In mode quorum k voters have all that was
-acknowledged, so one of them is elected instead, and this instance follows it. Until then it runs as a standby without
-upstream: so it can say how far its data is, and a person can have it lead all the same (`takeover.py`). Pure.
+PostgreSQL would start on such a volume and write new records at positions where the replicas still have the lost ones.
+The replicas could not detect that. They would keep following, and end up with pages of a database that never existed.
+
+In mode `quorum`, k voters have every acknowledged commit, so a voter is elected instead and this instance follows it.
+Until then the instance runs as a standby without an upstream. That way it can report its WAL position, and a user can
+still force it to lead (`takeover.py`). Pure.
 """
 
 from __future__ import annotations
@@ -15,8 +17,11 @@ from matriarch.decide.ha.lease import LeaseState
 
 @dataclass(frozen=True, slots=True)
 class VolumeFacts:
-    """`timeline`: the newest that the control file knows. `reaches`: whether the WAL here goes as far as `lease.wal`,
-    which the holder had flushed when it last renewed the Lease."""
+    """The state of the Lease holder's volume.
+
+    `timeline` is the newest timeline in the control file. `reaches` is whether the local WAL extends to `lease.wal`,
+    which the primary had flushed when it last renewed the Lease.
+    """
 
     lease: LeaseState
     timeline: int
@@ -24,18 +29,21 @@ class VolumeFacts:
 
 
 def matters(lease: LeaseState) -> bool:
-    """Whether somebody else may have more. A promotion that a crash broke off has rules of its own."""
+    """Return whether the check applies, because another member may have more WAL.
+
+    A promotion that a crash interrupted has its own rules.
+    """
     return lease.mode == "quorum" and lease.promoting is None
 
 
 def why(f: VolumeFacts) -> str:
-    """Why this holder must not lead; empty when it may."""
+    """Return why this Lease holder must not lead, or an empty string if it may."""
     lease = f.lease
     if not matters(lease):
         return ""
     if f.timeline < lease.timeline:
         return _said(f"it is on timeline {f.timeline}, and was on {lease.timeline}")
-    # What came last of the timeline before may be gone in order.
+    # A position on an earlier timeline proves nothing, because the end of that timeline may legitimately be gone.
     if lease.wal is None or lease.wal.timeline < f.timeline or f.reaches:
         return ""
     return _said(f"its WAL had reached {lease.wal}, and does no more")

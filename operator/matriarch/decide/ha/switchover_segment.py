@@ -1,11 +1,12 @@
-"""What a switchover does about the WAL segment in which PostgreSQL will stop.
+"""Prepare the WAL segment in which the primary will stop for a switchover.
 
-At a promotion the heir copies what is in the present segment, and every replica asks for it anew from its start, all
-while clients wait. So a new one is begun first. But the stop before it waits for every WAL sender, and what is left of
-the old segment is sent as zeros: it is only worth it where all of them are voters that keep up.
+At promotion the target copies the used part of the current segment, and every replica requests that segment again from
+its start, all while clients wait. The primary therefore switches to a new segment first. However, the shutdown waits
+for every WAL sender, and the rest of the old segment is sent as zeros. The switch only pays off if all senders serve
+voters that keep up.
 
-With an archive PostgreSQL begins a segment by itself when it stops (ShutdownXLOG in xlog.c), and clients wait until the
-heir has the zeros. So as much as possible of the segment is filled before.
+With archiving enabled, PostgreSQL switches segments by itself at shutdown (ShutdownXLOG in xlog.c), and clients wait
+until the target has received the zeros. In that case the primary fills as much of the segment as possible beforehand.
 """
 
 from __future__ import annotations
@@ -18,23 +19,26 @@ from matriarch.postgres.lsn import SEGMENT_SIZE
 
 LITTLE = 1 << 20  # bytes of WAL
 PIECE = LITTLE // 2
-"""Commits that come behind a piece wait for it: some ten milliseconds."""
+"""Bytes of filler per write. Commits that queue behind one piece wait for some tens of milliseconds."""
 SPARED = 2 * LITTLE
-"""Of a segment that is filled: room for what clients write until the stop. More of it goes into another segment."""
+"""Bytes left free in a filled segment for client writes until the stop. Any more would spill into another segment."""
 
 
 def end_of_segment(lsn: int) -> int:
-    """Of the one that `lsn` is in or ends."""
+    """Return the end of the segment that contains `lsn`, or `lsn` itself if it is on a segment boundary."""
     return lsn + -lsn % SEGMENT_SIZE
 
 
 def filler(left: int) -> int:
-    """How many bytes to write next into a segment of which `left` bytes are free; 0: none."""
+    """Return how many filler bytes to write next into a segment with `left` bytes free, or 0 to stop."""
     return max(0, min(PIECE, left - SPARED))
 
 
 def begins_segment(lease: LeaseState, streams: Sequence[Stream], *, flushed: int, strangers: bool) -> bool:
-    """Without an archive. `flushed`: LSN of the primary; `strangers`: WAL senders to others than members."""
+    """Return whether a primary without archiving should switch to a new segment before it stops.
+
+    `flushed` is the primary's flush LSN. `strangers` is whether any WAL sender serves a client that is not a member.
+    """
     return (
         lease.mode == "quorum"
         and not strangers

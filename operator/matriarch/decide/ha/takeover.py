@@ -1,9 +1,12 @@
-"""A takeover that somebody forces, where nobody can be elected: the holder is lost, and with it, or with lost voters,
-writes that no other may have.
+"""Decide whether an instance may carry out a forced takeover.
 
-The request names the instance and the epoch that it was decided for. Each takeover begins another epoch, and so does a
-holder that comes back: so it can neither act twice, nor on a cluster that helped itself meanwhile. The instance itself
-decides, by what it sees and hears in that moment. Each refusal is a sentence that says what to do instead. Pure.
+A user forces a takeover when no member can be elected: the primary is lost, and it or lost voters may have had writes
+that exist nowhere else.
+
+The request names the instance and the epoch for which the user made the decision. Every takeover starts a new epoch,
+and so does a primary that returns. A request can therefore neither apply twice nor affect a cluster that has since
+recovered by itself. The named instance decides from its own current observations. Each refusal explains what to do
+instead. Pure.
 """
 
 from __future__ import annotations
@@ -17,24 +20,27 @@ from matriarch.postgres.timeline import WalPosition
 
 SECOND = 1_000_000_000
 SILENCE = 15 * SECOND
-"""Without a sign of the holder for so long it counts as lost. A holder that leads alone renews every 10 s."""
+"""The primary counts as lost after this long without a sign of life. In mode `alone` it renews every 10 s."""
 
 
 @dataclass(frozen=True, slots=True)
 class OtherInstance:
-    """Another instance that answers. `position`: where its WAL ends, None while its PostgreSQL does not run."""
+    """Another instance that answered. `position` is the end of its WAL, or None while its PostgreSQL is not running."""
 
     member: Member
     position: WalPosition | None = None
-    holds_data: bool = False  # of this database
-    outdated: bool = False  # it held the Lease, and its volume was put back (`stale_volume.py`)
+    holds_data: bool = False  # its data has this cluster's system identifier
+    outdated: bool = False  # it held the Lease, and its volume was rolled back (`stale_volume.py`)
     streaming: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class TakeoverFacts:
-    """`epoch` is the request's. `silent`: for how many ns there was no sign of the holder here. `unable`: why this
-    instance could not lead; empty when it can."""
+    """What the named instance knows when it decides on the request.
+
+    `epoch` comes from the request. `silent` is the number of nanoseconds since this instance saw a sign of life from
+    the primary. `unable` is why this instance could not lead, and is empty if it can.
+    """
 
     epoch: int
     me: Member
@@ -43,11 +49,11 @@ class TakeoverFacts:
     silent: int
     others: Sequence[OtherInstance] = ()
     unable: str = ""
-    outdated: bool = False  # this is the holder, whose volume was put back
+    outdated: bool = False  # this instance holds the Lease, and its volume was rolled back
 
 
 def refusal(f: TakeoverFacts) -> str:
-    """Why `f.me` must not take over now; empty when it may."""
+    """Return why `f.me` must not take over now, or an empty string if it may."""
     lease = f.lease
     if lease.epoch != f.epoch:
         return f"the request is for epoch {f.epoch}, and the cluster is at {lease.epoch}: look at it again first"
@@ -61,10 +67,11 @@ def refusal(f: TakeoverFacts) -> str:
 
 
 def _alive(f: TakeoverFacts, holder: Member) -> str:
-    """A sign of the holder, by whomever."""
+    """Return a refusal if any instance has a sign of life from the primary."""
     if any(o.member == holder and not o.outdated for o in f.others):
         return f"{holder.instance} answers, with its data: see to it, or delete its volume if that is beyond repair"
-    # Who runs in the lost one's place has its address, too: others stream from there, and not from the holder.
+    # A new incarnation of the lost primary has the same address. Standbys then stream from it, which does not show that
+    # the Lease holder is alive.
     replaced = any(m.instance == holder.instance for m in (f.me, *(o.member for o in f.others)))
     if not replaced and (streams := [o.member.instance for o in f.others if o.streaming]):
         return f"{streams[0]} streams from {holder.instance}, which is alive: see to the network between them"
@@ -75,7 +82,7 @@ def _alive(f: TakeoverFacts, holder: Member) -> str:
 
 
 def _better(f: TakeoverFacts) -> str:
-    """Another that would lose less."""
+    """Return a refusal if another instance would, or might, lose less data."""
     for o in f.others:
         if o.holds_data and o.position is None:
             return (

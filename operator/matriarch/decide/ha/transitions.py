@@ -1,9 +1,9 @@
-"""The protocol's transitions: one table for the agent's log, the model, the replay of logs, and docs/model.md.
+"""The protocol's state transitions, in one table for the agent's log, the model, log replay and docs/model.md.
 
-Two kinds. The Lease goes from one state to the next by a swap, and `lease_event` says which transition that was, or
-that no rule allows it. A member changes what it has promised, fenced and runs; `EVENTS` says from where to where. The
-agent logs each as one line (`render`, `parse`), so that the logs of a run can be held against the table afterwards:
-`python -m model.replay`. Pure. Sources of the rules: `docs/protocol.md`.
+There are two kinds. The Lease changes by compare-and-swap, and `lease_event` either names the transition or rejects it
+as illegal. A member changes its promise, its fenced epoch or the role of its PostgreSQL, and `EVENTS` lists the allowed
+roles before and after. The agent logs each transition as one line (`render`, `parse`), so that `python -m model.replay`
+can check the logs of a run against the table. Pure. The rules are specified in `docs/protocol.md`.
 """
 
 from __future__ import annotations
@@ -15,8 +15,10 @@ from typing import Literal
 from matriarch.decide.ha.lease import LeaseState
 
 Role = Literal["none", "stopped", "starting", "primary", "standby"]
-"""What a member's PostgreSQL was at its last line and is now: an end in between has no line of its own. `none`: the
-agent has just started."""
+"""The role of a member's PostgreSQL, at its previous log line or now.
+
+An exit of PostgreSQL between two lines is not logged separately. `none` means that the agent has just started.
+"""
 
 _RUNS: frozenset[Role] = frozenset(("stopped", "starting", "primary", "standby"))
 _ALL: frozenset[Role] = _RUNS | {"none"}
@@ -24,7 +26,7 @@ _ALL: frozenset[Role] = _RUNS | {"none"}
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """One row. `model`: the model's actions for it (model/protocol.pml); empty: below what the model shows."""
+    """One row of the table. `model` names the matching actions in model/protocol.pml, and is empty if it has none."""
 
     name: str
     before: frozenset[Role]
@@ -36,7 +38,7 @@ class Event:
 EVENTS: Mapping[str, Event] = {
     e.name: e
     for e in (
-        # a member
+        # Transitions of a member.
         Event("start", _ALL, _RUNS, "the promise and the fence are those on the disk", ("agent_restart", "crash")),
         Event("promise", _RUNS, _RUNS, "grows; above the Lease's epoch, or a holder's own (I3)", ("promise",)),
         Event("fence", _RUNS, frozenset({"stopped"}), "at the epoch that it holds (S11)", ("switch_stop",)),
@@ -69,7 +71,7 @@ EVENTS: Mapping[str, Event] = {
             frozenset({"standby", "starting"}),
             "the designated primary of a replica cluster",
         ),
-        # the Lease, as a member sees it
+        # Transitions of the Lease, as a member observes them.
         Event("bootstrap", _RUNS, _RUNS, "epoch 0 to 1, alone; of a replica cluster, follow"),
         Event(
             "take", _RUNS, _RUNS, "a voter; S' = (S + old holder) - winner, same k; a new timeline (S2, I6)", ("take",)
@@ -96,7 +98,7 @@ EVENTS: Mapping[str, Event] = {
             "the holder: a higher number, where a crash used its own up, or a copy of the Lease from before its"
             " promotion made it a standby (I6)",
         ),
-        # the Lease of a replica cluster
+        # Transitions of a replica cluster's Lease.
         Event("designate", _RUNS, _RUNS, "another holder, timelines unchanged"),
         Event("line", _RUNS, _RUNS, "the source is on another timeline"),
         Event("site-promote", _RUNS, _RUNS, "the holder, from follow to alone; a new timeline (I6)"),
@@ -106,13 +108,13 @@ EVENTS: Mapping[str, Event] = {
 }
 
 
-class IllegalTransition(ValueError):  # noqa: N818 - reads as the finding it is
+class IllegalTransition(ValueError):  # noqa: N818 - named after the finding that it reports
     """No rule allows this transition."""
 
 
 @dataclass(frozen=True, slots=True)
 class LeaseSnapshot:
-    """What the protocol's rules look at in a Lease. Members by their text form; empty: nobody."""
+    """The Lease fields that the protocol's rules refer to. Members are in string form, and empty means no member."""
 
     epoch: int
     holder: str
@@ -124,7 +126,7 @@ class LeaseSnapshot:
     heir: str = ""
     system: str = ""
     revision: int = 0
-    forced: int = 0  # the epoch of the newest takeover, where that was forced
+    forced: int = 0  # the epoch of the latest takeover, if it was forced
 
     @classmethod
     def of(cls, state: LeaseState) -> LeaseSnapshot:
@@ -144,10 +146,10 @@ class LeaseSnapshot:
 
 
 def lease_event(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
-    """Which transition leads from one state of the Lease to the next.
+    """Return the name of the transition between two states of the Lease.
 
     Raises:
-        Illegal: none does.
+        IllegalTransition: No rule allows the change.
     """
     if after.epoch < before.epoch:
         raise IllegalTransition(f"epoch {before.epoch} goes back to {after.epoch} (I1)")
@@ -171,7 +173,7 @@ def lease_event(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
 
 
 def _of_replica_cluster(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
-    """Into mode `follow`, within it and out of it."""
+    """Return the name of a transition into, within or out of mode `follow`."""
     if after.mode == "follow" and (after.voters or after.k or after.heir):
         raise IllegalTransition("a replica cluster has neither voters nor an heir")
     if before.epoch == 0:
@@ -255,7 +257,7 @@ def _of_same_epoch(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
 
 
 def _row(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
-    """The row of the table of voter changes."""
+    """Return the matching row of the protocol's table of voter changes."""
     if before.mode != after.mode:
         return f"to-{after.mode}"
     old, new = set(before.voters), set(after.voters)
@@ -266,15 +268,15 @@ def _row(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
     raise IllegalTransition("more than one change of the voters at once (I8)")
 
 
-# --- the line in the log -------------------------------------------------------------------------------------------
+# --- Log format ----------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class LoggedTransition:
-    """One transition as a member logs it. `version`: the Lease's resourceVersion, 0 while none was read.
+    """One transition as a member logs it. `version` is the Lease's resourceVersion, or 0 if none was read yet.
 
-    By two counts a reader knows that lines are missing: `revision` is that of the Lease, `count` is 1 for the first
-    line of an agent's process. 0: not counted.
+    Two counters let a reader detect missing lines: the Lease's `revision`, and `count`, which starts at 1 in each agent
+    process. A value of 0 means that the counter is not kept.
     """
 
     member: str
@@ -307,7 +309,10 @@ _KEYS = tuple(_NAMES.get(f.name, f.name) for f in fields(LoggedTransition))
 
 
 def render(line: LoggedTransition) -> str:
-    """`member=a-1 from=standby event=promise to=standby epoch=3 …`: every key once, in this order; `-` is empty."""
+    """Format a transition as `member=a-1 from=standby event=promise to=standby epoch=3 …`.
+
+    Every key appears once, in field order. `-` stands for an empty value.
+    """
     words = []
     for key, field in zip(_KEYS, fields(LoggedTransition), strict=True):
         value = getattr(line, field.name)
@@ -317,7 +322,7 @@ def render(line: LoggedTransition) -> str:
 
 
 def parse(text: str) -> LoggedTransition:
-    """The reverse of `render`. Raises ValueError for anything else."""
+    """Parse the output of `render`. Raise ValueError for any other text."""
     values = {}
     words = text.split()
     if len(words) != len(_KEYS):
@@ -355,7 +360,7 @@ def parse(text: str) -> LoggedTransition:
 
 
 def table() -> str:
-    """The table as Markdown, for docs/model.md."""
+    """Return the table as Markdown, for docs/model.md."""
     rows = ["| event | from | to | rule | in the model |", "|---|---|---|---|---|"]
     for e in EVENTS.values():
         before, after = (", ".join(sorted(r)) if r != _RUNS and r != _ALL else "any" for r in (e.before, e.after))

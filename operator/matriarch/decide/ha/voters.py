@@ -1,8 +1,9 @@
-"""Who the voters should be, one change at a time.
+"""Decide which replicas should be voters, one change at a time.
 
-The holder asks for the next change, carries out its steps in the order that `steps` gives, and asks again. Whichever
-side would be too weak alone is changed last, so that at every instant each set that can acknowledge meets each set
-that can elect (I2, I7). Sources: `docs/protocol.md` and Patroni's quorum commit for the same idea in other words.
+The primary asks for the next change, carries out its steps in the order that `STEPS` gives, and asks again. Each change
+updates both the Lease and PostgreSQL, and the update that would be unsafe on its own comes last. At every instant, each
+set that can acknowledge therefore intersects each set that can elect (I2, I7). See `docs/protocol.md`. Patroni's quorum
+commit is based on the same idea.
 """
 
 from __future__ import annotations
@@ -18,16 +19,15 @@ from matriarch.decide.ha.member import Member
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.standby_names import NOBODY, render_names
 
-"""A member joins the voters with less lag than this, so that adding it holds up no commit for long."""
 REMOVE_AFTER = 10_000_000_000
-"""A voter that has not streamed for so long is removed, which leaves an election with fewer to ask."""
+"""A voter that has not streamed for this long is removed, so that an election needs fewer votes."""
 DEGRADE_AFTER = 2_000_000_000
-"""With `durability: preferred`, commits wait this long for a voter that is away, then only for those that are there."""
+"""With `durability: preferred`, commits wait this long for an unavailable voter, and then only for available ones."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stream:
-    """One standby as the holder's PostgreSQL sees it now."""
+    """One standby as the primary's PostgreSQL currently sees it."""
 
     member: Member
     streaming: bool
@@ -36,18 +36,18 @@ class Stream:
 
 @dataclass(frozen=True, slots=True)
 class DesiredQuorum:
-    """What the spec asks for; `number` 0 stands for a single instance."""
+    """The replication settings from the spec. `number` is 0 for a single instance."""
 
     instances: tuple[str, ...]
     number: int
     required: bool
-    nonvoting: tuple[str, ...] = ()  # delayed and cascading ones: they acknowledge nothing and are never elected
-    asynchronous: bool = False  # no commit waits for a replica; `number` is 0 then
+    nonvoting: tuple[str, ...] = ()  # delayed and cascading replicas, which never acknowledge and are never elected
+    asynchronous: bool = False  # commits wait for no replica; `number` is then 0
 
 
 @dataclass(frozen=True, slots=True)
 class VoterChange:
-    """What the Lease shall say next, and which row of the table brings it there."""
+    """The next mode, voters and k for the Lease. `kind` selects the row of `STEPS` that makes the change."""
 
     kind: Literal["to-quorum", "add", "remove", "raise-k", "lower-k", "to-alone", "to-async", "candidates"]
     mode: Mode
@@ -68,24 +68,32 @@ STEPS: dict[str, tuple[Step, ...]] = {
     "to-async": ("lease", "postgres"),
     "candidates": ("lease",),
 }
-"""The order of each row. `probe`: names that nobody has, until a commit is seen waiting (S5). What guards the holder
-meanwhile is said by `guard.py`."""
+"""The order of the steps for each kind of change.
+
+`probe` sets `synchronous_standby_names` to a name that no standby has, until a commit is seen waiting (S5). `guard.py`
+determines the fencing rule during a change.
+"""
 
 
 def next_change(
     lease: LeaseState, wish: DesiredQuorum, streams: Sequence[Stream], away: dict[Member, int]
 ) -> VoterChange | None:
-    """The next change, or None. `away`: for how many ns each voter has not streamed (0 or absent: it streams)."""
+    """Return the next change of voters, or None if none is due.
+
+    `away` maps each voter to the nanoseconds for which it has not streamed. A value of 0 or no entry means it streams.
+    """
     wanted = set(wish.instances) - set(lease.leaving) - set(wish.nonvoting)
+    # A member joins the voters only with less than one segment of lag, so that adding it delays no commit for long.
     ready = sorted(
         s.member for s in streams if s.streaming and s.lag_bytes < SEGMENT_SIZE and s.member.instance in wanted
     )
     streaming = {s.member for s in streams if s.streaming}
     if lease.holder is not None and lease.holder.instance not in wanted and not wish.asynchronous:
-        # It hands over before it goes, and only a voter can take over: also where one instance is to be left.
+        # The primary must hand over before it is removed, and only a voter can take over. It needs one even if a single
+        # instance is to remain.
         wish = replace(wish, number=max(1, wish.number))
     if wish.asynchronous and lease.mode != "async":
-        # From quorum also with nobody there: then it is what lets writes go on.
+        # Leave mode `quorum` even if no replica is ready, because this change is then what unblocks writes.
         candidates = tuple(ready) or lease.voters
         return VoterChange("to-async", "async", candidates, 0, "sync.mode is async") if candidates else None
     if lease.mode != "quorum" and not wish.asynchronous and (k := _within_reach(wish, len(ready))):
@@ -112,26 +120,29 @@ def next_change(
         return None
     if not left:
         return VoterChange("to-alone", "alone", (), 0, "no voter answers, and durability is preferred")
-    if left == sum(v in streaming for v in lease.voters):  # else one may come yet
+    if left == sum(v in streaming for v in lease.voters):  # otherwise another voter may still return
         return VoterChange("lower-k", "quorum", lease.voters, left, f"{left} answer, and durability is preferred")
     return None
 
 
 def _within_reach(wish: DesiredQuorum, there: int) -> int:
-    """The k for so many that stream; 0 while they are too few."""
+    """Return the k that `there` streaming replicas allow, or 0 if they are too few."""
     return min(wish.number, there) if there >= wish.number or not wish.required else 0
 
 
 def _next_of_async(
     lease: LeaseState, wish: DesiredQuorum, wanted: set[str], streams: Sequence[Stream], away: dict[Member, int]
 ) -> VoterChange | None:
-    """Candidates come and go. The last one stays listed while it is away: it is elected only if it lacks little. One
-    that leaves stays while no other streams."""
+    """Return the next change to the failover candidates in mode `async`.
+
+    The last candidate stays listed while it is unavailable, because it is only elected if it lags little. A candidate
+    that is leaving the cluster stays listed until another one streams.
+    """
     assert lease.holder is not None
     if wish.number == 0 and not wish.asynchronous:
         return VoterChange("to-alone", "alone", (), 0, "one instance is wanted")
     near = {s.member for s in streams if s.streaming and s.lag_bytes <= MOST_BEHIND}
-    # Half of it, lest one at the edge come and go all the time.
+    # Joining requires half the limit, so that a replica near the limit does not flap.
     caught_up = (s.member for s in streams if s.streaming and s.lag_bytes <= MOST_BEHIND // 2)
     fresh = sorted(m for m in caught_up if m.instance in wanted and m not in lease.voters)
     removable = next(_removable(lease, wanted, {s.member for s in streams if s.streaming}, away), None)
@@ -139,7 +150,7 @@ def _next_of_async(
         far = next((s for s in streams if s.streaming and s.member in lease.voters and s.member not in near), None)
         removable = (far.member, f"{far.member.instance} is {far.lag_bytes >> 20} MiB behind") if far else None
     if removable is not None and removable[0].instance not in wanted and not wanted <= {lease.holder.instance}:
-        # Its volume goes next, so another candidate must get what is written by then.
+        # Its volume is deleted next, so another candidate must be receiving the writes by then.
         others = {v for v in lease.voters if v != removable[0]}
         removable = removable if any(s.streaming and s.member in others for s in streams) else None
     if removable is not None and (rest := tuple(v for v in lease.voters if v != removable[0])):
@@ -156,8 +167,10 @@ def _next_of_async(
 def _removable(
     lease: LeaseState, wanted: set[str], streaming: set[Member], away: dict[Member, int]
 ) -> Iterator[tuple[Member, str]]:
-    """The voters that may be removed, and why, the first one first. One whose instance came back as another incarnation
-    is gone for certain."""
+    """Yield the voters that may be removed, each with its reason, in order of precedence.
+
+    A voter whose instance has returned as another incarnation is certainly gone.
+    """
     for v in lease.voters:
         if v.instance not in wanted:
             yield v, f"{v.instance} is leaving"
@@ -170,11 +183,11 @@ def _removable(
 
 
 def standby_names(lease: LeaseState, wish: DesiredQuorum) -> str:
-    """`synchronous_standby_names` of the holder for what the Lease says.
+    """Return the primary's `synchronous_standby_names` for the current Lease.
 
-    Never empty where `required` was asked for and clients have not been let in yet, nor in mode quorum (I5). It is
-    empty in mode async, and while the Lease says `alone` and somebody may already rely on writes going on: a single
-    instance, `preferred`, or a cluster that grows from one instance and has clients.
+    The value is never empty in mode `quorum`, nor with `required` before clients were first admitted (I5). It is empty
+    in mode `async`. It is also empty in mode `alone` if clients may already rely on writes succeeding: with a single
+    instance, with `preferred`, or when a cluster that has clients grows from one instance.
     """
     if lease.mode == "quorum":
         return render_names(lease.k, map(str, lease.voters))
@@ -184,12 +197,14 @@ def standby_names(lease: LeaseState, wish: DesiredQuorum) -> str:
 
 
 def names_if_elected(lease: LeaseState, me: Member) -> str:
-    """The names that `me` would need if it were elected now: what a voter runs with, so that an election has no
-    configuration to wait for. A standby acknowledges nothing by them, and whoever is elected compares them again.
+    """Return the `synchronous_standby_names` that `me` would need if it were elected now.
 
-    In mode async that is none at all. A standby runs with names all the same, lest it be elected by a Lease that says
-    quorum by then: names that appear at a promotion are not in force for every backend at once, ones that vanish do
-    no harm (S5).
+    A voter runs with this value in advance, so that an election needs no configuration reload. The value has no effect
+    on a standby, and the winner checks it again.
+
+    Mode `async` would need no names. A standby still runs with a placeholder, in case the Lease is in mode `quorum` by
+    the time it is elected. Names that are added at promotion do not take effect in every backend at once, whereas
+    removing names does no harm (S5).
     """
     if lease.mode != "quorum" or me not in lease.voters or lease.holder is None:
         return NOBODY
