@@ -1,8 +1,9 @@
-"""What a volume that runs full means for its instance: how much is kept in reserve, and when writes stop.
+"""Decide how an instance handles a full volume: how much space it reserves, and when it stops writes.
 
-PostgreSQL ends when a record of its log finds no room, and cannot start again without some. So a ballast lies beside
-the data, which goes when nothing else is left; before that, the primary hands over to a replica that has room, or
-stops taking writes, because what is stopped in order can be grown in place. Pure; all sizes are bytes.
+PostgreSQL crashes when it cannot write a WAL record, and needs some free space to start again. A ballast file next to
+the data reserves that space, and is deleted as a last resort. Before that, the primary switches over to a replica with
+free space, or stops accepting writes, because a volume can be expanded in place after an orderly stop. Pure; all sizes
+are in bytes.
 """
 
 from __future__ import annotations
@@ -16,14 +17,17 @@ from matriarch.postgres.lsn import SEGMENT_SIZE
 MB, GB = 1 << 20, 1 << 30
 
 FASTEST = 4 * GB
-"""Bytes a second: room goes as fast as pages in memory are written."""
+"""The fastest rate at which a volume can fill, in bytes per second. It is the speed of writes to the page cache."""
 
 State = Literal["ok", "low", "full"]
 
 
 @dataclass(frozen=True, slots=True)
 class Space:
-    """The volume as last seen. `total_bytes` 0: not yet. `free_bytes` does not count the ballast."""
+    """The last observed usage of the volume.
+
+    `total_bytes` is 0 before the first poll. `free_bytes` excludes the ballast.
+    """
 
     total_bytes: int = 0
     free_bytes: int = 0
@@ -33,23 +37,29 @@ class Space:
 
 
 def ballast(total: int) -> int:
-    """A twentieth of the volume, at least two segments of WAL: what a start and its checkpoint need."""
+    """Return the ballast size: 5% of the volume, at most 512 MiB.
+
+    The minimum is two WAL segments, which a start and its checkpoint need.
+    """
     return min(max(total // 20, 2 * SEGMENT_SIZE), 512 * MB)
 
 
 def full_below(total: int) -> int:
-    """With less than this free, writes stop: a checkpoint and the WAL under way still fit."""
+    """Return the free space below which writes stop. A checkpoint and the WAL in flight still fit into it."""
     return min(max(total // 50, 2 * SEGMENT_SIZE), 2 * GB)
 
 
 def enough_above(total: int) -> int:
-    """From here on writes go on. Twice the other limit, so that they do not go on and off."""
+    """Return the free space at which writes resume. It is twice the stop threshold, to prevent flapping."""
     return 2 * full_below(total)
 
 
 def seen(before: Space, total: int, free: int, ballast_bytes: int) -> Space:
-    """The volume after a look at it. Room that a released ballast gave is for PostgreSQL to start by: writes that were
-    stopped go on when there is enough beside it."""
+    """Return the state of the volume after a poll.
+
+    Space freed by deleting the ballast is reserved for starting PostgreSQL. Stopped writes resume only when there is
+    enough free space without it.
+    """
     state: State = "ok"
     if free < full_below(total):
         state = "full"
@@ -61,24 +71,25 @@ def seen(before: Space, total: int, free: int, ballast_bytes: int) -> Space:
 
 
 def sheds(former: int, total: int) -> bool:
-    """Whether WAL of timelines that were left takes too much room: `former` segments of it.
+    """Return whether `former` WAL segments of old timelines take up too much space.
 
-    Each change of the primary leaves the segment it happened in, and PostgreSQL removes them by their number alone, of
-    whatever timeline: while little is written, failovers in a row leave a segment each for as long as that one lasts.
+    Each change of primary leaves behind the segment in which it happened, and PostgreSQL removes segments by number
+    only, regardless of timeline. With few writes, each failover in a series adds a segment that stays as long as that
+    segment number is in use.
     """
     return former * SEGMENT_SIZE > max(total // 16, 3 * SEGMENT_SIZE)
 
 
 def next_look(space: Space) -> float:
-    """Seconds until the volume is looked at again. A bulk load writes in one second all that is left."""
+    """Return the seconds until the next poll. A bulk load can use up the remaining space in one second."""
     spare = space.free_bytes - 2 * enough_above(space.total_bytes)
     return min(max(spare / FASTEST, 1.0), 2.0) if spare >= 0 else 0.2
 
 
 def releases(space: Space, *, ended: bool, leads: bool) -> bool:
-    """Whether the ballast has to go: PostgreSQL ended unasked and must start, or a primary would end at once.
+    """Return whether to delete the ballast, because PostgreSQL crashed and must restart or a primary is about to crash.
 
-    A standby that runs keeps it: what it takes no more room for is WAL, and that comes later.
+    A running standby keeps its ballast. It only lacks space for more WAL, which it can receive later.
     """
     if not space.ballast_bytes or not space.total_bytes:
         return False
@@ -86,9 +97,10 @@ def releases(space: Space, *, ended: bool, leads: bool) -> bool:
 
 
 def takes_wal(took: bool, space: Space) -> bool:
-    """Whether a standby goes on receiving: without room for a segment it would end, and could not even vote.
+    """Return whether a standby should keep receiving WAL.
 
-    Later than writes stop on a primary, so that a cluster that fills evenly stops in order.
+    Without space for a segment it would crash, and could then not even vote. The threshold is lower than the one at
+    which a primary stops writes, so that a cluster whose volumes fill evenly stops in an orderly way.
     """
     if not space.total_bytes:
         return True
@@ -96,7 +108,7 @@ def takes_wal(took: bool, space: Space) -> bool:
 
 
 def remakes(space: Space) -> bool:
-    """Whether a ballast that is gone or too small is made again: what stays free is more than enough."""
+    """Return whether to recreate a missing or undersized ballast, which requires enough free space to remain."""
     wanted = ballast(space.total_bytes)
     if not space.total_bytes or space.ballast_bytes >= wanted:
         return False
@@ -104,30 +116,31 @@ def remakes(space: Space) -> bool:
 
 
 PASSES_WITHIN = 30.0
-"""Seconds for a query whose temporary files fill the volume to fail or to end. Mostly it takes a few."""
+"""Seconds to wait for a query whose temporary files fill the volume to fail or finish. It usually takes a few."""
 
 
 def passes(space: Space, temporary: int, stopped_for: float) -> bool:
-    """Whether a full volume has room again without anybody's doing: once the `temporary` bytes of queries are gone.
+    """Return whether a full volume will recover by itself once the queries' `temporary` bytes are freed.
 
-    They go with their query, which fails when it finds no more room; a new primary would have ended it, and all others.
-    Room is what lets writes go on, so that of a released ballast is none.
+    Temporary files are deleted with their query, which fails when it runs out of space. A switchover would terminate
+    that query and all others. Recovery means that writes can resume, so space from a deleted ballast does not count.
     """
     after = seen(space, space.total_bytes, space.free_bytes + temporary, space.ballast_bytes)
     return stopped_for < PASSES_WITHIN and not after.writes_stopped
 
 
 def successor(streaming: Mapping[str, Space | None]) -> str | None:
-    """The voter that should lead instead of one whose volume is full: with the most room, if that is enough.
+    """Return the voter that should take over from a primary whose volume is full, or None.
 
-    Twice what lets writes go on, so that a cluster that fills evenly does not hand itself round.
+    The voter with the largest share of free space is chosen. It needs twice the space at which writes resume, so that a
+    cluster whose volumes fill evenly does not switch over in circles.
     """
     fit = {i: s for i, s in streaming.items() if s is not None and s.free_bytes >= 2 * enough_above(s.total_bytes) > 0}
     return max(sorted(fit), key=lambda i: fit[i].free_bytes / fit[i].total_bytes) if fit else None
 
 
 def advice(space: Space, *, leads: bool) -> str:
-    """What, why, and what to do, for people; empty while there is room."""
+    """Return a message that explains the lack of space and what to do, or an empty string if there is enough."""
     if space.state == "ok" and not space.writes_stopped:
         return ""
     used = f"{(space.total_bytes - space.free_bytes) // MB} of {space.total_bytes // MB} MiB of its volume are in use"

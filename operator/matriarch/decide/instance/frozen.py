@@ -1,9 +1,12 @@
-"""When PostgreSQL of a standby counts as frozen: it takes no connections, so nobody new reads there, and it could not
-be promoted.
+"""Detect a frozen standby, whose postmaster accepts no connections.
 
-Who is connected, the agent too, and the WAL receiver go on without the postmaster. So a connection is begun now and
-then, for which it has to run. Only that it does not run at all is a sign: one that is slow, full of clients or short of
-a processor runs, or is about to; and a session that waits at its login, as for a lock of the replay, is none of its.
+Such a standby serves no new readers and could not be promoted. Existing sessions, including the agent's, and the WAL
+receiver keep working without the postmaster. The agent therefore opens a connection periodically, which requires the
+postmaster to run.
+
+Only a postmaster that does not run at all counts as frozen. One that is slow, has too many clients or is short of CPU
+still runs, or is runnable. A session that blocks during login, for example on a lock held by replay, is not the
+postmaster's fault.
 """
 
 from __future__ import annotations
@@ -14,19 +17,21 @@ SECOND = 1_000_000_000
 
 KNOCK_EVERY = 5 * SECOND
 FROZEN_AFTER = 5 * SECOND
-"""More than a primary gets (`canary.DEADLINE`), for no client waits for its commits."""
+"""Longer than the limit for a primary (`canary.DEADLINE`), because no client waits for commits on a standby."""
 LONGEST_GAP = 2 * SECOND
-"""No more than that counts between two looks: the whole machine may have stood still."""
+"""The most time that counts between two polls, because the whole machine may have been paused."""
 BELIEVED_FOR = 30 * SECOND
-"""What a replica says of itself counts for so long at the primary, unless it takes it back. It says it every three
-seconds, and less often while it waits for an answer of PostgreSQL."""
+"""How long the primary trusts a replica's report about itself, unless the replica retracts it.
+
+A replica reports every three seconds, and less often while it waits for PostgreSQL to respond.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class ProbeAttempt:
-    """A connection that waits for the postmaster. Instants are boot-time ns.
+    """A probe connection that is waiting for the postmaster. Timestamps are boot-time nanoseconds.
 
-    `turns`: which process that is, and how often it had run before. `since`: from then on until now it did not run.
+    `turns` identifies the postmaster process and how often it had been scheduled before. It has not run since `since`.
     """
 
     turns: tuple[int, int]
@@ -35,12 +40,15 @@ class ProbeAttempt:
 
 
 def looked(knock: ProbeAttempt, turns: tuple[int, int] | None, now: int) -> ProbeAttempt | None:
-    """After another look; None when it ran. `turns`: None also while it waits for nothing but a processor."""
+    """Return the probe's state after another poll, or None if the postmaster has run.
+
+    `turns` is also None while the postmaster is only waiting for a CPU.
+    """
     if turns != knock.turns:
         return None
     return replace(knock, seen=now, since=knock.since + max(0, now - knock.seen - LONGEST_GAP))
 
 
 def frozen_since(knock: ProbeAttempt | None) -> int:
-    """0 while it is not."""
+    """Return when the postmaster froze, or 0 if it is not frozen."""
     return knock.since if knock is not None and knock.seen - knock.since >= FROZEN_AFTER else 0

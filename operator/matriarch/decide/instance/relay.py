@@ -1,9 +1,11 @@
-"""Whether a cascading replica streams from its relay, a standby that passes WAL on, or from the primary itself.
+"""Decide whether a cascading replica streams from its relay (an upstream standby) or directly from the primary.
 
-A relay saves the primary work and makes nothing safer. So it is left when it is not the present primary's streaming
-standby, and gone back to after it was that for a while, which grows each time that it was left. With another primary
-every replica begins at that one: `decide/ha/attach.py` compares the WAL here with its line first, and a relay that
-still follows the old one, or is set back or copied meanwhile, adds nothing to it. Pure.
+A relay reduces the primary's load but adds no safety. The replica leaves it when it is not a streaming standby of the
+current primary. The replica returns once the relay has been healthy for a period that grows with each departure.
+
+After a change of primary, every replica first follows the new primary directly, so that `decide/ha/attach.py` can
+compare the local WAL with the primary's timeline history. A relay that still follows the old primary, or is rewound or
+re-cloned meanwhile, therefore cannot add to that WAL. Pure.
 """
 
 from __future__ import annotations
@@ -18,18 +20,21 @@ from matriarch.postgres.lsn import SEGMENT_SIZE
 SECOND = 1_000_000_000
 
 WELL_FOR, LONGEST = 30 * SECOND, 600 * SECOND
-"""A relay has to be well for so long before it is streamed from; twice as long after each time that it was left."""
+"""How long a relay must be healthy before it is used. The period doubles after each departure, up to LONGEST."""
 CALM_FOR = 1800 * SECOND
-"""Who was streamed from for so long was never left."""
+"""After streaming from a relay for this long, the replica resets its count of departures."""
 PATIENCE = 5 * SECOND
-"""An agent that starts again, or a stream that breaks and is there again, is no reason to leave."""
+"""How long a fault is tolerated, so that an agent restart or a briefly broken stream causes no departure."""
 STILL_FOR = 10 * SECOND
-"""Nothing comes through the relay although the primary has more. The doctor would begin to treat this replica soon."""
+"""How long the relay may deliver nothing while the primary has more WAL. Replica repair would start soon after."""
 
 
 @dataclass(frozen=True, slots=True)
 class RelayStatus:
-    """What a relay says of itself. `upstream`: whom it gets WAL from now, empty for nobody; `lsn`: how far it got."""
+    """What a relay reports about itself.
+
+    `upstream` is the instance that it streams from, or empty if there is none. `lsn` is the end of its WAL.
+    """
 
     member: Member
     epoch: int
@@ -39,50 +44,56 @@ class RelayStatus:
 
 @dataclass(frozen=True, slots=True)
 class RelayObservation:
-    """One look of a cascading replica. `told` is None while the relay does not answer, and `lsn` how far the WAL here
-    reached before it was asked. Instants are boot-time ns, 0 where the thing is not so."""
+    """One poll by a cascading replica.
+
+    `told` is the relay's status, or None while it does not answer. `lsn` is where the local WAL ended before the relay
+    was asked. Timestamps are boot-time nanoseconds, and 0 if the condition does not hold.
+    """
 
     now: int
     lease: LeaseState
     told: RelayStatus | None
     lsn: int
-    runs: bool = True  # it follows somebody already: what has just started begins at the primary
-    votes: bool = False  # commits may wait for it yet: the primary has to see its stream
-    silent_since: int = 0  # no stream here
-    still_since: int = 0  # a stream by which nothing comes, although the primary has more
+    runs: bool = True  # the replica already follows an upstream; one that has just started begins at the primary
+    votes: bool = False  # commits may still wait for this replica, so the primary must see its stream
+    silent_since: int = 0  # since when the replica has had no stream
+    still_since: int = 0  # since when the stream has delivered nothing although the primary has more WAL
 
 
 @dataclass(frozen=True, slots=True)
 class RelayState:
-    """What a cascading replica remembers from one look to the next. `relay` is set while WAL is to come from there."""
+    """What a cascading replica remembers between polls. `relay` is set while it should stream from that member."""
 
     holder: Member | None = None
     relay: Member | None = None
-    seen: Member | None = None  # the relay that `since` is about
-    since: int = 0  # it is well, or, while it is streamed from, was gone to
+    seen: Member | None = None  # the relay that `since` refers to
+    since: int = 0  # when the relay became healthy or, while it is in use, when the replica moved to it
     ill_since: int = 0
-    left: int = 0  # how often, lately
-    why: str = ""  # it is not streamed from, to be said after its name; empty while it is well
+    left: int = 0  # the number of recent departures from the relay
+    why: str = ""  # why the relay is not used, worded to follow its name; empty while it is healthy
 
 
 def chosen(wanted: str, own: str, lease: LeaseState, before: str) -> str:
-    """Whose turn it is to be the relay: who was named, else a voter, the one of before for as long as it votes. Empty
-    where there is none."""
+    """Return the instance to use as the relay, or an empty string if there is none.
+
+    A configured relay (`wanted`) takes precedence. Otherwise a voter is chosen, and the previous choice is kept as long
+    as it is a voter.
+    """
     if wanted:
         return wanted
     voters = sorted(v.instance for v in lease.voters if v.instance != own)
     if before in voters or not voters:
         return before if voters else ""
-    return voters[int(own.rpartition("-")[2]) % len(voters)]  # several replicas take several relays
+    return voters[int(own.rpartition("-")[2]) % len(voters)]  # spread the replicas over the relays
 
 
 def after(way: RelayState, look: RelayObservation) -> RelayState:
-    """The way after one look."""
+    """Return the relay state after one poll."""
     lease, told, now = look.lease, look.told, look.now
     if way.holder != lease.holder or lease.mode == "follow" or look.votes or not look.runs:
         way = RelayState(lease.holder, left=way.left)
     if told is not None and told.epoch > lease.epoch:
-        return way  # the Lease known here is the older one
+        return way  # this replica's Lease is out of date
     if told is not None and way.seen != told.member:
         way = replace(way, relay=None, seen=told.member, since=0, ill_since=0)
     if why := _unfit(look):
@@ -101,7 +112,7 @@ def after(way: RelayState, look: RelayObservation) -> RelayState:
 
 
 def _unfit(look: RelayObservation) -> str:
-    """Why the relay must not be streamed from; empty when it may."""
+    """Return why the relay must not be used, or an empty string if it may."""
     holder, told = look.lease.holder, look.told
     if holder is None or look.lease.mode == "follow":
         return "is not needed in a replica cluster"
@@ -126,7 +137,7 @@ def _longer(now: int, since: int, limit: int) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Cascading:
-    """What a cascading replica says to the primary. `timeline` is that of the last WAL that it holds."""
+    """What a cascading replica reports to the primary. `timeline` is that of the last WAL that it has."""
 
     epoch: int
     timeline: int
@@ -136,6 +147,9 @@ class Cascading:
 
 
 def follows(told: Cascading, *, epoch: int, timeline: int, through: Collection[str]) -> bool:
-    """Primary: whether `told` gets its WAL, from it or from a standby that streams from it: `through` names them all.
-    It holds some of this very timeline, so nothing that it shows has left the line."""
+    """Return whether the reporting replica gets this primary's WAL, directly or through a streaming standby.
+
+    `through` names the primary and those standbys. The replica must have WAL of the current timeline, which proves that
+    it shows no data from a diverged history.
+    """
     return (told.epoch, told.timeline) == (epoch, timeline) and told.upstream in through

@@ -1,9 +1,11 @@
-"""What ails a standby, and what is done about it: the lightest remedy once, then the next, at last a new copy.
+"""Diagnose a faulty standby and choose a repair, escalating from the lightest one to a re-clone.
 
-Signs are facts of the agent, each with the time since when it is so. A remedy that did not help within its time is
-not tried again for the same ailment; a standby that was well for `CLOSED_AFTER` begins anew. New copies are few: they
-load the primary, and one that did not help will hardly help the next time. Instants are boot-time nanoseconds in
-`StandbyObservation`, and seconds of the wall clock in `RepairHistory`, which outlives restarts. Pure.
+The agent supplies the symptoms, each with the time when it began. A repair that did not help within its time limit is
+not repeated for the same fault, and the history is reset once the standby has been healthy for `CLOSED_AFTER`.
+Re-clones are rate-limited, because they load the primary and one that did not help is unlikely to help the next time.
+
+Timestamps are boot-time nanoseconds in `StandbyObservation`, and wall-clock seconds in `RepairHistory`, which survives
+restarts. Pure.
 """
 
 from __future__ import annotations
@@ -46,10 +48,10 @@ Remedy = Literal[
 ]
 
 LADDERS: dict[Ailment, tuple[Remedy, ...]] = {
-    "VolumeFull": ("free-space",),  # a copy would not fit either; only room helps
+    "VolumeFull": ("free-space",),  # a clone would not fit either; only free space helps
     "DataUnreadable": ("clone",),
-    "SettingsFail": (),  # a copy would not start with them either
-    "CrashLoop": ("clone",),  # it was restarted CRASHES times already
+    "SettingsFail": (),  # a clone would not start with these settings either
+    "CrashLoop": ("clone",),  # it has already been restarted CRASHES times
     "NeverConsistent": ("attach", "restart", "clone"),
     "NoConnections": ("carry-on", "restart"),
     "RewindFailed": ("clone",),
@@ -73,38 +75,41 @@ TIMES: dict[Remedy, float] = {
     "restart": 60.0,
     "clone": 60.0,
 }
-"""Seconds that each remedy gets to take effect."""
+"""Seconds that each repair gets to take effect."""
 
 ROOM_EVERY = 300.0
-"""Seconds between two tries to free room on a volume that stays full."""
+"""Seconds between two attempts to free space on a volume that stays full."""
 
 CRASHES = 4
 CRASHES_WITHIN = 300 * SECOND
 UNREADABLE_FOR = 30 * SECOND
 CRASHES_OVER = 10 * SECOND
-"""Crashes within less may have one cause that is over soon."""
+"""A crash loop must span at least this long. Crashes within a shorter time may share one transient cause."""
 NO_LOOP = 30 * SECOND
-"""Who streams for so long is in no loop of crashes: starts are tried again after ten seconds at most."""
+"""A standby that has streamed for this long is not in a crash loop, because restarts are at most ten seconds apart."""
 START_STILL_FOR = 600 * SECOND
-"""Before the first record is replayed, the whole volume may have to be synced."""
+"""How long recovery may show no progress. The whole volume may have to be synced before replay starts."""
 WORK = 3.0
-"""Seconds that a startup process computes while it gets on. To wait for WAL takes a second in ten minutes."""
+"""CPU seconds that show that the startup process makes progress. Waiting for WAL uses one second in ten minutes."""
 WAL_MISSING_FOR = 12 * SECOND
 """Longer than it takes to compare the timelines."""
 NO_STREAM_FOR = 25 * SECOND
-"""Longer than it takes to attach, to ask again after 10 s, and to attach once more."""
+"""Longer than it takes to attach to the primary, ask again after 10 s, and attach once more."""
 RECEIVER_STILL_FOR = 20 * SECOND
 REPLAY_STILL_FOR = 300 * SECOND
-"""While nothing is computed, read or written either: one record can take an hour, as of a database that is copied."""
+"""How long replay may stall, counted only while it also uses no CPU and does no I/O.
+
+A single record can take an hour to replay, for example one that copies a database.
+"""
 PAUSED_FOR = 60 * SECOND
 FROZEN_FOR = 20 * SECOND
-"""Until something is done about it. By then nobody is led there any more."""
+"""How long a standby may be frozen before a repair starts. By then no clients are routed to it."""
 
 CLOSED_AFTER = 600.0
-"""Seconds after which a standby that is well counts as cured: the next ailment is a new one."""
+"""Seconds after which a healthy standby counts as repaired, so that the next fault starts a new history."""
 CLONES_A_DAY = 3
 CLONE_PAUSES = (0.0, 300.0, 1800.0)
-"""Seconds since the last new copy, before the first, second and third of a day."""
+"""Seconds that must pass after the previous re-clone before the first, second and third re-clone of a day."""
 FAILED_PAUSE, LONGEST_PAUSE = 10.0, 600.0
 DAY = 86400.0
 
@@ -114,10 +119,10 @@ _UNSEEN = Space()
 
 @dataclass(frozen=True, slots=True)
 class PrimaryReport:
-    """The holder as it answers: whether it keeps what this standby needs next, and who else streams from it.
+    """What the primary reports: whether it has the WAL that this standby needs next, and how many others stream.
 
-    `oldest_lsn`: the first byte of WAL that it still has. `others`: voters beside this one that stream now.
-    `tablespaces`: it has some beside PostgreSQL's own.
+    `oldest_lsn` is the first byte of WAL that it still has. `others` is the number of other voters that currently
+    stream. `tablespaces` is whether it has any besides the built-in ones.
     """
 
     slot: Literal["there", "missing", "lost"]
@@ -130,49 +135,53 @@ class PrimaryReport:
 
 @dataclass(frozen=True, slots=True)
 class StandbyObservation:
-    """One look at a standby. Instants are 0 where the thing is not so; `source` is None while the holder is silent.
+    """One poll of a standby.
 
-    `reader_patience` is max_standby_streaming_delay in ns, None for "for ever". `k` counts only while `voter`.
-    `held`: somebody paused the replay of a delayed replica. What a mistake destroyed may exist only there, and the
-    mistake is what comes next; so it is never resumed, and nothing stops PostgreSQL, which would forget the pause.
+    Timestamps are 0 if the condition does not hold. `source` is None while the primary does not answer.
+    `reader_patience` is max_standby_streaming_delay in nanoseconds, or None if unlimited. `k` applies only to a
+    `voter`.
+
+    `held` means that a user paused replay on a delayed replica. Data that a mistake destroyed may exist only there, and
+    the mistake may be the next record. Replay is therefore never resumed, and PostgreSQL is never stopped, because it
+    would forget the pause.
     """
 
     now: int
     server: Literal["stopped", "starting", "standby"]
     ends: tuple[int, ...] = ()
-    changed: tuple[str, ...] = ()  # settings of the last start that PostgreSQL never took connections with
+    changed: tuple[str, ...] = ()  # settings of the last start with which PostgreSQL has never accepted connections
     unreadable_since: int = 0
     start_still_since: int = 0
-    start_sleeps_since: int = 0  # the startup process neither computes nor reads: it waits for WAL
-    wanted_lsn: int = 0  # where the file begins that it wants more of
+    start_sleeps_since: int = 0  # the startup process neither computes nor reads, so it is waiting for WAL
+    wanted_lsn: int = 0  # the start of the WAL segment that it is waiting for
     no_stream_since: int = 0
-    receiver_still_since: int = 0  # nothing arrives although the holder has more
-    paused_since: int = 0  # and not `held`
+    receiver_still_since: int = 0  # no WAL arrives although the primary has more
+    paused_since: int = 0  # replay is paused, and not `held`
     held: bool = False
-    lacks: tuple[str, ...] = ()  # settings of which the primary has more, so that replay is paused until a restart
-    replay_still_since: int = 0  # nothing is replayed although there is more
+    lacks: tuple[str, ...] = ()  # settings that are higher on the primary, which pauses replay until a restart
+    replay_still_since: int = 0  # nothing is replayed although more WAL is available
     reader_patience: int | None = 30 * SECOND
     received_lsn: int = 0
     rewind_failed: bool = False
-    frozen_since: int = 0  # it takes no connections, see `frozen.py`
-    receives: bool = False  # starting: it streams all the same, and acknowledges
-    waits: bool = False  # its WAL has left the holder's line, and it must stay as it is for now (S3)
+    frozen_since: int = 0  # PostgreSQL accepts no connections; see `frozen.py`
+    receives: bool = False  # the server is still starting, but already streams and acknowledges
+    waits: bool = False  # its WAL has diverged from the primary's, and it must not be rewound yet (S3)
     voter: bool = False
-    rest: int = 0  # voters beside this one
+    rest: int = 0  # the number of other voters
     k: int = 0
     source: PrimaryReport | None = None
     space: Space = _UNSEEN
 
     @property
     def needed(self) -> bool:
-        """Commits wait for this very standby: nothing that takes it away for long."""
+        """Whether commits depend on this standby, in which case no repair may take it down for long."""
         streams = self.receives if self.server == "starting" else self.server == "standby" and not self.no_stream_since
         return self.voter and streams and (self.source is None or self.source.others < self.k)
 
 
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
-    """`why` is one sentence for people."""
+    """A fault, with a one-sentence explanation for users in `why`."""
 
     ailment: Ailment
     why: str
@@ -180,7 +189,7 @@ class Diagnosis:
 
 @dataclass(frozen=True, slots=True)
 class RepairHistory:
-    """What was tried. `clones`: when new copies were finished; `failed`: how many in a row were not."""
+    """The repairs tried so far. `clones` holds the end times of re-clones, and `failed` counts failures in a row."""
 
     ailment: Ailment | None = None
     tried: tuple[Remedy, ...] = ()
@@ -196,7 +205,7 @@ _REWIND_FAILED = Diagnosis("RewindFailed", "its WAL has left the primary's line,
 
 
 def diagnose(s: StandbyObservation) -> Diagnosis | None:
-    """The ailment that explains the others first; None when there is none, or only the holder's absence."""
+    """Return the most fundamental fault, or None if there is none or the only problem is an unavailable primary."""
     ends = [end for end in s.ends if s.now - end <= CRASHES_WITHIN]
     recent = len(ends)
     if s.space.state == "full" and (recent or s.server != "standby" or s.no_stream_since):
@@ -213,7 +222,7 @@ def diagnose(s: StandbyObservation) -> Diagnosis | None:
         return Diagnosis("NoConnections", "PostgreSQL takes no new connections")
     if s.server == "starting":
         if s.rewind_failed and s.source is not None:
-            return _REWIND_FAILED  # it may never take connections by what is here
+            return _REWIND_FAILED  # with its local WAL it may never accept connections
         gone = s.source is not None and 0 < s.wanted_lsn < s.source.oldest_lsn
         if gone and _longer(s.now, s.start_sleeps_since, WAL_MISSING_FOR):
             return _WAL_MISSING
@@ -227,7 +236,7 @@ def diagnose(s: StandbyObservation) -> Diagnosis | None:
 
 def _of_stream(s: StandbyObservation) -> Diagnosis | None:
     if s.source is None:
-        return None  # nobody to stream from: an election's business
+        return None  # there is no primary to stream from, which an election has to resolve
     if s.rewind_failed and s.no_stream_since:
         return _REWIND_FAILED
     if s.waits:
@@ -265,14 +274,14 @@ def _longer(now: int, since: int, limit: int) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class RepairAction:
-    """What to do now; `wait` with its reason is an answer as well."""
+    """The repair to start now, or `wait` with a reason."""
 
     remedy: Remedy
     why: str = ""
 
 
 def treat(diagnosis: Diagnosis, case: RepairHistory, signs: StandbyObservation, now: float) -> RepairAction:
-    """The next remedy. `now`: the wall clock in seconds."""
+    """Return the next repair. `now` is the wall-clock time in seconds."""
     ladder = LADDERS[diagnosis.ailment]
     if not ladder:
         return RepairAction("wait", "its log says why; it is tried again, and at once when they are corrected")
@@ -282,14 +291,15 @@ def treat(diagnosis: Diagnosis, case: RepairHistory, signs: StandbyObservation, 
     if diagnosis.ailment == "NoConnections" and not _longer(signs.now, signs.frozen_since, FROZEN_FOR):
         return RepairAction("wait", "it may go on by itself")
     if diagnosis.ailment == "ReplayPaused" and signs.lacks:
-        return RepairAction("restart")  # however often: each raise on the primary needs one, and to resume is a crash
+        # Restart as often as needed. Each increase on the primary requires it, and resuming would crash the standby.
+        return RepairAction("restart")
     remedy = next((r for r in ladder if r not in tried), ladder[-1])
     if remedy == "free-space" and signs.server != "standby":
         return RepairAction("wait", "it starts with what its ballast left")
     if signs.held and remedy not in ("free-space", "carry-on"):
         return RepairAction("wait", "somebody paused the replay of this delayed replica, so it stays as it is")
     if remedy == "free-space" and remedy in tried and now - case.tried_at >= ROOM_EVERY:
-        return RepairAction(remedy)  # what waited for the archive may be stored by now
+        return RepairAction(remedy)  # WAL that was waiting to be archived may be stored by now
     if remedy in tried and remedy != "clone":
         return RepairAction("wait", f"{', '.join(tried)} did not help")
     if remedy == "restart" and signs.needed and diagnosis.ailment in _ACKNOWLEDGES:
@@ -300,10 +310,10 @@ def treat(diagnosis: Diagnosis, case: RepairHistory, signs: StandbyObservation, 
 
 
 _ACKNOWLEDGES: frozenset[Ailment] = frozenset({"NoConnections", "ReplayPaused", "ReplayStuck"})
-"""WAL still arrives. After a restart it would only when all that is here is replayed."""
+"""Faults during which WAL still arrives. After a restart, it would arrive only once all local WAL is replayed."""
 
 _RUINED = frozenset({"DataUnreadable", "RewindFailed"})
-"""Data that can't vote, so that keeping it helps nobody."""
+"""Faults that leave the standby unable to vote, so that its data is not worth keeping."""
 
 
 def _clone(case: RepairHistory, signs: StandbyObservation, now: float, *, ruined: bool) -> RepairAction:
@@ -313,7 +323,7 @@ def _clone(case: RepairHistory, signs: StandbyObservation, now: float, *, ruined
         return RepairAction("wait", "a new copy is needed, but the primary does not answer")
     least = max(signs.k, 1)
     if not ruined and signs.voter and signs.rest >= least > signs.source.others:
-        # It would stop for nothing: the primary gives up no voter while too few others stream.
+        # The standby would stop in vain, because the primary removes no voter while too few others stream.
         return RepairAction("wait", "a new copy is needed, but too few other replicas stream to do without this one")
     left = clone_pause(case, now)
     if left > 0:
@@ -322,7 +332,7 @@ def _clone(case: RepairHistory, signs: StandbyObservation, now: float, *, ruined
 
 
 def clone_pause(case: RepairHistory, now: float) -> float:
-    """Seconds until this instance may be copied anew."""
+    """Return the seconds until this instance may be re-cloned."""
     today = [t for t in case.clones if now - t < DAY]
     if len(today) >= CLONES_A_DAY:
         return today[-CLONES_A_DAY] + DAY - now
@@ -334,14 +344,14 @@ def clone_pause(case: RepairHistory, now: float) -> float:
 
 
 def noted(case: RepairHistory, diagnosis: Diagnosis, remedy: Remedy, now: float) -> RepairHistory:
-    """The case after `remedy` was begun."""
+    """Return the history after `remedy` was started."""
     tried = case.tried if case.ailment == diagnosis.ailment else ()
     again = (*(r for r in tried if r != remedy), remedy)
     return replace(case, ailment=diagnosis.ailment, tried=again, tried_at=now, well_since=0.0)
 
 
 def clone_begun(case: RepairHistory, now: float) -> RepairHistory:
-    """Before a copy: it counts as failed until it is finished, also when the agent dies over it."""
+    """Record the start of a re-clone. It counts as failed until it finishes, which also covers a crash of the agent."""
     return replace(case, failed=case.failed + 1, clone_begun=now)
 
 
@@ -350,7 +360,7 @@ def clone_finished(case: RepairHistory, now: float) -> RepairHistory:
 
 
 def by_now(case: RepairHistory, now: float) -> RepairHistory:
-    """The case with nothing in the future, where a clock that was ahead puts it: no pause gets longer by that."""
+    """Clamp the history's timestamps to `now`, so that a clock that once ran ahead does not lengthen any pause."""
     return replace(
         case,
         tried_at=min(case.tried_at, now),
@@ -361,11 +371,11 @@ def by_now(case: RepairHistory, now: float) -> RepairHistory:
 
 
 def well(case: RepairHistory, now: float) -> RepairHistory:
-    """The case after a look that found nothing."""
+    """Return the history after a poll that found no fault."""
     if case.ailment is None:
         return case
     if case.ailment == "NoConnections":
-        return RepairHistory(clones=case.clones)  # whatever was tried helped, and may again
+        return RepairHistory(clones=case.clones)  # the repair helped, and may help again
     if not case.well_since:
         return replace(case, well_since=now)
     if now - case.well_since >= CLOSED_AFTER:
@@ -374,7 +384,10 @@ def well(case: RepairHistory, now: float) -> RepairHistory:
 
 
 def start_pause(ends: Sequence[int], now: int) -> int:
-    """Nanoseconds until a standby that ended at `ends` starts again: none after the first, then 0.5, 1, 2, 4, 5 s."""
+    """Return the nanoseconds until a standby that exited at the times `ends` is started again.
+
+    There is no delay after the first exit. Later ones wait 0.5, 1, 2, 4 and then 5 s.
+    """
     recent = [end for end in ends if now - end <= CRASHES_WITHIN]
     if len(recent) < 2:
         return 0
@@ -383,7 +396,10 @@ def start_pause(ends: Sequence[int], now: int) -> int:
 
 
 def permitted(permits: dict[str, int], asks: str, now: int, until: int) -> dict[str, int] | str:
-    """Holder: the permits with that of `asks`, or who is copied now. One new copy at a time in the cluster."""
+    """Grant `asks` a permit to clone, or return the name of the instance that holds one.
+
+    The primary calls this to allow only one re-clone at a time in the cluster.
+    """
     live = {i: end for i, end in permits.items() if end > now}
     other = next((i for i in sorted(live) if i != asks), None)
     return other if other is not None else {asks: until}

@@ -1,7 +1,8 @@
-"""A standby that gets no WAL although the primary serves: something between the two lets nothing through.
+"""Detect a standby that receives no WAL although the primary is serving, because the network between them is blocked.
 
-They cannot tell each other. What both may still reach is the API server: there the primary renews the Lease, and leads
-clients to itself and to the replicas that stream. So one that is away, starts again or is replaced starves nobody.
+The two cannot communicate directly, but both may still reach the API server. There the primary renews the Lease, and
+routes clients to itself and to the streaming replicas. A primary that is unavailable, restarting or being replaced is
+therefore not mistaken for a stall.
 """
 
 from __future__ import annotations
@@ -11,28 +12,28 @@ from dataclasses import dataclass
 SECOND = 1_000_000_000
 
 STARVED_FOR = 60 * SECOND
-"""Longer than a stream needs to begin once there is a primary."""
+"""Longer than a stream needs to start once there is a primary."""
 RENEWED_WITHIN = 30 * SECOND
-"""Three renewals of a calm primary."""
+"""Three renewal intervals of a healthy primary."""
 
 
 @dataclass(frozen=True, slots=True)
 class StallFacts:
-    """One look of a standby. Instants are boot-time ns."""
+    """One poll of a standby. Timestamps are boot-time nanoseconds."""
 
     now: int
-    waits: bool  # it has no stream; not while it replays what is here, which comes first
-    renewed: int  # when the Lease was last seen to be renewed
-    holder_serves: bool  # clients are led to the holder
-    has_readers: bool  # and readers to this instance
+    waits: bool  # the standby has no stream; False while it replays local WAL, which comes first
+    renewed: int  # when a renewal of the Lease was last seen
+    holder_serves: bool  # clients are routed to the primary
+    has_readers: bool  # readers are routed to this instance
 
 
 def since(before: int, s: StallFacts) -> int:
-    """Since when this standby is left out, 0 where it is not. `before`: the same at the last look."""
+    """Return when the stall began, or 0 if there is none. `before` is the result of the previous poll."""
     left_out = s.waits and s.holder_serves and not s.has_readers and s.now - s.renewed <= RENEWED_WITHIN
     return (before or s.now) if left_out else 0
 
 
 def starves(left_out_since: int, now: int) -> bool:
-    """Whether that has lasted for so long that it will not end by itself."""
+    """Return whether the stall has lasted so long that it will not end by itself."""
     return left_out_since > 0 and now - left_out_since >= STARVED_FOR

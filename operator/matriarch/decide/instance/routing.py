@@ -32,54 +32,61 @@ from matriarch.postgres.config.preload import Door
 ROUND = 1_000_000_000
 
 REST = 2 * ROUND + ROUND // 5
-"""So long after the last change both rounds are over, and the next change is applied at once."""
+"""This long after the last change, both rounds are over and the next change is applied at once."""
 
 
 SECOND = 1_000_000_000
 
 PUT_OFF = 60 * SECOND
-"""Long beside the time from one failure of a flock to the next, and each failover brings everybody in at once."""
+"""How long a returning replica waits to join -r.
+
+This is long compared with the gaps in a burst of failures. A failover adds all replicas at once anyway.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Joined:
-    """Names of instances; `later`: the boot-time ns at which those that are missing join, 0 when none are."""
+    """The instances in the -r Service. `later` is the boot time at which missing ones join, otherwise 0."""
 
     members: frozenset[str]
     later: int = 0
 
 
 def joined(before: Joined | None, wanted: frozenset[str], *, now: int, busy: bool) -> Joined:
-    """What -r leads to now. `busy`: kube-proxy is, so one change more costs nothing. `before` None: a new primary."""
+    """Return the instances that the -r Service should route to now.
+
+    `busy` means that kube-proxy already has changes to apply, so one more costs nothing. `before` is None on a new
+    primary.
+    """
     if before is None or before.members == wanted or not before.members <= wanted:
         return Joined(wanted)
     if not before.later and busy:
         return Joined(wanted)
-    later = before.later or now + PUT_OFF  # the change of -ro makes kube-proxy busy, and is no reason
+    later = before.later or now + PUT_OFF  # ignore `busy` once deferred, because the change of -ro itself sets it
     return Joined(wanted) if now >= later else Joined(before.members, later)
 
 
 AFTER_MOVE = 2 * ROUND
 
 LONGEST = 5 * SECOND
-"""Without a successor that takes the Service nobody is led anywhere, and staying only delays the next start."""
+"""The longest time that the Pod stays. If no successor takes over the Service, staying only delays the next start."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ShutdownFacts:
-    """Boot-time instants in nanoseconds; 0: never."""
+    """The state of a Pod that is shutting down. Timestamps are boot-time nanoseconds, and 0 means never."""
 
     now: int
     ended: int
-    """When nothing of PostgreSQL was left."""
+    """When the last PostgreSQL process exited."""
     led_here: int
-    """When the write Service last led here; `now` while it does."""
+    """When the write Service last pointed to this Pod, or `now` while it does."""
     others: int
-    """Voters beside this member. A single one needs this pod's next start for its commits: then nothing is delayed."""
+    """The number of other voters. A single one needs this Pod to restart before it can commit, so there is no delay."""
 
 
 def stays(f: ShutdownFacts) -> bool:
-    """Whether the pod is to be there a little longer."""
+    """Return whether the Pod should stay a little longer before it exits."""
     if f.others < 2 or not f.led_here or f.now >= f.ended + LONGEST:
         return False
     return f.now < f.led_here + AFTER_MOVE
@@ -88,32 +95,35 @@ def stays(f: ShutdownFacts) -> bool:
 CLOSE_AFTER_MOVE = 3 * ROUND
 
 AFTER_SILENCE = 60 * SECOND
-"""How long kube-proxy's watch may be dead or resting after the API server was away: client-go finds a dead connection
-after 45 s (30 s of silence, 15 s for a ping), and rests for up to 60 s between two attempts."""
+"""How long kube-proxy's watch may be dead or backing off after an outage of the API server.
+
+client-go detects a dead connection after 45 s (30 s of silence and 15 s for a ping), and backs off for up to 60 s
+between two attempts.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StandbyAccessFacts:
-    """Boot-time instants in nanoseconds; 0: never."""
+    """What decides whether a standby accepts clients. Timestamps are boot-time nanoseconds, and 0 means never."""
 
     now: int
     follows: bool
-    """Since its start the server has streamed from a primary, or was made from it: no WAL here left its line."""
+    """Whether the server was cloned from a primary or has streamed from one since its start, so no WAL diverged."""
     clients_expected_until: int = 0
-    """An heir: clients come ahead of the switchover and are kept."""
+    """On a switchover target: until when clients that arrive ahead of the switchover are kept waiting."""
     led_here: int = 0
-    """When the write Service last led here; `now` while it does."""
+    """When the write Service last pointed to this Pod, or `now` while it does."""
     api_away: int = 0
-    """When the API server last did not answer."""
+    """When the API server last failed to respond."""
 
 
 def door(f: StandbyAccessFacts) -> Door:
-    """What becomes of clients that come now."""
+    """Return the state of the standby's connection gate: whether new clients are admitted, kept waiting or refused."""
     if f.now < f.clients_expected_until:
         return "waits"
     if not f.follows:
         return "refuses"
-    led = max(f.led_here, f.clients_expected_until)  # who still waits when no switchover came is refused first
+    led = max(f.led_here, f.clients_expected_until)  # if no switchover came, refuse the waiting clients before opening
     unsure = f.api_away and f.api_away > led - AFTER_SILENCE
     if led and f.now < led + (AFTER_SILENCE if unsure else CLOSE_AFTER_MOVE):
         return "refuses"

@@ -1,6 +1,6 @@
-"""What is said of a setting by which commits of a role or in a database do not wait for replicas.
+"""Warn about roles and databases whose `synchronous_commit` setting keeps commits from waiting for replicas.
 
-Nothing else shows it: the server's own setting is as it must be, each such session has its own. Pure.
+Nothing else reveals this, because the server-wide setting is correct and only those sessions override it. Pure.
 """
 
 from __future__ import annotations
@@ -9,21 +9,21 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 MOST = 3
-"""So many are told in full: a status is no list of roles."""
+"""The most overrides to report in full, which keeps the status short."""
 
 
 @dataclass(frozen=True, slots=True)
 class SyncCommitOverride:
-    """A row of pg_db_role_setting. Names as SQL wants them quoted; empty: every role, or every database."""
+    """A row of pg_db_role_setting. Names are quoted for SQL, and an empty name means all roles or all databases."""
 
     role: str
     database: str
     value: str
-    subscription: str = ""  # one in `database`
+    subscription: str = ""  # a subscription in `database`
 
 
 def warnings(found: Sequence[SyncCommitOverride]) -> tuple[str, ...]:
-    """A sentence for each: who, what it means, how to undo it."""
+    """Return a warning for each override, with what it applies to, its effect, and how to undo it."""
     said = [_said(each) for each in found[:MOST]]
     if len(found) > MOST:
         said.append(f"{len(found) - MOST} more settings of synchronous_commit in pg_db_role_setting do the same")

@@ -1,5 +1,7 @@
-"""What is said of databases of which PostgreSQL tells its log alone: one whose transaction IDs run out takes no writes
-in the end, and one whose collation is another by now misses rows. Pure.
+"""Warn about two database problems that PostgreSQL reports only in its log.
+
+A database that runs out of transaction IDs eventually refuses writes. In a database whose collation version has
+changed, indexes can miss rows. Pure.
 """
 
 from __future__ import annotations
@@ -8,22 +10,22 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 OLD = 1_000_000_000
-"""Autovacuum freezes at 200 million, and the end is at 2.1 billion."""
+"""The age that triggers a warning. Autovacuum freezes at 200 million transactions, and writes stop at 2.1 billion."""
 MOST = 3
-"""So many of a kind are told of: what ails one ails all, mostly."""
+"""The most databases to report for each problem. A problem in one database usually affects all of them."""
 
 
 @dataclass(frozen=True, slots=True)
 class XidAge:
-    """A database. `name` as SQL wants it quoted; `age` in transactions or in multixacts, whichever is more."""
+    """One database. `name` is quoted for SQL, and `age` is the greater of its transaction ID age and multixact age."""
 
     name: str
     age: int
-    resorted: bool  # its collation has another version than when it was made
+    resorted: bool  # its collation version has changed since the database was created
 
 
 def warnings(found: Sequence[XidAge]) -> tuple[str, ...]:
-    """A sentence for each: what it means, and what to do."""
+    """Return a warning for each problem, with its effect and what to do."""
     old = [
         f"database {each.name} was not frozen for {each.age // 1_000_000} million transactions, and at 2100 million all"
         " writes stop; end what holds vacuum up (see pg_stat_activity, pg_prepared_xacts, pg_replication_slots), and in"
