@@ -1,4 +1,4 @@
-"""What a decision may ask for: a closed set of small steps, each of which may be the last before a crash."""
+"""The actions that a cluster plan can contain. Each is small, and the controller may safely crash after any of them."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from matriarch.decide.verdict import Verdict
 
 @dataclass(frozen=True, slots=True)
 class Apply:
-    """Write a wanted object by server-side apply."""
+    """Write a desired object with server-side apply."""
 
     ref: Ref
 
 
 @dataclass(frozen=True, slots=True)
 class Label:
-    """Give an object of ours the labels back by which it is found."""
+    """Restore the labels by which the controller finds one of its objects."""
 
     ref: Ref
 
 
 @dataclass(frozen=True, slots=True)
 class Own:
-    """Give a Pod the resource as its controller: `kubectl drain` leaves those that have none."""
+    """Set the DatabaseCluster as the Pod's controller, because `kubectl drain` does not evict Pods that have none."""
 
     instance: str
 
@@ -40,29 +40,31 @@ class Remove:
 
 @dataclass(frozen=True, slots=True)
 class Certify:
-    """Make the certificates that are due."""
+    """Issue the certificates that are due."""
 
     plan: CertificatePlan
 
 
 @dataclass(frozen=True, slots=True)
 class MakePassword:
-    """Make the credentials of this Secret, with the password that is kept of it or a new one."""
+    """Write the credentials of this Secret, with its saved password or a new one."""
 
     secret: str
     told: Announce | None = None
-    """What to tell when it is there."""
+    """The Event to record afterwards."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeepPasswords:
-    """Write down the passwords that the Secrets have now, for the day on which one is deleted."""
+    """Save the current passwords, so that a deleted Secret can be recreated with the same one."""
 
 
 @dataclass(frozen=True, slots=True)
 class CreateLease:
-    """Epoch 0. Never while anything shows that data existed. `follow`: the first data is a copy of the source;
-    `restore`: it is brought by the Restore of this uid."""
+    """Create the Lease at epoch 0. This is never done if there is any evidence of earlier data.
+
+    With `follow`, the initial data is cloned from the source. With `restore`, the Restore with that UID provides it.
+    """
 
     bootstrap: str
     follow: bool = False
@@ -71,59 +73,59 @@ class CreateLease:
 
 @dataclass(frozen=True, slots=True)
 class RestoreLease:
-    """Write the Lease again that was deleted, or restored from an older copy: from what the members know."""
+    """Rewrite a Lease that was deleted or restored from an older copy, using the members' copies."""
 
     state: LeaseState
 
 
 @dataclass(frozen=True, slots=True)
 class Resume:
-    """Take a Restore's hold from the Lease: what was there goes on."""
+    """Remove a Restore's hold from the Lease, so that the cluster resumes with its existing data."""
 
     restore: str
 
 
 @dataclass(frozen=True, slots=True)
 class NotePolicy:
-    """Write on the Lease what becomes of the data when the resource is deleted: it is asked when that is gone."""
+    """Record the deletion policy on the Lease, where it can still be read after the DatabaseCluster is deleted."""
 
 
 @dataclass(frozen=True, slots=True)
 class MoveBootstrap:
-    """Let another instance initialise, at epoch 0: the former one is not wanted any more."""
+    """Choose another bootstrap instance at epoch 0, because the spec no longer includes the previous one."""
 
     instance: str
 
 
 @dataclass(frozen=True, slots=True)
 class ForgetErasure:
-    """Take back the mark of a deletion that had begun: the resource is there again, and so are its volumes."""
+    """Remove the marker of an unfinished deletion, because the resource was recreated and its volumes still exist."""
 
 
 @dataclass(frozen=True, slots=True)
 class FinishErasure:
-    """Delete the Lease of data that was deleted on request, so that a new cluster may begin."""
+    """Delete the Lease after its data was deleted on request, so that a new cluster can be created."""
 
 
 @dataclass(frozen=True, slots=True)
 class SetLeaving:
-    """Swap the instances that are to be removed into the Lease; the holder takes them out of the voters."""
+    """Record the instances to remove in the Lease. The primary then removes them from the voters."""
 
     instances: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class CreateClaim:
-    """Make the volume of an instance."""
+    """Create the PVC of an instance."""
 
     instance: str
     size: int = 0
-    """In bytes, where that is more than the spec asks for."""
+    """The size in bytes, if it must be larger than the spec requests."""
 
 
 @dataclass(frozen=True, slots=True)
 class GrowClaim:
-    """Ask for the wanted size."""
+    """Raise the PVC's request to the size in the spec."""
 
     instance: str
 
@@ -137,20 +139,20 @@ class CreatePod:
 
 @dataclass(frozen=True, slots=True)
 class DeletePod:
-    """Stop a Pod, with its grace period. The uid says which one was meant."""
+    """Delete a Pod with its grace period. The UID ensures that only the intended Pod is deleted."""
 
     instance: str
     uid: str
     why: str
     replaced: bool = False
-    """It may serve: it goes only if the API server would take the one that follows."""
+    """The Pod may be serving, so it is deleted only if the API server would accept its replacement."""
     upgrade: bool = False
-    """It is out of date by an upgrade of the operator, and so are others: only few clusters are updated at once."""
+    """The Pod is outdated by an operator upgrade, during which only a few clusters are updated at once."""
 
 
 @dataclass(frozen=True, slots=True)
 class DeleteClaim:
-    """Delete the volume of an instance that the Lease does not name and that is marked as leaving."""
+    """Delete the PVC of an instance that is marked as leaving and that the Lease no longer names as a member."""
 
     instance: str
     uid: str
@@ -158,7 +160,7 @@ class DeleteClaim:
 
 @dataclass(frozen=True, slots=True)
 class RestartPostgres:
-    """Have an agent restart its server within the Pod."""
+    """Ask an agent to restart PostgreSQL within its Pod."""
 
     instance: str
     in_place: bool
@@ -166,7 +168,7 @@ class RestartPostgres:
 
 @dataclass(frozen=True, slots=True)
 class BeginSwitchover:
-    """Ask the holder to hand over."""
+    """Ask the primary to switch over."""
 
     holder: str
     to: str
@@ -175,7 +177,7 @@ class BeginSwitchover:
 
 @dataclass(frozen=True, slots=True)
 class TakeOver:
-    """Ask an instance to lead although nobody can elect it, if the Lease is still at this epoch."""
+    """Ask an instance to take over without an election, provided that the Lease is still at this epoch."""
 
     to: str
     epoch: int
@@ -220,7 +222,7 @@ Action = (
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Actions in order, how the cluster stands, what to remember, and when to look again (seconds)."""
+    """The actions in order, the cluster's verdict, the state to save, and the seconds until the next reconcile."""
 
     actions: tuple[Action, ...]
     verdict: Verdict

@@ -1,6 +1,6 @@
-"""How a cluster stands, in one verdict: whether it serves, and what is awaited or needs a person.
+"""Summarize a cluster's state in one verdict: whether it serves, what it waits for, and what needs intervention.
 
-`decide/conditions.py` makes the conditions of its status from that.
+`decide/conditions.py` builds the status conditions from that verdict.
 """
 
 from __future__ import annotations
@@ -13,20 +13,20 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.verdict import Readiness, Verdict
 
 LOST_AFTER = timedelta(minutes=3)
-"""An instance that a closed door waits for, and that does not answer for so long, is no restart."""
+"""If the connection gate waits this long for an unresponsive instance, that instance is not merely restarting."""
 HOPELESS_AFTER = timedelta(minutes=10)
-"""A cluster that lost its quorum for so long is reported as needing a person; it goes on trying all the same."""
+"""A cluster without a quorum for this long is reported as needing manual intervention. It still keeps trying."""
 
 STARTING_FOR = timedelta(minutes=1)
-"""Pods that all start at once answer one after the other; nothing is lost by that."""
+"""The grace period for Pods that start together and respond one after another, which does not mean a failure."""
 
 
 STREAMS_WITHIN = timedelta(minutes=1)
-"""A replica whose Pod was replaced is back by then."""
+"""A replica whose Pod was replaced streams again within this time."""
 
 
 def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None, now: datetime) -> Verdict:
-    """How the cluster stands. `under_way` is what the plan is doing to a cluster that serves."""
+    """Return the cluster's verdict. `under_way` describes what the plan is doing to a serving cluster."""
     lease, wish = facts.lease, facts.wish
     forced = lease is not None and lease.loss is not None and lease.loss.forced
     promoted = lease is not None and lease.site is not None and lease.epoch > 1 and not facts.serving
@@ -72,7 +72,7 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
     if unaware:
         message = f"{', '.join(unaware)} to take on the configuration."
         return Verdict(Readiness.WORKING, "ApplyingConfiguration", message)
-    if facts.follows:  # its pooler for writes lets nobody in before a promotion
+    if facts.follows:  # the write pooler of a replica cluster admits no clients before a promotion
         said = f"{facts.holder} follows {wish.source}, {_replicas(facts)}."
         return Verdict(Readiness.READY, "AllInstancesReady", said)
     if short := poolers_short(facts):
@@ -81,7 +81,7 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
 
 
 def _held(facts: ClusterSnapshot, lease: LeaseState, left: list[str]) -> str:
-    """Why what leaves is still there."""
+    """Return a sentence that explains why the leaving instances have not been removed yet."""
     if facts.short_of_copies:
         able = [i for i in facts.instances if i.name in facts.wish.instances and i.name not in facts.wish.nonvoting]
         awaited = "; ".join(f"{i.name}: {describe(i)}" for i in able if i.name != facts.holder)
@@ -99,7 +99,7 @@ def _held(facts: ClusterSnapshot, lease: LeaseState, left: list[str]) -> str:
 
 
 def writes_stopped(facts: ClusterSnapshot) -> Verdict | None:
-    """The primary's volume is full: only a person can say how much larger it may be."""
+    """Return a verdict if the primary's volume is full. Only a user can decide how much larger it may become."""
     holder = facts.get(facts.holder) if facts.holder else None
     if holder is None or holder.agent is None or not holder.agent.writes_stopped:
         return None
@@ -118,7 +118,7 @@ def writes_stopped(facts: ClusterSnapshot) -> Verdict | None:
 
 
 def not_committing(facts: ClusterSnapshot) -> Verdict | None:
-    """The primary lets clients in, and their writes wait or fail."""
+    """Return a verdict if the primary admits clients but their writes hang or fail."""
     holder = facts.get(facts.holder) if facts.holder else None
     if holder is None or holder.agent is None or not holder.agent.stuck:
         return None
@@ -132,7 +132,7 @@ def room(i: Instance) -> str:
 
 
 def poolers_short(facts: ClusterSnapshot) -> str:
-    """Which poolers lack Pods, for people; empty when none does."""
+    """Return a message about poolers that lack ready Pods, or an empty string if none does."""
     said = []
     for name in facts.wish.poolers:
         found = next((p for p in facts.poolers if p.name == name), None)
@@ -155,7 +155,7 @@ def fine(i: Instance) -> bool:
 
 
 def describe(i: Instance) -> str:
-    """What keeps an instance from being ready, for people."""
+    """Return a message that explains why an instance is not ready."""
     if i.claim is not None and i.claim.terminating:
         return "its volume is being deleted, and goes when its Pod does"
     if i.pod is None:
@@ -226,7 +226,10 @@ def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> V
 
 
 def _door_closed(facts: ClusterSnapshot, lease: LeaseState, why: str, since: timedelta) -> Verdict:
-    """The primary has everything that was not given up, so whoever is lost beside it may be copied anew."""
+    """Return the verdict for a primary whose connection gate is still closed.
+
+    The primary has all data that was not given up, so any lost replica can safely be re-cloned.
+    """
     message = f"{facts.holder} is primary but lets nobody in yet: {why}"
     able = set(facts.wish.instances) - {facts.holder, *facts.wish.nonvoting}
     others = [i for i in facts.instances if i.name in able]
@@ -243,7 +246,7 @@ def _door_closed(facts: ClusterSnapshot, lease: LeaseState, why: str, since: tim
 
 
 def _unreachable(facts: ClusterSnapshot) -> Verdict:
-    """The kubelet finds that the primary lets clients in: what is wrong is on the operator's own way."""
+    """Return the verdict when the primary's Pod is ready but the operator cannot reach any agent."""
     message = (
         f"The Pod of {facts.holder} is ready, so clients are most likely served, but no instance answers the operator "
         "at TCP 7443. Let it in by the namespace's NetworkPolicies (manifests/samples/network-policy.yaml)."
@@ -252,7 +255,10 @@ def _unreachable(facts: ClusterSnapshot) -> Verdict:
 
 
 def _returned(facts: ClusterSnapshot, i: Instance) -> Verdict:
-    """Only a person knows whether the volume is the one that led, or a copy from before its last writes."""
+    """Return the verdict for a primary that led alone and now runs on a different volume.
+
+    Only a user knows whether that is the original volume or a copy from before the last writes.
+    """
     claim = f"claim {i.name}, UID {i.claim.uid}" if i.claim is not None else "its claim is gone"
     message = (
         f"{i.name} led alone, and runs on another volume now ({claim}). If that is the former one under a new claim, "
@@ -265,7 +271,7 @@ def _returned(facts: ClusterSnapshot, i: Instance) -> Verdict:
 
 
 def _by_force(facts: ClusterSnapshot) -> str:
-    """The way out that costs writes."""
+    """Return the instructions for a forced takeover, which loses writes."""
     replicas = [i.name for i in facts.instances if i.agent is not None and i.agent.role == "replica"]
     if not replicas:
         return "No replica runs that could go on with what it has."
@@ -277,24 +283,24 @@ def _by_force(facts: ClusterSnapshot) -> str:
 
 
 def _said(facts: ClusterSnapshot) -> str:
-    """Why replicas do not elect, in their own words; empty when none says anything."""
+    """Return the replicas' own reasons for not electing a primary, or an empty string if they report none."""
     said = [f"{i.name} says: {i.agent.refusal}." for i in facts.instances if i.agent is not None and i.agent.refusal]
     return " " + " ".join(said) if said else ""
 
 
 def _no_async_primary(facts: ClusterSnapshot, state: str, since: timedelta) -> Verdict:
-    """In mode async a replica takes over when the Lease ran out, if it lacks little."""
+    """Return the verdict in mode `async`, where a replica with little lag takes over after the Lease expires."""
     message = f"{facts.holder} does not serve ({state}). It is started again where it is, which loses nothing;"
     message += f" without it a replica takes over after 15 s.{_said(facts)}"
-    if since >= STARTING_FOR:  # then none is near enough
+    if since >= STARTING_FOR:  # no replica was close enough to be elected
         message += f" {_by_force(facts)}"
     return Verdict(Readiness.WORKING, "FailingOver", message)
 
 
 def without_stream(facts: ClusterSnapshot, i: Instance, now: datetime) -> str:
-    """What is said of a replica that has had no stream for a minute although the primary serves; empty for others.
+    """Return a message if a replica has not streamed for a minute although the primary serves, else an empty string.
 
-    An agent that answers says so itself: it may be copying, or replay what it has before it streams.
+    If the agent answers, its own report decides. It may be cloning, or replaying local WAL before it streams.
     """
     if not facts.serving or i.name not in facts.wish.instances or facts.stream_of(i.name) is not None:
         return ""
@@ -305,11 +311,11 @@ def without_stream(facts: ClusterSnapshot, i: Instance, now: datetime) -> str:
     if i.agent is not None or (i.pod is not None and i.pod.ready):
         return ""
     if i.pod is None and i.name in facts.memory.placed:
-        return ""  # it went since the last look, and the next one is being made
+        return ""  # the Pod was deleted since the last reconcile, and is being recreated
     own = i.pod.ready_changed if i.pod is not None else None
-    unready = own or facts.memory.not_ready_since  # no Pod, or one without a node, says of no time
+    unready = own or facts.memory.not_ready_since  # a missing or unscheduled Pod has no readiness timestamp
     if own is None and unready is not None and i.pod is not None and i.pod.created is not None:
-        unready = max(unready, i.pod.created)  # the cluster may be updated for long, and this Pod be new
+        unready = max(unready, i.pod.created)  # the Pod may be new in a rollout that started long ago
     if unready is None or now - unready < STREAMS_WITHIN:
         return ""
     since = f" since {_time(own)}" if own is not None else ""

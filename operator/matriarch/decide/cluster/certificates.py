@@ -1,15 +1,15 @@
-"""Which keys and certificates of a cluster are due.
+"""Decide which keys and certificates of a cluster are due.
 
-A leaf is renewed after two months, and is good for two years: so long a cluster lives without its operator. An
-authority is followed by another in three steps, so that at no moment does anybody meet a certificate that it cannot
-check:
+A leaf certificate is renewed after two months but is valid for two years, which is how long a cluster can run without
+its operator. The CA is rotated in three steps, so that no peer ever receives a certificate that it cannot verify:
 
-    1  at two thirds of its life a next one is made and published in every trust bundle, and signs nothing yet
-    2  a day later, when every bundle holds it, it becomes the current one; all leaves are issued anew
-    3  the former one stays in the bundles until it expires
+1. At two thirds of the CA's lifetime, the next CA is created and added to every trust bundle. It signs nothing yet.
+2. A day later, once every bundle contains it, it becomes the current CA and all leaf certificates are reissued.
+3. The previous CA stays in the bundles until it expires.
 
-An authority whose Secret was deleted can't sign any more, but what it signed is good and trusted. So the new one, too,
-is published first: for a day it signs only what has no certificate, and then all leaves are issued anew.
+A CA whose Secret was deleted can no longer sign, but the certificates that it signed remain valid and trusted. Its
+replacement is therefore also published first. For a day it signs only missing certificates, and then all leaf
+certificates are reissued.
 """
 
 from __future__ import annotations
@@ -22,63 +22,65 @@ from enum import StrEnum
 from matriarch.common.certificates import Certificate
 
 PUBLISHED = timedelta(days=1)
-"""How long a next authority is published before it signs. The kubelet takes a minute or two to bring it to a Pod; a day
-leaves room for a node that was away."""
+"""How long the next CA is published before it signs.
+
+The kubelet delivers it to a Pod within a minute or two. A day allows for a node that is temporarily unavailable.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class CertificateAuthority:
-    """The Secret of the authority; `usable` means that certificate and key are there and belong together."""
+    """The content of the CA Secret. `usable` means that the certificate and the key exist and match."""
 
     current: Certificate | None
     usable: bool
     next: Certificate | None = None
     previous: Certificate | None = None
-    heartbeat: bool = True  # the heartbeat key is there
+    heartbeat: bool = True  # the heartbeat key exists
 
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """One wanted certificate and what there is of it. `bundle` holds the fingerprints that its Secret trusts."""
+    """A desired leaf certificate and its current state. `bundle` holds the fingerprints of the CAs that it trusts."""
 
     secret: str
     hosts: frozenset[str]
     certificate: Certificate | None = None
     bundle: frozenset[str] = frozenset()
-    whole: bool = True  # key and heartbeat key are as they should be
+    whole: bool = True  # the private key and the heartbeat key are correct
 
 
 class Step(StrEnum):
-    """What is to be done with the authority."""
+    """The next action on the CA."""
 
     MAKE = "make"
-    """There is none."""
+    """There is no CA yet."""
     COMPLETE = "complete"
     """The heartbeat key is missing."""
     PREPARE = "prepare"
     SWITCH = "switch"
     DROP = "drop"
-    """The former one expired."""
+    """The previous CA has expired."""
 
 
 @dataclass(frozen=True, slots=True)
 class CertificatePlan:
-    """`authority` first, then the leaves; leaves are planned for the authority as it is now."""
+    """The certificate work that is due. `authority` is done first, but the leaves are planned for the current CA."""
 
     authority: Step | None = None
     issue: tuple[str, ...] = ()
     """Secrets that get a new certificate."""
     refresh: tuple[str, ...] = ()
-    """Secrets that only get the present trust bundle and heartbeat key."""
+    """Secrets that get only the current trust bundle and heartbeat key."""
     broken: str | None = None
-    """Nothing can be done without a person."""
+    """A problem that needs manual intervention."""
 
 
 def plan_certificates(authority: CertificateAuthority | None, leaves: Iterable[Leaf], now: datetime) -> CertificatePlan:
     """Decide what is due at `now`.
 
-    An authority whose Secret is there but unreadable is never replaced silently: that would cut every client that
-    trusts it. Deleting the Secret asks for a new one.
+    A CA whose Secret exists but is unreadable is never replaced automatically, because that would cut off every client
+    that trusts it. Deleting the Secret requests a new CA.
     """
     leaves = tuple(leaves)
     if authority is None:
@@ -120,7 +122,7 @@ def _must_be_issued(leaf: Leaf, signer: Certificate, former: Certificate | None,
 
 
 def next_look(authority: CertificateAuthority | None, leaves: Mapping[str, Certificate], now: datetime) -> timedelta:
-    """How long nothing will be due by time alone."""
+    """Return how long it takes until something becomes due through time alone."""
     found = [*leaves.values()]
     if authority is not None and authority.current is not None:
         found.append(authority.current)

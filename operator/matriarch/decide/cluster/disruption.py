@@ -1,7 +1,7 @@
-"""The one step of a plan that takes a working instance away from clients, by urgency.
+"""Choose the one step of a plan that takes a working instance away from clients.
 
-Pods that could not start go first, then a primary that is to leave hands over, then a switchover that somebody asked
-for, and at last a rolling update. None begins while another is under way.
+In order of urgency, the steps are: replacing Pods that could not start, switching over from a primary that is to be
+removed, a switchover that a user requested, and a rolling update. None starts while another is in progress.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ _TAKEN = timedelta(minutes=2)
 def one_disruption(
     facts: ClusterSnapshot, memory: SavedState, now: datetime, *, busy: bool
 ) -> tuple[list[Action], SavedState, Verdict | None]:
-    """At most one step that takes something away from clients, by urgency. Returns what to say about it as well."""
+    """Return at most one disruptive step, together with the state to save and a verdict that describes the step."""
     if facts.lease is None:
         return [], memory, None
-    if facts.holder is None:  # there never was a primary: a corrected spec may be what brings the first one
+    if facts.holder is None:  # there has never been a primary, and a corrected spec may be what lets one start
         return list(rollout.broken(facts, now)), memory, None
-    if facts.closed_for:  # a Restore in place loads into the primary, perhaps for hours: only what is dead is replaced
+    if facts.closed_for:  # an in-place Restore may load into the primary for hours, so replace only dead Pods
         return [a for a in rollout.broken(facts, now) if isinstance(a, DeletePod) and not a.replaced], memory, None
     if memory.switchover is not None and memory.switchover.state == "running":
         return [], memory, Verdict(Readiness.WORKING, "SwitchingOver", f"Switching over to {memory.switchover.to}.")
@@ -69,8 +69,11 @@ def _hand_over_leaving(
 
 
 def _restarted_to_hand_over(facts: ClusterSnapshot, lasting: frozenset[str], now: datetime) -> Iterable[Action]:
-    """An agent from before this version went on alone as soon as one instance was wanted, and hands over to nobody. One
-    of this version takes a replica that is ready for its voter within seconds."""
+    """Replace the Pod of a leaving primary whose outdated agent does not hand over.
+
+    Older agents switch to mode `alone` as soon as the spec asks for one instance, and then have no switchover target. A
+    current agent makes a ready replica its voter within seconds.
+    """
     holder = facts.get(facts.holder) if facts.holder is not None else None
     alone = facts.lease is not None and facts.lease.mode == "alone"
     if not alone or holder is None or holder.pod is None or not rollout.outdated(facts, holder):

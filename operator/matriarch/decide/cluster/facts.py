@@ -1,6 +1,6 @@
-"""What the controller knows of one DatabaseCluster when it decides: a snapshot, taken once, with nothing behind it.
+"""The snapshot of one DatabaseCluster on which the controller decides. It is taken once and holds only plain data.
 
-Times are UTC datetimes, sizes bytes. Absence is None, never a special value.
+Times are UTC datetimes, and sizes are in bytes. A missing object or time is None.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from matriarch.decide.ha.lease import LeaseState
 
 
 class Ref(NamedTuple):
-    """One object of the cluster's namespace."""
+    """A reference to an object in the cluster's namespace."""
 
     kind: str
     name: str
@@ -23,71 +23,74 @@ class Ref(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class DesiredCluster:
-    """The effective spec, as far as decisions need it. `instances` are in order of their numbers."""
+    """The parts of the effective spec that decisions need. `instances` is sorted by instance number."""
 
     cluster: str
     instances: tuple[str, ...]
-    number: int = 0  # replicas that must have a commit; 0 for a single instance
+    number: int = 0  # replicas that must acknowledge a commit; 0 for a single instance
     required: bool = True
-    asynchronous: bool = False  # no commit waits for a replica
-    loss_seen: str | None = None  # the annotation by which somebody says that a loss was looked at: its epoch
+    asynchronous: bool = False  # commits wait for no replica
+    loss_seen: str | None = None  # the annotation that acknowledges a possible loss; its value is the epoch
     primary: str | None = None
     request: str | None = None  # the switchover annotation
     takeover: str | None = None  # the annotation that forces a takeover
     restart: str | None = None  # the restart annotation
     priorities: Mapping[str, int] = field(default_factory=dict)
-    nonvoting: tuple[str, ...] = ()  # replicas that stay behind on purpose, or cascade: never primary
+    nonvoting: tuple[str, ...] = ()  # delayed and cascading replicas, which never become primary
     storage: int = 0
     health_interval: float = 10.0  # seconds
-    advice: tuple[str, ...] = ()  # what is accepted but not advised
-    cpu_limit: str = ""  # that the spec asks for
-    poolers: tuple[str, ...] = ()  # their Deployments
-    replica: bool = False  # it should follow `source`, the host of another site
+    advice: tuple[str, ...] = ()  # warnings about settings that are accepted but not recommended
+    cpu_limit: str = ""  # the CPU limit that the spec requests
+    poolers: tuple[str, ...] = ()  # the names of the pooler Deployments
+    replica: bool = False  # the cluster should follow `source`, the host of another site
     source: str = ""
-    archives: bool = False  # finished WAL goes to a store
-    archive_trouble: str = ""  # why an archive that nobody asked for was given up
-    restore: str = ""  # uid of the Restore that fills the first volume of this cluster, said when it was made
+    archives: bool = False  # completed WAL segments are archived to a store
+    archive_trouble: str = ""  # why automatically enabled WAL archiving was abandoned
+    restore: str = ""  # UID of the Restore that fills the first volume, set when the cluster was created
     restore_name: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Pod:
-    """`running`: PostgreSQL's container runs, whatever it does; `waiting`: why not, in the kubelet's words; `ready`: it
-    is, whatever becomes of containers that others injected."""
+    """The observed state of an instance's Pod.
+
+    `running` means that the PostgreSQL container runs, in whatever state, and `waiting` is the kubelet's reason if it
+    does not. `ready` is the readiness of that container only, regardless of injected sidecars.
+    """
 
     uid: str
     hash: str
     restart: str | None = None
     terminating: bool = False
-    finished: bool = False  # Failed or Succeeded: it will never run again
+    finished: bool = False  # the phase is Failed or Succeeded, so the Pod will never run again
     running: bool = False
     ready: bool = False
-    ready_changed: datetime | None = None  # None: not known
+    ready_changed: datetime | None = None  # None if unknown
     created: datetime | None = None
     node: str = ""
     ip: str = ""
     waiting: str = ""
-    cpu_limit: str = ""  # in force, whoever set it
-    killed: bool = False  # by SIGKILL, and the kubelet waits for minutes before it starts it again
-    locked_out: bool = False  # its ServiceAccount was deleted and made anew, and the API server refuses its token
+    cpu_limit: str = ""  # the effective CPU limit, wherever it came from
+    killed: bool = False  # the container got SIGKILL, and the kubelet backs off for minutes before restarting it
+    locked_out: bool = False  # its ServiceAccount was deleted and recreated, so the API server rejects its token
 
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """The volume; `requested` is what its claim asks for."""
+    """The PVC of an instance. `requested` is the size that it requests."""
 
     uid: str
     requested: int
     version: str = ""
-    bound: bool = True  # only then may its request change
+    bound: bool = True  # only a bound PVC can be resized
     terminating: bool = False
-    capacity: int | None = None  # bytes that the volume has; None: not told
-    resizing: str = ""  # what its claim says of that
+    capacity: int | None = None  # the volume's actual size, or None if not reported
+    resizing: str = ""  # what the PVC reports about a resize
 
 
 @dataclass(frozen=True, slots=True)
 class Stream:
-    """One walsender of the holder, by the name that the voter's stream carries."""
+    """One WAL sender of the primary, identified by the standby's `application_name`."""
 
     instance: str
     incarnation: str
@@ -97,7 +100,7 @@ class Stream:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaFault:
-    """What the replica doctor of an instance found, and what it does."""
+    """The fault that an instance's replica repair diagnosed, and the repair that it applies."""
 
     ailment: str
     why: str
@@ -107,13 +110,16 @@ class ReplicaFault:
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """What a holder says of the other site: whether it streams from it or what hinders that, and whether it replays its
-    archive instead; and what became of the wish to promote or demote this cluster."""
+    """What the Lease holder reports about the source site.
+
+    This covers whether it streams from the source or why not, whether it replays the source's archive instead, and the
+    outcome of a requested promotion or demotion.
+    """
 
     streaming: bool = False
     replays: bool = False
     last_commit: datetime | None = None
-    """Of the last transaction that was replayed."""
+    """The commit time of the last replayed transaction."""
     problem: str = ""
     promotion: Literal["wait", "refuse"] | None = None
     message: str = ""
@@ -121,7 +127,7 @@ class Site:
 
 @dataclass(frozen=True, slots=True)
 class Archive:
-    """What the archiver of an instance said last. Times in seconds since the epoch, ages in seconds."""
+    """The latest report of an instance's WAL archiver. Times are Unix timestamps, and ages are in seconds."""
 
     pending: int = 0
     oldest_pending: float = 0.0
@@ -135,7 +141,7 @@ class Archive:
 
 @dataclass(frozen=True, slots=True)
 class Agent:
-    """The agent's own account (`GET /v1/status`), as far as decisions need it."""
+    """The parts of the agent's status (`GET /v1/status`) that decisions need."""
 
     role: Literal["primary", "replica", "none"]
     state: str
@@ -146,39 +152,38 @@ class Agent:
     incarnation: str = ""
     voter: bool = False
     streaming: bool = False
-    to_replay: int = 0  # bytes of WAL that a replica holds and has not replayed
-    outdated: str = ""  # it held the Lease, and its volume was put back (`decide/ha/stale_volume.py`)
-    starved_since: datetime | None = (
-        None  # a replica that gets no WAL although the primary serves (`decide/instance/replication_stall.py`)
-    )
-    lsn: int = 0  # end of its WAL
+    to_replay: int = 0  # bytes of WAL that a replica has but has not replayed
+    outdated: str = ""  # set if it held the Lease and its volume was rolled back (`decide/ha/stale_volume.py`)
+    # Since when the replica has received no WAL from a serving primary (`decide/instance/replication_stall.py`).
+    starved_since: datetime | None = None
+    lsn: int = 0  # the end of its WAL
     replayed_lsn: int = 0
-    lag_seconds: float = 0.0  # by what it received
+    lag_seconds: float = 0.0  # replay lag, relative to the WAL that it has received
     config_generation: int = 0
-    pending: Mapping[str, tuple[str, str]] = field(default_factory=dict)  # parameter → (in force, wanted)
+    pending: Mapping[str, tuple[str, str]] = field(default_factory=dict)  # parameter → (current, desired)
     streams: tuple[Stream, ...] = ()
-    switchover: tuple[str, str, str] | None = None  # to, state, message
+    switchover: tuple[str, str, str] | None = None  # target, state, message
     site: Site | None = None
     warnings: tuple[str, ...] = ()
     illness: ReplicaFault | None = None
     volume: str = "ok"  # ok, low or full
-    writes_stopped: bool = False  # for want of room
-    stuck: str = ""  # a primary that lets clients in: why it commits nothing all the same
-    read_only: bool = False  # its volume, and PostgreSQL does not run
-    lease: LeaseState | None = None  # the newest that this member knows, kept on its volume
+    writes_stopped: bool = False  # because the volume is full
+    stuck: str = ""  # why a primary that admits clients commits nothing
+    read_only: bool = False  # its volume is read-only, and PostgreSQL is not running
+    lease: LeaseState | None = None  # the newest Lease that this member has seen, kept on its volume
     promised: int = 0
     fenced: int = 0
-    kept_data: tuple[str, ...] = ()  # uids of the Restores whose replaced data is still on its volume
-    refusal: str = ""  # why it does not elect or is not elected, while it does not hear the holder
+    kept_data: tuple[str, ...] = ()  # UIDs of the Restores whose replaced data is still on its volume
+    refusal: str = ""  # why it does not vote or is not elected while it cannot hear the primary
     free_bytes: int | None = None
     total_bytes: int | None = None
     archive: Archive | None = None
-    claim: str = ""  # uid of the claim that its Pod was made with
+    claim: str = ""  # UID of the PVC that its Pod was created with
 
 
 @dataclass(frozen=True, slots=True)
 class Pooler:
-    """One of the pooler's Deployments: Pods that are wanted, ready, and made after the newest template."""
+    """One pooler Deployment, with its numbers of desired, ready and up-to-date Pods."""
 
     name: str
     wanted: int
@@ -188,9 +193,10 @@ class Pooler:
 
 @dataclass(frozen=True, slots=True)
 class Instance:
-    """One instance, wanted or left over. `agent` is None when it did not answer.
+    """One instance, either in the spec or left over. `agent` is None if the agent did not answer.
 
-    `taken`: what its Pod needs (volume, certificate, account) or its Pod's own name is somebody else's.
+    `taken` means that a foreign object has the name of its Pod, or of something that the Pod needs (PVC, certificate or
+    ServiceAccount).
     """
 
     name: str
@@ -215,76 +221,79 @@ class Switchover:
 
 @dataclass(frozen=True, slots=True)
 class SavedState:
-    """What the status remembers from one look to the next, and nothing else does."""
+    """The state that is carried from one reconcile to the next. It is stored only in the status."""
 
-    primary_handled: str | None = None  # the value of spec.primary that was carried out
-    request_handled: str | None = None  # the value of the switchover annotation that was
-    takeover_handled: str | None = None  # the value of the annotation that forces a takeover that was looked at
+    primary_handled: str | None = None  # the last value of spec.primary that was carried out
+    request_handled: str | None = None  # the last value of the switchover annotation that was handled
+    takeover_handled: str | None = None  # the last value of the forced takeover annotation that was handled
     switchover: Switchover | None = None
     system_identifier: str = ""
     holder: str | None = None
-    failed_over: datetime | None = None  # when the primary last changed without being asked to
+    failed_over: datetime | None = None  # when the primary last changed without a request
     not_ready_since: datetime | None = None
-    down_since: datetime | None = None  # a replica that is copied for an hour before is no part of an outage
-    current_generation: int | None = None  # of the spec at which every Pod was last as wanted
-    updating_since: datetime | None = None  # while Pods are replaced for an upgrade of the operator
-    placed: frozenset[str] = frozenset()  # instances whose Pods had a node at the last look
+    down_since: datetime | None = None  # when the outage began; a replica may have been cloning for an hour before
+    current_generation: int | None = None  # the last spec generation at which every Pod was up to date
+    updating_since: datetime | None = None  # set while Pods are replaced for an operator upgrade
+    placed: frozenset[str] = frozenset()  # instances whose Pods had a node at the last reconcile
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterSnapshot:
-    """Everything about one cluster. `lease` is None when there is none; `lease_problem` when it can't be read."""
+    """All facts about one cluster. `lease` is None if there is none, and `lease_problem` is set if it is unreadable."""
 
     wish: DesiredCluster
     instances: tuple[Instance, ...]
     lease: LeaseState | None = None
     lease_problem: str = ""
-    erasing: bool = False  # a deletion with its data had begun when the resource came back
+    erasing: bool = False  # the resource was recreated after the deletion of its data had begun
     refusals: tuple[str, ...] = ()
-    rejected: tuple[str, ...] = ()  # what is wrong with a newer spec, while all else here is by the last one taken
-    missing: tuple[Ref, ...] = ()  # wanted objects that are absent or differ, in the order to write them
-    surplus: tuple[Ref, ...] = ()  # objects that are no longer wanted
-    taken: tuple[Ref, ...] = ()  # somebody else's objects of names that are wanted
-    unlabelled: tuple[Ref, ...] = ()  # own objects that lack the cluster's label
-    unowned: tuple[str, ...] = ()  # instances whose Pods an earlier release made, or an earlier resource of this name
+    rejected: tuple[str, ...] = ()  # errors in a newer spec; all other fields then use the last accepted spec
+    missing: tuple[Ref, ...] = ()  # desired objects that are absent or differ, in the order to write them
+    surplus: tuple[Ref, ...] = ()  # objects that are no longer desired
+    taken: tuple[Ref, ...] = ()  # foreign objects that have names this cluster needs
+    unlabelled: tuple[Ref, ...] = ()  # the cluster's own objects that lack its label
+    unowned: tuple[str, ...] = ()  # instances whose Pods came from an older release or an earlier resource of this name
     certificates: CertificatePlan = field(default_factory=CertificatePlan)
-    config_generation: int = 0  # of the configuration that agents should have seen
+    config_generation: int = 0  # the configuration generation that the agents should have seen
     passwords: tuple[str, ...] = ()  # credentials Secrets without a password
-    kept_passwords: tuple[str, ...] = ()  # those of them whose password the controller kept
-    passwords_changed: bool = False  # it keeps another one than a Secret has
+    kept_passwords: tuple[str, ...] = ()  # those among `passwords` whose password the controller has saved
+    passwords_changed: bool = False  # a saved password differs from the one in its Secret
     memory: SavedState = field(default_factory=SavedState)
     poolers: tuple[Pooler, ...] = ()
-    restore_problem: str = ""  # held or suspended: why the Restore will not bring its data any more, as a sentence
-    restore_name: str = ""  # suspended: of the Restore
-    generation: int = 0  # of the spec
-    crowded: bool = False  # as many other clusters as may be are updated for an upgrade of the operator now
-    tried_by: str = ""  # another cluster that tries the wanted image first: no Pod was ready with it yet
-    closed_for: str = ""  # what replaces the data in place, for which clients are refused
-    policy_noted: bool = True  # the Lease says of a deletion what the spec says
+    restore_problem: str = ""  # if held or suspended: a sentence on why the Restore will never deliver its data
+    restore_name: str = ""  # if suspended: the name of the Restore
+    generation: int = 0  # the generation of the spec
+    crowded: bool = False  # the maximum number of other clusters is being updated for an operator upgrade
+    tried_by: str = ""  # another cluster that tries the desired image first, because no Pod has been ready with it yet
+    closed_for: str = ""  # the operation that replaces the data in place, during which clients are refused
+    policy_noted: bool = True  # the Lease records the same deletion policy as the spec
 
     @property
     def held(self) -> bool:
-        """A Restore is to bring the first data, and has not: there is a Lease and a volume, and no instance."""
+        """Whether a Restore has yet to provide the initial data. The cluster then has a Lease and a PVC, but no Pod."""
         return self.lease.held if self.lease is not None else bool(self.wish.restore)
 
     @property
     def suspended(self) -> bool:
-        """A Restore in place prepares other data: no instance runs, and what there is stays as it is."""
+        """Whether an in-place Restore is preparing new data. No instance runs, and the existing data is untouched."""
         return self.lease is not None and self.lease.suspended
 
     def get(self, name: str) -> Instance | None:
-        """The instance of that name."""
+        """Return the instance with this name, if there is one."""
         return next((i for i in self.instances if i.name == name), None)
 
     @property
     def holder(self) -> str | None:
-        """The instance that the Lease names."""
+        """The name of the instance that holds the Lease."""
         return self.lease.holder.instance if self.lease is not None and self.lease.holder is not None else None
 
     @property
     def returned(self) -> Instance | None:
-        """The holder's instance, where it runs on another volume than the one that led: that one brought back under a
-        new claim, or a copy from a snapshot. By itself it neither leads nor is elected."""
+        """The Lease holder's instance, if it now runs as a different incarnation from the one that led.
+
+        Its volume is either the original under a new PVC or a copy from a snapshot. Without intervention it neither
+        leads nor is elected.
+        """
         found = self.get(self.holder) if self.holder is not None else None
         if self.lease is None or self.lease.holder is None or found is None or found.agent is None:
             return None
@@ -292,13 +301,15 @@ class ClusterSnapshot:
 
     @property
     def follows(self) -> bool:
-        """This is a replica cluster: its holder is the designated primary."""
+        """Whether this is a replica cluster, in which the Lease holder is the designated primary."""
         return self.lease is not None and self.lease.mode == "follow"
 
     @property
     def short_of_copies(self) -> bool:
-        """The holder goes on alone although others are wanted that may lead. None of them has all of its data, so what
-        leaves may be the only other copy that is nearly whole."""
+        """Whether the primary runs alone although the spec has other instances that may lead.
+
+        None of those has all the data, so a leaving instance may be the only other copy that is nearly complete.
+        """
         lease, wish = self.lease, self.wish
         if lease is None or lease.epoch == 0 or lease.mode != "alone":
             return False
@@ -306,7 +317,7 @@ class ClusterSnapshot:
 
     @property
     def serving(self) -> bool:
-        """The holder's agent says that it lets clients write; in a replica cluster, that it lets them read."""
+        """Whether the primary's agent reports that it accepts writes or, in a replica cluster, reads."""
         found = self.get(self.holder) if self.holder is not None else None
         agent = found.agent if found is not None else None
         if self.follows:
@@ -314,15 +325,17 @@ class ClusterSnapshot:
         return agent is not None and agent.role == "primary" and agent.door_open
 
     def stream_of(self, name: str) -> Stream | None:
-        """The WAL that `name` gets from the holder, by the holder's own word while it serves."""
+        """Return the stream from the primary to instance `name`, as the primary reports it while it serves."""
         found = self.get(self.holder) if self.serving and self.holder is not None else None
         streams = found.agent.streams if found is not None and found.agent is not None else ()
         return next((s for s in streams if s.instance == name and s.state in ("streaming", "catchup")), None)
 
     @property
     def streaming_voters(self) -> frozenset[str]:
-        """Instances whose present incarnation votes and streams, as the holder sees it; in a replica cluster, where
-        nobody votes, all that stream."""
+        """The instances whose current incarnation is a voter and streams, according to the primary.
+
+        A replica cluster has no voters, so there it is all instances that stream.
+        """
         found = self.get(self.holder) if self.holder is not None else None
         if self.lease is None or found is None or found.agent is None:
             return frozenset()

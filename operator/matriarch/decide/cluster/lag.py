@@ -1,5 +1,8 @@
-"""How far an instance is behind the primary. A replica knows only what it received: of one that gets nothing, that is
-all replayed. So the primary is asked, where it serves."""
+"""Compute how far an instance lags behind the primary.
+
+A replica knows only the WAL that it has received, so one that receives nothing appears to be fully caught up. The
+primary's position is therefore used while the primary is serving.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from matriarch.decide.cluster.facts import ClusterSnapshot, Instance
 
 
 def lag_bytes(facts: ClusterSnapshot, i: Instance) -> int | None:
-    """WAL that the primary has and `i` has not replayed; None where nobody knows."""
+    """Return the bytes of WAL that the primary has and `i` has not replayed, or None if that is unknown."""
     holder = facts.get(facts.holder) if facts.serving and facts.holder is not None else None
     stream = facts.stream_of(i.name)
     if i.agent is None:
@@ -23,7 +26,10 @@ def lag_bytes(facts: ClusterSnapshot, i: Instance) -> int | None:
 
 
 def lag_seconds(facts: ClusterSnapshot, i: Instance, now: datetime) -> float | None:
-    """How old the last transaction is that `i` replayed, where there is more; at least since when it gets nothing."""
+    """Return the age of the last transaction that `i` replayed, if there is more to replay.
+
+    For a replica whose replication has stalled, the result is at least the duration of the stall.
+    """
     if i.agent is None:
         return None
     since = i.agent.starved_since

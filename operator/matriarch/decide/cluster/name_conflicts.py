@@ -1,7 +1,7 @@
-"""Names that a cluster wants and that somebody else's objects have: nothing is written to those, and none is deleted.
+"""Handle foreign objects that have names a cluster needs. Such objects are never written to or deleted.
 
-A cluster that does not run yet makes nothing at all until its names are free. One that runs goes on without what it
-cannot have, and no Pod of it is taken away that could not be made again.
+A cluster that is not running yet creates nothing until all its names are free. A running cluster continues without the
+conflicting objects, and none of its Pods is deleted unless it could be recreated.
 """
 
 from __future__ import annotations
@@ -25,24 +25,29 @@ WAITING = frozenset(
         "Scaling",
     }
 )
-"""Reasons that may be there for what is missing. Others are more urgent, and get the sentence added."""
+"""Reasons that a missing object can cause. Other reasons are more urgent, so the conflict is appended to them."""
 
 
 def runs(facts: ClusterSnapshot) -> bool:
-    """This very resource had a primary, or has Pods. Data that a former one left does not make it run."""
+    """Return whether this resource has had a primary or has Pods. Data left by an earlier resource does not count."""
     return bool(facts.memory.system_identifier) or any(i.pod is not None for i in facts.instances)
 
 
 def refused(facts: ClusterSnapshot) -> Plan:
-    """Nothing is made. The memory stays as it is, or a former resource's data would look like a cluster that runs."""
+    """Return a plan that creates nothing.
+
+    The saved state is unchanged. Otherwise, the data of an earlier resource would make this one look like a running
+    cluster.
+    """
     verdict = Verdict(Readiness.STALLED, "NameTaken", _sentence(facts, "nothing is made"))
     return Plan((), verdict, facts.memory, facts.wish.health_interval)
 
 
 def without(facts: ClusterSnapshot) -> ClusterSnapshot:
-    """The facts of a cluster that runs, without the wish for what is taken.
+    """Return the facts of a running cluster without the desired objects whose names are taken.
 
-    A Lease that says nothing of us where ours was is a damaged one: without it nobody can be elected.
+    A foreign Lease in place of the cluster's own is treated as a damaged Lease, because no primary can be elected
+    without it.
     """
     taken = frozenset(facts.taken)
     plan = facts.certificates
@@ -59,7 +64,7 @@ def without(facts: ClusterSnapshot) -> ClusterSnapshot:
 
 
 def spared(plan: Plan, facts: ClusterSnapshot) -> Plan:
-    """The plan without what cannot be, and with a word about it."""
+    """Return the plan without the actions that the conflicts prevent, and with a message about the conflicts."""
     if not facts.taken:
         return plan
     stuck = {i.name for i in facts.instances if i.taken}
@@ -85,7 +90,7 @@ def spared(plan: Plan, facts: ClusterSnapshot) -> Plan:
 
 
 def _sentence(facts: ClusterSnapshot, outcome: str) -> str:
-    """Which objects, why that matters, and what to do."""
+    """Return a message that names the conflicting objects, the consequence, and what to do."""
     cluster, taken = facts.wish.cluster, [f"{kind} {name}" for kind, name in facts.taken]
     several = len(taken) > 1
     listed = ", ".join(taken[:4]) + (f" and {len(taken) - 4} more" if len(taken) > 4 else "")
@@ -99,7 +104,11 @@ def _sentence(facts: ClusterSnapshot, outcome: str) -> str:
 
 
 def _may_be_handed_over(ref: Ref, facts: ClusterSnapshot) -> bool:
-    """A Secret whose content is kept; a volume that was brought back to a cluster that had one."""
+    """Return whether a user can hand the object over to the cluster by labeling it.
+
+    This holds for a Secret whose content is preserved, and for a PVC that is returned to a cluster that already had
+    data.
+    """
     if ref.kind == "Secret":
         return not ref.name.endswith("-tls")
     return ref.kind == "PersistentVolumeClaim" and facts.lease is not None and facts.lease.epoch > 0

@@ -1,10 +1,11 @@
-"""What a DatabaseCluster needs next: its objects, volumes and Pods, what leaves, and who should lead.
+"""Plan the next steps for a DatabaseCluster: its objects, volumes and Pods, scale-down, and the choice of primary.
 
-Rules that the rest leans on:
-- nothing is initialised while anything shows that data existed (the Lease is made before any volume, and never after);
-- no incarnation that the Lease names is deleted; an instance is deleted only after the Lease says that it is leaving;
-- all Pods are made at once: agents find their order by themselves;
-- at most one step that takes a working instance away is in a plan, and none while another is under way:
+Other code relies on these rules:
+- Nothing is initialized while there is any evidence of earlier data. The Lease is created before any volume, never
+  after.
+- No incarnation that the Lease names is deleted. An instance is deleted only after the Lease marks it as leaving.
+- All Pods are created at once, and the agents work out their order among themselves.
+- A plan has at most one step that takes a working instance away, and none while another is in progress. See
   `decide/cluster/disruption.py`.
 """
 
@@ -48,26 +49,25 @@ from matriarch.decide.ha.lease_recovery import RecoveredLease, is_behind, mend
 from matriarch.decide.replica_cluster import status as replica_cluster_status
 from matriarch.decide.verdict import Readiness, Verdict
 
-SOON = 1.0  # seconds until the next look while something is under way that no event will tell
+SOON = 1.0  # seconds until the next reconcile while waiting for something that raises no event
 
 
 def decide(facts: ClusterSnapshot, now: datetime) -> Plan:
-    """The next steps. Carrying out any prefix of them and deciding again leads to the same end."""
+    """Return the next steps. Carrying out any prefix of them and deciding again leads to the same end state."""
     plan, verdict = _beside_others(facts, now), None
     if facts.rejected:
         wrong = "; ".join(facts.rejected)
         wrong += "" if wrong.endswith((".", "?")) else "."
         said = f"{wrong} Until that is corrected, the cluster is kept by the spec of before."
         verdict = Verdict(Readiness.STALLED, "InvalidSpec", said)
-        if (
-            plan.verdict.standing is not Readiness.READY and plan.verdict.reason not in name_conflicts.WAITING
-        ):  # more urgent
+        if plan.verdict.standing is not Readiness.READY and plan.verdict.reason not in name_conflicts.WAITING:
+            # The plan's own verdict is more urgent.
             verdict = replace(plan.verdict, message=f"{plan.verdict.message} spec: {said}")
     return plan if verdict is None else replace(plan, verdict=verdict)
 
 
 def _beside_others(facts: ClusterSnapshot, now: datetime) -> Plan:
-    """Objects that belong to somebody else are left alone, although their names are wanted."""
+    """Plan around foreign objects that have names this cluster needs, and leave those objects untouched."""
     if not facts.taken:
         return _decide(facts, now)
     if not name_conflicts.runs(facts):
@@ -77,7 +77,10 @@ def _beside_others(facts: ClusterSnapshot, now: datetime) -> Plan:
 
 
 def _decide(facts: ClusterSnapshot, now: datetime) -> Plan:
-    """What a deletion means is noted first, also where all else stands still: that may be why somebody deletes."""
+    """Return the plan, preceded by recording the deletion policy if it has changed.
+
+    The policy is recorded even if everything else is blocked, because that may be why a user deletes the cluster.
+    """
     plan = _steps(facts, now)
     if facts.policy_noted or facts.lease is None or facts.erasing:
         return plan
@@ -89,10 +92,10 @@ def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
         return _without_lease(facts, now)
     memory = switchover.remember(facts, now)
     news = switchover.news(facts.memory, memory)
-    if facts.suspended:  # before anything that blocks the rest: under a spec that is refused, what runs goes on
+    if facts.suspended:  # checked before any blocker, because an invalid spec must not stop a running restore
         return _given_up(facts, memory, news) if facts.restore_problem else _suspended(facts, memory, news)
     forced, memory = takeover_request.asked_for(facts, memory, now)
-    if forced:  # also where the rest is blocked, for the volume of the primary is gone
+    if forced:  # allowed even if the rest is blocked because the primary's volume is gone
         return Plan((*news, *forced), assess(facts, memory, None, now), memory, SOON)
     if blocked := _blocked(facts):
         return Plan(tuple(news), blocked, memory, facts.wish.health_interval)
@@ -121,14 +124,17 @@ def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
 
 
 def _later(facts: ClusterSnapshot, memory: SavedState, now: datetime, soonest: float) -> float:
-    """Seconds until the next look where nothing is to be done: a sixtieth of the time that it lasts already, for a node
-    may be away for days, and each look is at everything. What happens to a Pod is told at once."""
+    """Return the seconds until the next reconcile of a cluster that is not ready and has nothing to do.
+
+    The delay is a sixtieth of the time that it has not been ready, because a node can be down for days and each
+    reconcile examines everything. Pod events still trigger a reconcile at once.
+    """
     lasts = (now - memory.not_ready_since).total_seconds() if memory.not_ready_since is not None else 0.0
     return max(soonest, min(lasts / 60, facts.wish.health_interval))
 
 
 def _held(facts: ClusterSnapshot, memory: SavedState, actions: list[Action]) -> Plan:
-    """Only the volume that the Restore fills is made, and nothing is started on it."""
+    """Plan for a cluster that awaits its initial Restore: create only the volume to fill, and start no Pod."""
     first = facts.lease.bootstrap if facts.lease is not None else bootstrap(facts.wish)
     found = facts.get(first)
     if found is None or found.claim is None:
@@ -147,10 +153,12 @@ def _held(facts: ClusterSnapshot, memory: SavedState, actions: list[Action]) -> 
 
 
 def _suspended(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]) -> Plan:
-    """Every Pod goes, the primary's first: its voters keep the fence away while it stops in order."""
-    if (
-        last := terminating_pvcs.verdict(facts)
-    ) is not None:  # the Restore says that they do not stop, and nothing is lost
+    """Delete all Pods for an in-place Restore.
+
+    The primary's Pod is deleted first, so that its voters keep it from fencing itself during its clean shutdown.
+    """
+    if (last := terminating_pvcs.verdict(facts)) is not None:
+        # Keep the Pods. The Restore then reports that the instances do not stop, and no data is lost.
         return Plan(tuple(news), last, memory, SOON * 2)
     name, actions = facts.restore_name, [*news]
     there = [i for i in facts.instances if i.pod is not None]
@@ -165,7 +173,10 @@ def _suspended(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action
 
 
 def _restored(facts: ClusterSnapshot, lease: LeaseState, memory: SavedState, actions: list[Action]) -> Plan:
-    """What a Restore brought counts, and its instance has not said yet that it runs on it. Nobody else leads."""
+    """Plan for restored data that is authoritative, but that its instance has not yet recorded running on.
+
+    No other instance may lead in the meantime.
+    """
     first = facts.get(lease.bootstrap)
     if first is None or first.claim is None or first.claim.terminating:
         message = (
@@ -181,7 +192,7 @@ def _restored(facts: ClusterSnapshot, lease: LeaseState, memory: SavedState, act
 
 
 def _given_up(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]) -> Plan:
-    """The hold is taken back."""
+    """Remove the hold of a Restore that will not deliver its data."""
     assert facts.lease is not None
     assert facts.lease.filling is not None
     message = f"{facts.restore_problem} Nothing was replaced: {facts.wish.cluster} goes on with the data that it had."
@@ -190,7 +201,7 @@ def _given_up(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]
 
 
 def _blocked(facts: ClusterSnapshot) -> Verdict | None:
-    """Reasons to change nothing at all."""
+    """Return a verdict if there is a reason to change nothing at all."""
     if facts.refusals:
         return Verdict(Readiness.STALLED, "InvalidSpec", "; ".join(facts.refusals))
     if facts.follows and not facts.wish.source:
@@ -206,13 +217,13 @@ def _blocked(facts: ClusterSnapshot) -> Verdict | None:
 
 
 def _lease_is_missing(facts: ClusterSnapshot) -> bool:
-    """There is none, and something shows that data existed: then nothing is initialised."""
+    """Return whether there is no Lease despite evidence of earlier data. Nothing may be initialized in that case."""
     shown = any(i.claim is not None for i in facts.instances) or bool(facts.memory.system_identifier)
     return facts.lease is None and not facts.lease_problem and shown
 
 
 def _without_lease(facts: ClusterSnapshot, now: datetime) -> Plan:
-    """Written again from the members' copies where that is certain. Until then all that helps is that they run."""
+    """Rewrite the Lease from the members' copies if that is safe. Until it is, only keep the members running."""
     cluster = facts.wish.cluster
     if facts.lease_problem:
         reason, what = "LeaseUnreadable", f"The Lease {cluster} cannot be read ({facts.lease_problem})"
@@ -245,12 +256,13 @@ def _without_lease(facts: ClusterSnapshot, now: datetime) -> Plan:
 
 
 def _data_gone(facts: ClusterSnapshot) -> Verdict | None:
-    """The Lease names members, and not one of their volumes is left: empty ones would only wait for ever."""
+    """Return a verdict if none of the Lease's members has a volume left. New, empty volumes would wait forever."""
     lease = facts.lease
     if lease is None or lease.epoch == 0 or lease.holder is None or facts.follows:
-        return None  # a replica cluster copies its source again
+        return None  # a replica cluster clones its source again
     named = sorted({m.instance for m in (lease.holder, *lease.voters)})
-    # Who led alone took the newest writes along; what the others have may be made to count (`decide/ha/takeover.py`).
+    # In mode `alone` the newest writes are lost with the primary, but a forced takeover can still use any other volume
+    # (`decide/ha/takeover.py`).
     if any(i.claim is not None for i in facts.instances if i.name in named or lease.mode == "alone"):
         return None
     return Verdict(
@@ -263,7 +275,7 @@ def _data_gone(facts: ClusterSnapshot) -> Verdict | None:
 
 
 def _after_erasure(facts: ClusterSnapshot, memory: SavedState) -> Plan:
-    """The resource came back while its data was being deleted on request."""
+    """Plan for a resource that was recreated while its data was being deleted on request."""
     claims = [i.claim for i in facts.instances if i.claim is not None]
     memory = replace(memory, system_identifier="", holder=None)
     if any(not c.terminating for c in claims):
@@ -277,7 +289,7 @@ def _after_erasure(facts: ClusterSnapshot, memory: SavedState) -> Plan:
 
 
 def bootstrap(wish: DesiredCluster) -> str:
-    """Who may run initdb: the wanted primary, if it is one of the instances."""
+    """Return the instance that may run initdb. This is `spec.primary` if that names one of the instances."""
     if wish.primary is not None and wish.primary in wish.instances:
         return wish.primary
     return next((i for i in wish.instances if i not in wish.nonvoting), wish.instances[0])
@@ -299,7 +311,7 @@ def _children(facts: ClusterSnapshot) -> list[Action]:
             message = f"Secret {secret} had no password; a new one was made and clients must read it again."
             told = Announce("PasswordMade", message, warning=True)
         actions.append(MakePassword(secret, told))
-    held = {p.name for p in facts.poolers} if upgrade.waits(facts) else set()  # their Pods would be replaced, too
+    held = {p.name for p in facts.poolers} if upgrade.waits(facts) else set()  # applying would replace their Pods too
     actions += [Apply(ref) for ref in facts.missing if ref.kind != "Deployment" or ref.name not in held]
     actions += [Remove(ref) for ref in facts.surplus]
     actions += [Own(instance) for instance in facts.unowned]
@@ -307,8 +319,11 @@ def _children(facts: ClusterSnapshot) -> list[Action]:
 
 
 def _must_run(facts: ClusterSnapshot, instance: Instance) -> bool:
-    """Wanted, or still needed: what leaves must be up to hand over what it holds, to follow while it is kept, and to
-    say whether it keeps data that a Restore in place replaced."""
+    """Return whether the instance is in the spec, or is leaving but still needed.
+
+    A leaving instance must run to hand over its role, to follow the primary while it is kept, and to report whether it
+    keeps data that an in-place Restore replaced.
+    """
     if instance.name in facts.wish.instances:
         return True
     if facts.lease is None or instance.claim is None:
@@ -319,8 +334,8 @@ def _must_run(facts: ClusterSnapshot, instance: Instance) -> bool:
 def _volumes_and_pods(facts: ClusterSnapshot) -> list[Action]:
     claims: list[Action] = []
     pods: list[Action] = []
-    larger: list[Action] = []  # last: a class that does not let volumes grow must not hold up the rest
-    # Somebody may have enlarged them by hand, and filled them: a copy has to fit.
+    larger: list[Action] = []  # last, so that a storage class without volume expansion does not block the rest
+    # A user may have expanded the volumes by hand and filled them, and a clone has to fit.
     largest = max((i.claim.requested for i in facts.instances if i.claim is not None), default=0)
     for i in facts.instances:
         if i.pod is not None and i.pod.finished and not i.pod.terminating:
@@ -330,11 +345,11 @@ def _volumes_and_pods(facts: ClusterSnapshot) -> list[Action]:
         if not _must_run(facts, i):
             continue
         if i.claim is None and i.name == facts.holder and facts.lease is not None and facts.lease.mode == "alone":
-            continue  # only what it had counts: it may be brought back, and an empty one would be in the way
+            continue  # only the original volume has the data, and an empty PVC would get in the way of its return
         if i.claim is None:
             claims.append(CreateClaim(i.name, largest if largest > facts.wish.storage else 0))
         elif i.claim.terminating:
-            continue  # a new Pod would keep a volume alive that somebody wants gone
+            continue  # a new Pod would keep a PVC alive that a user has deleted
         elif i.claim.bound and i.claim.requested < facts.wish.storage:
             larger.append(GrowClaim(i.name))
         if i.pod is None:
@@ -343,10 +358,10 @@ def _volumes_and_pods(facts: ClusterSnapshot) -> list[Action]:
 
 
 def _leaving(facts: ClusterSnapshot) -> list[Action]:
-    """Scale down: mark, wait for the holder to let go, then the Pod, then the volume."""
+    """Scale down: mark the instance as leaving, wait until the primary releases it, then delete its Pod and its PVC."""
     lease = facts.lease
     if lease is None or terminating_pvcs.verdict(facts) is not None:
-        return []  # what leaves may be the only copy on a volume that stays
+        return []  # a leaving instance may have the only volume that is not being deleted
     gone = [i for i in facts.instances if i.name not in facts.wish.instances]
     marked = {i.name for i in gone if i.pod is not None or i.claim is not None}
     marked |= {m.instance for m in lease.voters if m.instance not in facts.wish.instances}
@@ -355,18 +370,19 @@ def _leaving(facts: ClusterSnapshot) -> list[Action]:
     if tuple(sorted(marked)) != lease.leaving:
         actions.append(SetLeaving(tuple(sorted(marked))))
     if lease.epoch > 0 and not facts.serving:
-        return actions  # the one that leads may be lost, and what leaves may be the last copy there is
+        return actions  # the primary may be lost, and a leaving instance may have the last copy
     if facts.short_of_copies:
-        return actions  # it stays, and follows, until one that is wanted has everything
+        return actions  # leaving instances keep following until an instance in the spec has caught up
     for i in gone:
         may_initialise = lease.epoch == 0 and lease.bootstrap == i.name
         if i.name not in lease.leaving or lease.names_instance(i.name) or may_initialise:
-            continue  # only what this very Lease says counts, not what the swap above will make it say
+            continue  # only the Lease as read counts, not the SetLeaving action above
         if i.pod is not None:
             if i.pod.terminating or terminating_pvcs.keeps_replaced(lease, i):
                 continue
             if lease.replaced and i.claim is not None and not i.claim.terminating:
-                # First, while its agent says that it keeps nothing: without a Pod nobody can tell.
+                # Delete the PVC first, while the agent reports that it keeps no replaced data. Without a Pod, that
+                # could not be checked.
                 actions.append(DeleteClaim(i.name, i.claim.uid))
             actions.append(DeletePod(i.name, i.pod.uid, "scaled down"))
         elif i.claim is not None and not i.claim.terminating and not lease.replaced:

@@ -1,9 +1,10 @@
-"""Replacing or restarting instances without taking more away than the cluster can spare.
+"""Replace or restart instances without taking away more than the cluster can spare.
 
-Replicas first, one at a time while enough others stream; then a switchover; then the former primary, which is a
-replica by then. Parameters of which a standby needs at least the primary's value go the other way round when they are
-lowered: the primary restarts first, in place. A single instance is restarted where it is. An instance whose claim was
-deleted is replaced in the same way, once others have its data (`terminating_pvcs.py`).
+Replicas are updated first, one at a time and only while enough others stream. A switchover follows, and the former
+primary is then updated as a replica. The order is reversed when a parameter is lowered that must be at least as high on
+a standby as on the primary: the primary then restarts first, in place. A single instance is restarted in place. An
+instance whose PVC was deleted is replaced like an outdated one, once other instances have its data
+(`terminating_pvcs.py`).
 """
 
 from __future__ import annotations
@@ -28,36 +29,42 @@ STANDBY_NEEDS = frozenset(
         "max_worker_processes",
     }
 )
-"""A standby does not replay with less of these than its primary has (PostgreSQL 17, 26.4.3)."""
+"""Parameters that must be at least as high on a standby as on its primary (PostgreSQL 17 manual, 26.4.3)."""
 
 GIVEN_UP_AFTER = timedelta(minutes=5)
-"""An outdated instance that runs but has not been ready for so long is replaced: the new spec may be its cure."""
+"""An outdated instance that runs but has not been ready for this long is replaced, as the new spec may fix it."""
 
 REMOUNTED_AFTER = timedelta(minutes=1)
-"""An instance that is down for so long on a volume that is read-only gets a new Pod: nothing else mounts it anew."""
+"""An instance that is down on a read-only volume for this long gets a new Pod, which is the only way to remount it."""
 
 KILLED_AGAIN = timedelta(minutes=2)
-"""The kubelet waits twice as long after each end of a container, up to five minutes, and a new Pod begins anew. One
-that is killed again and again gets one in so long."""
+"""The minimum age at which a Pod whose container keeps being killed is replaced.
+
+The kubelet doubles its restart back-off after each exit, up to five minutes, and a new Pod resets it.
+"""
 
 CATCHES_UP_WITHIN = timedelta(minutes=10)
-"""A replica that runs for longer and still does not acknowledge is not about to."""
+"""A replica that has run for this long and still does not acknowledge commits is not expected to catch up."""
 PLACED_WITHIN = timedelta(minutes=30)
-"""Until then the new spec may be why a Pod finds no node, and somebody has the time to correct it. After that its own
-node is taken for gone for good, and the others do not wait for it."""
+"""How long an unscheduled Pod counts as possibly blocked by the new spec, which gives a user time to correct it.
+
+After that, the Pod's node is assumed to be gone for good, and the other instances stop waiting for it.
+"""
 
 
 LOCKED_OUT = "its ServiceAccount was deleted, and the API server refuses the token that it has"
 
 
 def _locked_out(facts: ClusterSnapshot, i: Instance) -> bool:
-    """Its agent can neither be elected nor write the Lease. One that leads alone needs neither, until the kubelet
-    brings another token."""
+    """Return whether the API server rejects the agent's token, so that it can neither be elected nor write the Lease.
+
+    A primary in mode `alone` needs neither, and can wait for the kubelet to deliver a new token.
+    """
     return i.pod is not None and i.pod.locked_out and facts.lease is not None and facts.lease.mode != "alone"
 
 
 def outdated(facts: ClusterSnapshot, i: Instance) -> bool:
-    """Its Pod is not the wanted one, or locked out, or on a volume that somebody wants gone."""
+    """Return whether the Pod differs from the desired one, is locked out of the API server, or has a deleted PVC."""
     if i.pod is None or i.pod.terminating:
         return False
     if terminating_pvcs.doomed(i) or _locked_out(facts, i):
@@ -67,15 +74,19 @@ def outdated(facts: ClusterSnapshot, i: Instance) -> bool:
 
 
 def broken(facts: ClusterSnapshot, now: datetime, *, waits: bool = False) -> Sequence[Action]:
-    """Pods on volumes that became read-only, and outdated ones that serve nobody: replacing them takes nothing away and
-    may be the cure.
+    """Return deletions for Pods that serve no clients, so that replacing them costs nothing and may fix them.
 
-    All whose container does not run: but while a Pod as wanted does not run either, only those that have not been ready
-    for long, for a container that ran out of memory runs again, and the new spec may not. Of those that run without
-    being ready, one at a time, and not while they copy.
-    One that serves by its agent's word waits for its turn, whatever the kubelet makes of it.
-    `waits`: nobody but the operator's upgrade wants other Pods, and it is the turn of others. Then a container that is
-    started again comes back with the image that it had, and is not given a new one that may not even exist.
+    This covers Pods whose volume became read-only, replicas that wait in a long back-off after being killed, and
+    outdated Pods as follows:
+
+    - All whose container is not running are replaced. If an up-to-date Pod is not running either, only those that have
+      been unready for long are replaced, because a container that ran out of memory will restart while the new spec may
+      not work.
+    - Those that run but are not ready are replaced one at a time, and not while they are copying data.
+    - A Pod whose agent reports that it serves waits for its turn in the rollout, whatever the kubelet reports.
+
+    `waits` means that only an operator upgrade made the Pods outdated, and that other clusters go first. A restarting
+    container then keeps its old image, rather than getting a new one that may not even exist.
     """
     mine = [i for i in facts.instances if i.name in facts.wish.instances and outdated(facts, i)]
     mine = [i for i in mine if not terminating_pvcs.needed(facts, i)]
@@ -110,7 +121,7 @@ def broken(facts: ClusterSnapshot, now: datetime, *, waits: bool = False) -> Seq
         if i.agent is not None and i.agent.state in _COPYING:
             continue
         if i.name == facts.holder and copies and i.agent is not None and i.agent.role == "primary":
-            continue  # from it, and it may be waiting for just that to let clients in
+            continue  # a replica is cloning from this primary, which may be waiting for it before admitting clients
         if _given_up(i, now) or (i.name == facts.holder and _locked_out(facts, i)):
             found.append(DeletePod(i.name, i.pod.uid, "it did not become ready and is out of date", replaced=True))
     return found
@@ -129,7 +140,7 @@ _COPYING = frozenset({"cloning", "rewinding", "initializing"})
 
 
 def step(facts: ClusterSnapshot, now: datetime) -> tuple[Sequence[Action], Verdict | None]:
-    """The next instance, if it is anybody's turn, and how the rollout stands."""
+    """Return the actions for the next instance that can be updated now, and a verdict on the rollout."""
     mine = [i for i in facts.instances if i.name in facts.wish.instances]
     due = [i for i in mine if outdated(facts, i) or (i.agent is not None and i.agent.pending)]
     if not due:
@@ -173,7 +184,7 @@ def _next(
             continue
         if not _spare(facts, i, now):
             message = f"{i.name} to be restarted; waiting until enough other replicas stream."
-            if terminating_pvcs.doomed(i):  # that may never be: the others go on
+            if terminating_pvcs.doomed(i):  # that may never happen, so continue with the other replicas
                 message += " Raise spec.instances until it has a new volume: a copy takes long."
                 copied = Verdict(Readiness.WORKING, "RollingUpdate", message)
                 continue
@@ -221,7 +232,7 @@ def _primary_last(facts: ClusterSnapshot, holder: Instance | None) -> tuple[Sequ
         message = f"{holder.name} to be restarted; waiting for a replica that can take over."
         return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
     if holder.pod is not None and _locked_out(facts, holder) and not terminating_pvcs.doomed(holder):
-        # It can't name an heir in the Lease, so another is elected.
+        # The primary cannot record a switchover target in the Lease, so an election replaces it.
         note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {holder.name}, for which another takes over.")
         return [DeletePod(holder.name, holder.pod.uid, LOCKED_OUT, replaced=True)], note
     note = Verdict(Readiness.WORKING, "RollingUpdate", f"Switching over from {holder.name} to {target}.")
@@ -229,15 +240,16 @@ def _primary_last(facts: ClusterSnapshot, holder: Instance | None) -> tuple[Sequ
 
 
 def _waits_for(facts: ClusterSnapshot, mine: list[Instance]) -> str | None:
-    """Something is not as it should be: then taking away one more helps nobody.
+    """Return what the rollout must wait for, or None. Disrupting an already degraded cluster would not help.
 
-    An instance that has no place to run does not hold up the others, nor does one that runs and gets no WAL, which may
-    last: `_spare` still looks that enough of them stream.
+    An unscheduled instance does not block the others. Neither does a running instance that receives no WAL, which may
+    last for long. `_spare` still checks that enough replicas stream.
     """
     for i in mine:
         if i.pod is None or i.pod.terminating:
             return f"waiting for the Pod of {i.name}."
-        # The kubelet asks three times before it says so, and one that was just restarted may not come up again.
+        # The kubelet reports a Pod as unready only after three failed probes, and a server that was just restarted may
+        # not come back. The agent's report therefore counts too.
         ready = i.pod.ready and (i.agent is None or i.agent.ready)
         if i.pod.node and not ready and not _only_starves(i) and not (_serves(i) and outdated(facts, i)):
             return f"waiting for {i.name} to become ready."
@@ -257,18 +269,22 @@ def _only_starves(i: Instance) -> bool:
 
 
 def _spare(facts: ClusterSnapshot, i: Instance, now: datetime) -> bool:
-    """k others stream (one in mode async, which has no k), or it takes no part, or all others that ever could stream:
-    then the pause is part of the bargain. It is none where writes wait for as long as a new copy takes, nor where the
-    holder is locked out: without a Lease that it renews, k voters alone keep it from ending itself.
+    """Return whether the cluster can spare replica `i` for a restart.
 
-    One more than k where its Pod changes and another has no node yet: by the new spec this one may find none either.
+    It can if k other voters stream (one in mode `async`, which has no k), or if `i` does not acknowledge commits. If
+    the Pod's spec changes while another Pod is unscheduled, one more voter is required, because the new spec may leave
+    this Pod unschedulable too.
+
+    It also can if all other replicas that could ever vote are streaming, since a pause in writes is then unavoidable.
+    There are two exceptions. Writes must not wait for a whole re-clone. And a primary that is locked out cannot renew
+    the Lease, so only k voters keep it from fencing itself.
     """
     lease = facts.lease
     if i.name in facts.wish.nonvoting:
         return lease is not None
     if lease is None or i.name not in facts.streaming_voters:
-        # It does not acknowledge now; only wait if it is about to, since then the cluster is still coming up. One that
-        # runs for long does not catch up, and what is changed may be meant to help it.
+        # The replica does not acknowledge commits now. Wait only if it is about to, because the cluster is then still
+        # starting. One that has run for long will not catch up, and the change may be meant to fix it.
         since = i.pod.created if i.pod is not None else None
         return lease is not None and (lease.mode != "alone" or (since is not None and now - since >= CATCHES_UP_WITHIN))
     others = facts.streaming_voters - {i.name}

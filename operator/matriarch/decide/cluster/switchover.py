@@ -1,8 +1,8 @@
-"""When the primary is changed on purpose, and what the status remembers of it.
+"""Decide when to switch over, and track the switchover in the status.
 
-`spec.primary` is carried out once per value: after a failover away from it nothing goes back by itself, or two healthy
-instances would take turns. The annotation is one shot: it succeeds, or is refused with a reason; writing another value
-(`orders-2@2`, any text after an `@`) asks again.
+Each value of `spec.primary` is carried out once. There is no automatic failback after a failover, because two healthy
+instances could otherwise keep trading places. The switchover annotation is also one-shot: it either succeeds or is
+refused with a reason. Writing a different value (`orders-2@2`, with any text after the `@`) repeats the request.
 """
 
 from __future__ import annotations
@@ -17,24 +17,26 @@ from matriarch.decide.ha.election import DEFAULT_PRIORITY, REPLAYED_ALIKE
 from matriarch.decide.verdict import Readiness, Verdict
 
 GIVE_UP = timedelta(seconds=60)
-"""A switchover takes under a second; the holder aborts by itself. This is for a holder that died over it."""
+"""The timeout in case the primary dies during a switchover, which otherwise takes under a second or aborts itself."""
 
 BUSY = timedelta(minutes=5)
-"""For one that answers, and says that it is at it: a checkpoint, late replay and poolers have limits of their own there
-(`agent/primary/demotion.py`)."""
+"""The timeout while the primary reports that the switchover is running.
+
+The checkpoint, replay lag and poolers have their own limits in `agent/primary/demotion.py`.
+"""
 
 RECLAIMED = timedelta(seconds=3)
-"""A holder that handed over, and serves so long after the beginning, took the lead back from a silent heir."""
+"""A primary that handed over, but serves this long after the start, has reclaimed the Lease from a silent target."""
 
 PAUSE = timedelta(seconds=30)
-"""Between two attempts, so that a wish which fails every time does not keep clients out again and again."""
+"""The delay between two attempts, so that a request that always fails does not keep interrupting clients."""
 
 BY_SPEC = "spec.primary"
 """The cause of a switchover that the spec requested. It is stored in the status and compared: do not reword it."""
 
 
 def remember(facts: ClusterSnapshot, now: datetime) -> SavedState:
-    """The memory brought up to date with what is seen now."""
+    """Return the saved state, updated with the current observations."""
     memory = facts.memory
     lease = facts.lease
     if lease is not None:
@@ -44,7 +46,8 @@ def remember(facts: ClusterSnapshot, now: datetime) -> SavedState:
         seen = _progress(facts, running, now)
         memory = replace(memory, switchover=seen)
         if seen.state == "done" and seen.why == BY_SPEC:
-            # Also when the field names another one by now, such as the one before: that is a wish of its own then.
+            # Do this even if spec.primary has changed since, for example back to the old primary. That is then a new
+            # request.
             memory = replace(memory, primary_handled=seen.to)
     if facts.holder is not None and facts.holder != memory.holder:
         wished = running is not None and running.state == "running" and running.to == facts.holder
@@ -77,7 +80,7 @@ def _progress(facts: ClusterSnapshot, running: Switchover, now: datetime) -> Swi
 
 
 def news(before: SavedState, after: SavedState) -> list[Action]:
-    """Events about what changed since the last look."""
+    """Return the Events for what has changed since the last reconcile."""
     found: list[Action] = []
     if after.failed_over != before.failed_over:
         found.append(Announce("FailedOver", f"{after.holder} is primary now, after {before.holder}.", warning=True))
@@ -89,18 +92,18 @@ def news(before: SavedState, after: SavedState) -> list[Action]:
 
 
 def begun(memory: SavedState, action: BeginSwitchover, now: datetime) -> SavedState:
-    """Written down as running; `execute` corrects it when the holder refuses."""
+    """Record the switchover as running. `execute` corrects this if the primary refuses."""
     return replace(memory, switchover=Switchover(action.to, "running", now, action.why))
 
 
 def too_soon(memory: SavedState, now: datetime) -> bool:
-    """The last attempt failed a moment ago."""
+    """Return whether the last attempt failed less than PAUSE ago."""
     last = memory.switchover
     return last is not None and last.state == "aborted" and now - (last.finished or last.started) < PAUSE
 
 
 def paused(memory: SavedState, note: Verdict, now: datetime) -> Verdict:
-    """`note`, and why nothing is done about it now."""
+    """Return `note`, extended with the reason for the delay if the last attempt failed recently."""
     last = memory.switchover
     if last is None or not too_soon(memory, now):
         return note
@@ -109,8 +112,11 @@ def paused(memory: SavedState, note: Verdict, now: datetime) -> Verdict:
 
 
 def best_target(facts: ClusterSnapshot, *, among: frozenset[str]) -> str | None:
-    """The streaming voter that is wanted most: one that has nearly replayed what it holds, then priority, then least
-    lag, then lowest number. Where all replay late it is the holder that refuses, and says so."""
+    """Return the best switchover target among the streaming voters, or None.
+
+    Voters that have replayed nearly all their WAL come first, then the highest priority, the least lag and the lowest
+    name. If all are behind with replay, the primary itself refuses the switchover and reports why.
+    """
     holder = facts.get(facts.holder) if facts.holder else None
     lag = {s.instance: s.lag_bytes or 0 for s in (holder.agent.streams if holder and holder.agent else ())}
     candidates = [
@@ -128,7 +134,7 @@ def best_target(facts: ClusterSnapshot, *, among: frozenset[str]) -> str | None:
 def asked_for(
     facts: ClusterSnapshot, memory: SavedState, now: datetime
 ) -> tuple[list[Action], SavedState, Verdict | None]:
-    """What the user asked for: the annotation first, then spec.primary."""
+    """Handle a switchover that the user requested. The annotation takes precedence over spec.primary."""
     if facts.wish.request is not None and facts.wish.request != memory.request_handled:
         return _by_annotation(facts, memory, facts.wish.request, now)
     wanted = facts.wish.primary
@@ -165,7 +171,7 @@ def _by_annotation(
 
 
 def _obstacle(facts: ClusterSnapshot, target: str) -> str | None:
-    """Why `target` cannot take over now, as half a sentence that says what to do."""
+    """Return why `target` cannot take over now and what to do, worded to complete a sentence. Return None if it can."""
     if target not in facts.wish.instances:
         return f"{target} is not one of {', '.join(facts.wish.instances)}; name one of them."
     if not facts.serving:

@@ -1,7 +1,7 @@
-"""The annotation that asks for a forced takeover, and what the controller does about it: it hands it on, once.
+"""Handle the annotation that requests a forced takeover. The controller forwards each request once.
 
-Whether the instance may take over is decided there (`decide/ha/takeover.py`). What is plain from the status is refused
-at once.
+The named instance decides whether it may take over (`decide/ha/takeover.py`). The controller only refuses requests that
+the status already shows to be invalid.
 """
 
 from __future__ import annotations
@@ -17,14 +17,19 @@ WHY = "forced takeover"
 
 
 def parse(request: str) -> tuple[str, int]:
-    """`orders-2@7`: the instance, and the epoch that it was decided for, 0 where it names none. Any text after another
-    `@` asks again."""
+    """Parse a request such as `orders-2@7` into the instance and the epoch, which is 0 if missing.
+
+    Any text after a second `@` is ignored, and serves to repeat a request.
+    """
     instance, epoch = (*request.split("@"), "")[:2]
     return instance.strip(), int(epoch) if epoch.strip().isdecimal() else 0
 
 
 def asked_for(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> tuple[list[Action], SavedState]:
-    """What the annotation asks for. Looked at once: one that was refused does not act on a later day."""
+    """Return the actions for the annotation.
+
+    Each value is handled once, so a refused request never takes effect later.
+    """
     request = facts.wish.takeover
     if request == memory.takeover_handled or facts.lease is None:
         return [], memory
@@ -43,7 +48,10 @@ def asked_for(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> tupl
 
 
 def _leads(facts: ClusterSnapshot, to: str) -> bool:
-    """Whether the Lease names this very volume, as it was: another one of the same instance may take its place."""
+    """Return whether the Lease names this instance's current incarnation, and its volume was not rolled back.
+
+    A different volume of the same instance may take over.
+    """
     found = facts.get(to)
     assert facts.lease is not None
     if found is None or found.agent is None or found.agent.outdated:
@@ -52,7 +60,7 @@ def _leads(facts: ClusterSnapshot, to: str) -> bool:
 
 
 def _obstacle(facts: ClusterSnapshot, to: str, epoch: int) -> str:
-    """What is plain from here; the instance itself looks closer."""
+    """Return a refusal that is evident from the status, or an empty string. The instance itself checks more closely."""
     assert facts.lease is not None
     if not epoch:
         return "a request is INSTANCE@EPOCH, with the epoch of status.leadership."

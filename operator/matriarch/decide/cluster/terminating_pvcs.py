@@ -1,7 +1,8 @@
-"""Volumes whose claims somebody deleted. That cannot be taken back: each goes, with its data, when its Pod ends.
+"""Protect the data on PVCs that a user has deleted.
 
-So no Pod ends on purpose while its volume is the only one that has the data. Where another has it, on a volume that
-stays, the instance is replaced like one that is out of date (`rollout.py`), and gets a new volume by that. Pure.
+The deletion cannot be undone, and the volume and its data disappear when the Pod ends. The controller therefore never
+deletes a Pod whose volume has the only copy of the data. Once another instance has the data on a volume that stays, the
+instance is replaced like an outdated one (`rollout.py`) and gets a new volume. Pure.
 """
 
 from __future__ import annotations
@@ -11,39 +12,49 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.verdict import Readiness, Verdict
 
 FORGET_REPLACED = "matriarch.dev/forget-replaced"
-"""The annotation by which somebody says that data which a Restore in place replaced is not needed: the Restore's uid,
-or several with commas."""
+"""The annotation that confirms that the data which an in-place Restore replaced is no longer needed.
+
+Its value is the Restore's UID, or several UIDs separated by commas.
+"""
 
 
 def _able(facts: ClusterSnapshot) -> list[Instance]:
-    """Those that stay and may lead."""
+    """Return the instances that are in the spec and may become primary."""
     return [i for i in facts.instances if i.name in facts.wish.instances and i.name not in facts.wish.nonvoting]
 
 
 def doomed(i: Instance) -> bool:
-    """Its volume goes with its Pod. Where somebody took the finalizer away the claim is gone already, or there is a new
-    and empty one, and the Pod still has the old volume."""
+    """Return whether the instance's volume will be deleted with its Pod.
+
+    If a user removed the finalizer, the PVC is already gone or has been replaced by an empty one, while the Pod still
+    uses the old volume.
+    """
     if i.claim is None:
         return i.pod is not None
     return i.claim.terminating or (i.agent is not None and i.agent.claim not in ("", i.claim.uid))
 
 
 def keeps_replaced(lease: LeaseState, i: Instance) -> bool:
-    """Whether this volume has data that a Restore in place replaced, and nobody confirmed yet that it may go. Where a
-    Restore ever did that, an agent that does not answer may have some."""
+    """Return whether the volume may have data that an in-place Restore replaced and that no user has released yet.
+
+    If the cluster was ever restored in place, an agent that does not answer is assumed to have such data.
+    """
     return bool(lease.replaced) and (i.agent is None or bool(i.agent.kept_data))
 
 
 def _source_has_it(facts: ClusterSnapshot) -> bool:
-    """Of a replica cluster that streams: the other site has all of it, and it can be copied from there again."""
+    """Return whether this is a streaming replica cluster, which can clone all its data from the source again."""
     holder = facts.get(facts.holder) if facts.holder is not None and facts.follows else None
     site = holder.agent.site if holder is not None and holder.agent is not None else None
     return site is not None and site.streaming
 
 
 def needed(facts: ClusterSnapshot, i: Instance) -> bool:
-    """Whether its Pod must not end: nobody who may lead is known to have the data on a volume that stays, or it has
-    what a Restore in place replaced, which is nowhere else."""
+    """Return whether the instance's Pod must be kept, because its terminating PVC may have the only copy of data.
+
+    That is the case if no instance that may lead is known to have the data on a volume that stays. It is also the case
+    if the volume has data that an in-place Restore replaced, which exists nowhere else.
+    """
     if not doomed(i):
         return False
     if i.agent is not None and i.agent.kept_data:
@@ -57,7 +68,7 @@ def needed(facts: ClusterSnapshot, i: Instance) -> bool:
 
 
 def verdict(facts: ClusterSnapshot) -> Verdict | None:
-    """What a person has to do where the volumes of all that may lead are doomed; None while one stays."""
+    """Return instructions for the user if all instances that may lead have terminating PVCs, otherwise None."""
     able = _able(facts)
     if not able or not all(doomed(i) for i in able) or _source_has_it(facts):
         return None
@@ -69,7 +80,7 @@ def verdict(facts: ClusterSnapshot) -> Verdict | None:
     )
     if facts.serving:
         more = str(len(facts.wish.instances) + 1)
-        if len(able) == 1:  # of two one is copied anew, and writes would wait for that copy
+        if len(able) == 1:  # one of the two instances would be re-cloned, and writes would wait for that
             more += " (one more with durability: required)"
         message += f"then raise spec.instances to {more}: the data is copied, and the number may go back after that."
     else:

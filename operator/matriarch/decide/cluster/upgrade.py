@@ -1,8 +1,8 @@
-"""An upgrade of the operator makes the Pods of every cluster out of date at once. They are replaced in turns.
+"""Stagger the rollouts after an operator upgrade, which makes the Pods of every cluster outdated at once.
 
-A cluster waits while as many others as may be updated at once are at it, or while one of them tries the new image. It
-is as its spec wants it meanwhile, and so it is Ready. What somebody asked of this very cluster waits for nobody: a spec
-that changed since all of its Pods were as wanted, a restart, a claim or a ServiceAccount that was deleted. Pure.
+A cluster waits while the maximum number of other clusters is being updated, or while one of them tries the new image.
+It still matches its spec meanwhile, so it stays Ready. Changes that a user made to this cluster never wait: a spec
+change since all its Pods were last up to date, a restart request, or a deleted PVC or ServiceAccount. Pure.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from matriarch.decide.verdict import Readiness, Verdict
 
 
 def by_upgrade(facts: ClusterSnapshot) -> bool:
-    """Whether nobody but the operator can be the reason why Pods are out of date."""
+    """Return whether only an operator upgrade can explain why Pods are outdated."""
     if facts.generation != facts.memory.current_generation:
         return False
     restart = facts.wish.restart
@@ -28,18 +28,18 @@ def by_upgrade(facts: ClusterSnapshot) -> bool:
 
 
 def waits(facts: ClusterSnapshot) -> bool:
-    """Its Pods are out of date, and it is the turn of others."""
+    """Return whether the cluster has outdated Pods but must let other clusters upgrade first."""
     return (facts.crowded or bool(facts.tried_by)) and by_upgrade(facts) and any(_outdated(facts))
 
 
 def marked(facts: ClusterSnapshot, steps: Iterable[Action]) -> list[Action]:
-    """The steps of a rollout; what takes a Pod away for an upgrade says so, for it needs a turn."""
+    """Mark the rollout's Pod deletions that are due to an upgrade, because each has to wait for the cluster's turn."""
     upgrade = by_upgrade(facts)
     return [replace(s, upgrade=True) if upgrade and isinstance(s, DeletePod) else s for s in steps]
 
 
 def remember(facts: ClusterSnapshot, memory: SavedState, verdict: Verdict) -> SavedState:
-    """The memory once every Pod is as wanted: the turn is over when they are ready, too."""
+    """Update the saved state once every Pod is up to date. The cluster's turn ends when it is also ready."""
     if unfinished(facts):
         return memory
     memory = replace(memory, current_generation=facts.generation)
@@ -47,15 +47,15 @@ def remember(facts: ClusterSnapshot, memory: SavedState, verdict: Verdict) -> Sa
 
 
 def unfinished(facts: ClusterSnapshot) -> bool:
-    """A Pod is yet to be replaced or restarted."""
+    """Return whether a Pod still has to be replaced or restarted."""
     return any(_outdated(facts)) or any(i.agent is not None and i.agent.pending for i in facts.instances)
 
 
 def told(facts: ClusterSnapshot, verdict: Verdict) -> Verdict:
-    """The verdict with what is still to come."""
+    """Return the verdict, with a note if the cluster is waiting for its upgrade."""
     if verdict.standing is not Readiness.READY or not waits(facts):
         return verdict
-    # The same words for as long as it lasts: hundreds of clusters may wait, and each change would be written to all.
+    # Keep the message constant. Hundreds of clusters may be waiting, and each change would be written to all of them.
     message = f"{verdict.message} Its Pods are replaced by those of the operator's new version when it is its turn."
     return replace(verdict, message=message)
 

@@ -1,4 +1,4 @@
-"""Volumes that cannot grow to what the spec asks: their cluster goes on as it is, and says so. Pure."""
+"""Report volumes that cannot be expanded to the size in the spec. The cluster keeps running unchanged. Pure."""
 
 from __future__ import annotations
 
@@ -9,11 +9,14 @@ from matriarch.decide.cluster.facts import ClusterSnapshot
 from matriarch.decide.verdict import Readiness, Verdict
 
 _CLASS = "must support resize"
-"""In the API server's words where a storage class is the reason. Else it may be a quota, a policy or a right."""
+"""Part of the API server's error if the storage class is the cause. Other causes are quotas, policies and RBAC."""
 
 
 def not_grown(facts: ClusterSnapshot, verdict: Verdict, instance: str, storage_class: str, said: str) -> Verdict:
-    """`verdict` where the volume of `instance` was refused its new size. What else there is to say goes first."""
+    """Return `verdict`, amended because the expansion of the volume of `instance` was refused.
+
+    Any other problem is reported first.
+    """
     asked = max((i.claim.requested for i in facts.instances if i.claim is not None), default=0)
     why = said.rstrip(".")
     ways = "correct that"
@@ -21,7 +24,7 @@ def not_grown(facts: ClusterSnapshot, verdict: Verdict, instance: str, storage_c
         why = f"storage class {storage_class or 'of this claim'} does not let volumes grow, or did not make this one"
         ways = "set allowVolumeExpansion: true in the class"
     back = f"Put {size_text(asked)} back, or {ways}"
-    if asked >= facts.wish.storage:  # one volume has it, and none can shrink
+    if asked >= facts.wish.storage:  # one volume already has the new size, and volumes cannot shrink
         back = f"{ways[0].upper()}{ways[1:]}, or delete the claims of the smaller replicas one after the other"
     message = (
         f"spec.storage.size: the volume of {instance} cannot grow to {size_text(facts.wish.storage)}, because {why}."
@@ -35,6 +38,6 @@ def not_grown(facts: ClusterSnapshot, verdict: Verdict, instance: str, storage_c
 
 
 def size_text(size: int) -> str | None:
-    """Bytes as a Kubernetes quantity that people read; None for 0."""
+    """Format bytes as a readable Kubernetes quantity, or return None for 0."""
     power = next((p for p in (4, 3, 2, 1) if size % 1024**p == 0), 0)
     return f"{size // 1024**power}{('', 'Ki', 'Mi', 'Gi', 'Ti')[power]}" if size else None

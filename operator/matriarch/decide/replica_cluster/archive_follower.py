@@ -1,6 +1,6 @@
-"""What a standby that follows another site's WAL archive is given, and when it has all that there is.
+"""Decide which WAL segments a standby replays from another site's archive, and when it has replayed all of them.
 
-LSNs in bytes, times in seconds.
+LSNs are byte positions, and times are in seconds.
 """
 
 from __future__ import annotations
@@ -11,15 +11,16 @@ from dataclasses import dataclass
 from matriarch.postgres.timeline import Switch
 
 GIVE_UP = 60.0
-"""A forced promotion waits so long for an archive that does not answer: it may have gone with the source."""
+"""How long a forced promotion waits for an unresponsive archive, which may have been lost with the source."""
 WAY_OUT = "take replica.source.archive out of the spec"
 
 
 def carries(timeline: int, end: int, newest: int, line: Iterable[Switch]) -> bool:
-    """Whether the segment of `timeline` that ends at `end` is a part of the line that leads to `newest`.
+    """Return whether the segment of `timeline` that ends at `end` belongs to the history of timeline `newest`.
 
-    PostgreSQL asks for the younger timeline's segment first, and where that is not stored yet takes the older one's of
-    the same number: with it, it would replay what was given up with that timeline, and never come back.
+    PostgreSQL requests the newer timeline's segment first. If that is not archived yet, it falls back to the older
+    timeline's segment with the same number. It would then replay WAL that was abandoned with that timeline, and could
+    never return.
     """
     owner = newest
     for number, switch in enumerate(sorted(line, key=lambda s: s.timeline)):
@@ -32,10 +33,15 @@ def carries(timeline: int, end: int, newest: int, line: Iterable[Switch]) -> boo
 
 @dataclass(frozen=True, slots=True)
 class FollowerProgress:
-    """`streams`: the source sends by itself. `ended`: seconds since the store said that it has no more, after all that
-    it had was replayed; None while it gives. `failing`: since it can't be read. `asked`: since the promotion was asked
-    for. `refusal`: what keeps it from being read until a person corrects it. `left`: its line left the WAL here before
-    its end."""
+    """How far a standby has followed the source's archive.
+
+    - `streams`: the standby streams directly from the source.
+    - `asked`: seconds since the promotion was requested.
+    - `ended`: seconds since the store reported no more WAL, with all earlier WAL replayed. None while it delivers.
+    - `failing`: seconds since the store became unreadable.
+    - `refusal`: a problem that keeps the archive unreadable until a user corrects it.
+    - `left`: the archive's history forked before the end of the local WAL.
+    """
 
     streams: bool
     asked: float
@@ -46,7 +52,7 @@ class FollowerProgress:
 
 
 def rest(f: FollowerProgress) -> str:
-    """Why a forced promotion waits for the archive; empty when it need not."""
+    """Return why a forced promotion must wait for the archive, or an empty string if it need not."""
     if f.streams or (f.ended is not None and f.ended < f.asked):
         return ""
     if f.refusal:

@@ -1,7 +1,8 @@
-"""Who should be a replica cluster's designated primary next: an election without promises and without a promotion.
+"""Choose the next designated primary of a replica cluster, in an election without promises or promotion.
 
-Nobody writes, so nothing depends on there being one at a time; what counts is that the others can go on from it. So
-the one with most WAL goes first, and if it does not, anybody does.
+No instance takes writes, so safety does not depend on having only one designated primary at a time. What matters is
+that the other instances can continue from it. The instance with the most WAL therefore goes first, and any other may
+follow if it does not act.
 """
 
 from __future__ import annotations
@@ -16,15 +17,18 @@ from matriarch.postgres.timeline import WalPosition
 
 SECOND = 1_000_000_000
 AWAY = 15 * SECOND
-"""Without a renewal of the Lease for so long, the designated primary is replaced. It renews every two seconds."""
+"""The designated primary is replaced after this long without a Lease renewal. It renews every two seconds."""
 TURN = 5 * SECOND
-"""The best one gets so long to stand, then each of the others, before the next tries."""
+"""How long each candidate, starting with the best, gets to take the Lease before the next one tries."""
 
 
 @dataclass(frozen=True, slots=True)
 class DesignationFacts:
-    """`standbys`: those that answer and could follow the source, this one included, with the end of their WAL.
-    `silent`: for how many ns the Lease was not renewed, as far as this process saw."""
+    """What an instance knows when it considers becoming the designated primary.
+
+    `standbys` maps the members that answer and could follow the source, including this one, to the end of their WAL.
+    `silent` is the number of nanoseconds since this process saw a Lease renewal.
+    """
 
     me: Member
     lease: LeaseState
@@ -34,7 +38,7 @@ class DesignationFacts:
 
 
 def stands(f: DesignationFacts) -> bool:
-    """Whether this instance should name itself now."""
+    """Return whether this instance should make itself the designated primary now."""
     holder = f.lease.holder
     if f.lease.mode != "follow" or holder is None or holder == f.me or f.me not in f.standbys:
         return False
@@ -47,7 +51,7 @@ def stands(f: DesignationFacts) -> bool:
 
 
 def ranked(standbys: Mapping[Member, WalPosition], priorities: Mapping[str, int]) -> list[Member]:
-    """Most WAL first, then priority, then the lower name, as in an election (I4)."""
+    """Sort the standbys by most WAL, then priority, then lowest name, as in an election (I4)."""
     return sorted(
         sorted(standbys),
         key=lambda m: (standbys[m].timeline, standbys[m].lsn, priorities.get(m.instance, DEFAULT_PRIORITY)),

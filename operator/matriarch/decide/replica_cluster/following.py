@@ -1,8 +1,8 @@
-"""The Lease of a replica cluster, whose mode is `follow`: nobody writes, so nobody is elected and nobody votes.
+"""Changes to the Lease of a replica cluster. Its mode is `follow`, which has no writes, elections or voters.
 
-The holder is the designated primary: the one instance that streams from the source, and from which the others do.
-Two that think they are it do no harm, since both only read; so a change of the holder needs no promises. What must
-happen once is the way out of the mode and into it, and each of these is one swap:
+The Lease holder is the designated primary. It streams from the source, and the other instances stream from it. Two
+instances that both believe they have this role do no harm, because both only read, so a change of holder needs no
+promises. Leaving and entering the mode must each happen exactly once, and each is a single compare-and-swap:
 
     mode follow, epoch e ── promoted ──▶ mode alone, epoch above e, a timeline number claimed
     alone or quorum, epoch e ── demoted ──▶ mode follow, epoch above e, the token of the clean stop
@@ -23,18 +23,18 @@ from matriarch.decide.replica_cluster.token import Token
 from matriarch.postgres.timeline import Switch, WalPosition
 
 FORCED_GAP = 16
-"""Numbers that a forced promotion leaves to a source that may still be alive and promote on its own."""
+"""Timeline numbers that a forced promotion skips, in case the source is still alive and has failovers of its own."""
 
 
 def initial(bootstrap: str) -> LeaseState:
-    """Epoch 0: `bootstrap` may copy the source. No instance of this cluster ever runs initdb."""
+    """Return the state at epoch 0, in which `bootstrap` may clone the source. A replica cluster never runs initdb."""
     return replace(first(bootstrap), mode="follow")
 
 
 def bootstrapped(
     state: LeaseState, me: Member, system_identifier: str, line: Sequence[Switch], nonce: str
 ) -> LeaseState:
-    """Epoch 1 after the copy of the source, which is on the timeline that `line` leads to."""
+    """Start epoch 1 after the source was cloned. `line` is the timeline history of the clone."""
     _require(state.epoch == 0 and state.mode == "follow", "only epoch 0 of a replica cluster may be bootstrapped so")
     _require(me.instance == state.bootstrap, f"{me.instance} is not the bootstrap instance {state.bootstrap}")
     begun = replace(state, epoch=1, holder=me, nonce=nonce, system_identifier=system_identifier)
@@ -42,14 +42,14 @@ def bootstrapped(
 
 
 def line_followed(state: LeaseState, line: Sequence[Switch]) -> LeaseState:
-    """The source's line, as the designated primary streams it: what the other instances compare theirs with."""
+    """Record the timeline history that the designated primary streams. Other instances compare theirs to it."""
     _require(state.mode == "follow", "only a replica cluster follows a line")
     known = newest_switches(line)
     return replace(state, lineage=known, claimed=max(state.claimed, known[-1].timeline if known else 1))
 
 
 def designated(state: LeaseState, member: Member, epoch: int, nonce: str) -> LeaseState:
-    """Another designated primary, after a failover or a switchover."""
+    """Record a new designated primary after a failover or switchover."""
     _require(state.mode == "follow", "only a replica cluster has a designated primary")
     _require(epoch > state.epoch > 0, f"epoch {epoch} is not above {state.epoch}")
     _require(member != state.holder, f"{member} is the designated primary already")
@@ -57,10 +57,11 @@ def designated(state: LeaseState, member: Member, epoch: int, nonce: str) -> Lea
 
 
 def promoted(state: LeaseState, epoch: int, position: WalPosition, nonce: str, token: str | None) -> LeaseState:
-    """The designated primary becomes a primary. `position`: where its WAL ends, with no upstream any more.
+    """Promote the designated primary to a real primary.
 
-    `token` None: forced. The door opens as in a new cluster: when as many replicas hold everything as are asked for.
-    The token is written down by the very swap that uses it, so it can never promote this cluster again.
+    `position` is where its WAL ends after it was detached from its upstream. `token` is None for a forced promotion. As
+    in a new cluster, clients are admitted once the requested number of replicas have caught up. The same
+    compare-and-swap that uses the token marks it as spent, so it can never promote this cluster again.
     """
     _require(state.mode == "follow" and state.holder is not None, "only a replica cluster is promoted")
     _require(epoch > state.epoch, f"epoch {epoch} is not above {state.epoch}")
@@ -82,7 +83,7 @@ def promoted(state: LeaseState, epoch: int, position: WalPosition, nonce: str, t
 
 
 def demoted(state: LeaseState, epoch: int, token: Token, nonce: str) -> LeaseState:
-    """The primary stopped cleanly where `token` says, and nobody here writes any more."""
+    """Record that the primary stopped cleanly at the position in `token`, and that the cluster takes no writes."""
     _require(state.mode != "follow" and state.holder is not None, "only a primary cluster is demoted")
     _require(state.promoting is None, "a promotion is not recorded yet")
     _require(state.filling is None, "a restore replaces the data")

@@ -1,8 +1,9 @@
-"""Whether a replica cluster may become a primary cluster now, and by what right.
+"""Decide whether a replica cluster may be promoted now, either with a token or by force.
 
-With a token: when the shutdown checkpoint that it names is replayed here, every write of the cluster that was demoted
-is here, and it can never write again. By force: at once, and what may be missing is said. Each refusal is a sentence
-that says what is wrong and what to do; each wait says what it waits for.
+A promotion with a token waits until the shutdown checkpoint that the token names is replayed. This cluster then has
+every write of the demoted cluster, which can never write again. A forced promotion does not wait for the source, and
+reports what may be lost. Each refusal explains what is wrong and what to do, and each wait names what it is waiting
+for.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from matriarch.postgres.timeline import WalPosition, follows
 
 @dataclass(frozen=True, slots=True)
 class PromotionRequest:
-    """The part of the spec that speaks of promotion. `enabled`: the cluster should be a replica cluster."""
+    """The promotion settings from the spec. `enabled` means that the cluster should be a replica cluster."""
 
     enabled: bool
     token: str = ""
@@ -28,8 +29,11 @@ class PromotionRequest:
 
 @dataclass(frozen=True, slots=True)
 class PromotionFacts:
-    """Of the designated primary. `position`: the end of its WAL; `replayed`: how far that is replayed; `rest`: why what
-    the source's archive holds is not all of that yet; `authorities`: this cluster's, see `Token.heirs`."""
+    """The state of the designated primary.
+
+    `position` is the end of its WAL, and `replayed` is its replay LSN. `rest` is why the source's archive may hold more
+    WAL than that. `authorities` identifies this cluster's CAs; see `Token.heirs`.
+    """
 
     lease: LeaseState
     wish: PromotionRequest
@@ -41,7 +45,7 @@ class PromotionFacts:
 
 @dataclass(frozen=True, slots=True)
 class PromotionDecision:
-    """`token` is None for a forced promotion."""
+    """The outcome of a promotion request. `token` is None for a forced promotion."""
 
     kind: Literal["none", "promote", "wait", "refuse"]
     why: str = ""
@@ -49,7 +53,7 @@ class PromotionDecision:
 
 
 def verdict(f: PromotionFacts) -> PromotionDecision:
-    """What the designated primary does about the wish."""
+    """Return what the designated primary should do about the promotion request."""
     if f.lease.mode != "follow" or f.lease.holder is None or f.wish.enabled:
         return PromotionDecision("none")
     if f.wish.forced and f.rest:
@@ -103,7 +107,7 @@ def _by_token(f: PromotionFacts) -> PromotionDecision:
             return _behind(f, token)
         return _stale(f, token)
     if f.position.timeline > token.timeline:
-        return _stale(f, token)  # somebody went on writing after that demotion
+        return _stale(f, token)  # a primary resumed writing after that demotion
     if f.replayed <= token.lsn:
         return _behind(f, token)
     return PromotionDecision("promote", f"everything up to the demotion of {token.cluster} is here", f.wish.token)

@@ -1,4 +1,4 @@
-"""What a cluster's Lease remembers of the sites that it shares its data with. Absent where there never were any."""
+"""The promotion and demotion history in a cluster's Lease. A cluster that never changed its role has none."""
 
 from __future__ import annotations
 
@@ -7,14 +7,17 @@ from dataclasses import dataclass
 from typing import Any
 
 REMEMBERED = 32
-"""Tokens that were used, the newest. An older one names a timeline that was left long ago, and is refused for that."""
+"""How many spent tokens are kept. An older token names a timeline that was left long ago, and is refused for that."""
 
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """`demoted`: the token of this cluster's own demotion, while it stands. `spent`: digests of the tokens by which it
-    was promoted, and of its own that it took back. `forced`: where the latest promotion without a token parted from
-    the source, for people; whatever the source wrote after that is not here."""
+    """The promotions and demotions of this cluster.
+
+    `demoted` is the token of its own demotion, while that is in effect. `spent` holds the digests of the tokens that
+    promoted it, and of its own tokens that it revoked. `forced` shows users the position at which the latest forced
+    promotion diverged from the source. This cluster lacks whatever the source wrote after that position.
+    """
 
     demoted: str = ""
     spent: tuple[str, ...] = ()
@@ -22,12 +25,12 @@ class Site:
 
 
 def encode_site(site: Site) -> dict[str, Any]:
-    """For the Lease's text."""
+    """Return `site` in the JSON form that the Lease stores."""
     return {"demoted": site.demoted, "spent": list(site.spent), "forced": site.forced}
 
 
 def parse_site(doc: Mapping[str, Any] | None) -> Site | None:
-    """The reverse. Raises KeyError or TypeError for anything else."""
+    """Parse the output of `encode_site`. Raise KeyError or TypeError for any other input."""
     if doc is None:
         return None
     return Site(str(doc["demoted"]), tuple(map(str, doc["spent"])), str(doc["forced"]))

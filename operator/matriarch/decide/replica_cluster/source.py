@@ -1,4 +1,4 @@
-"""What a designated primary does about the server that its cluster follows."""
+"""Decide whether a designated primary can follow its source server as it is, must be rewound, or has to wait."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from matriarch.postgres.timeline import Switch, WalPosition, follows
 
 @dataclass(frozen=True, slots=True)
 class SourceStatus:
-    """The server's own word. `line` is the line of its timeline, empty on timeline 1."""
+    """What the source server reports about itself. `line` is its timeline history, which is empty on timeline 1."""
 
     system_identifier: str
     timeline: int
@@ -29,13 +29,16 @@ class SourceDecision:
 
 
 def copied_anew(instances: Iterable[str]) -> str:
-    """What helps where nothing leads on from the WAL here, which only a person gives up: the source may be gone. All
-    of them at once, for one that is left would take the place of the designated primary and be stuck as well."""
+    """Return the instructions to re-clone a cluster that cannot continue from its local WAL.
+
+    Only a user may discard that WAL, because the source may be gone. All instances must be deleted together. One that
+    remained would become the designated primary and be stuck in the same way.
+    """
     return f"To copy this cluster anew, delete the volumes and the Pods of all its instances: {', '.join(instances)}"
 
 
 def other_system(folder: str, system_identifier: str) -> str:
-    """Why an archive can't be this database's, by the name of its folder; empty where that says nothing against it."""
+    """Return an error if the archive's folder name shows another system identifier, otherwise an empty string."""
     found = re.search(r"-(\d{10,20})$", folder)
     if found is None or found[1] == system_identifier:
         return ""
@@ -46,9 +49,12 @@ def other_system(folder: str, system_identifier: str) -> str:
 
 
 def unsaved(position: WalPosition, site: Site | None, timeline: int, line: tuple[Switch, ...]) -> str:
-    """Why WAL that ends at `position` must not follow a line although it could: this very cluster acknowledged writes
-    as a primary that the line lacks. Whoever of it has less must not lead the others away from them. Empty: nothing of
-    the kind; what was copied from the line since is on a later timeline."""
+    """Return why WAL that ends at `position` must not follow the history `line`, or an empty string if it may.
+
+    Following is refused if this cluster acknowledged writes as a primary that the history lacks. That includes an
+    instance with less WAL, which could follow but would lead the others away from those writes. An instance that has
+    since been cloned from that history is on a later timeline, and is not affected.
+    """
     if site is None or not site.demoted:
         return ""
     end = tokens.decode(site.demoted).position
@@ -65,11 +71,11 @@ def _left_out(end: WalPosition) -> str:
 
 
 def verdict(position: WalPosition, lease: LeaseState, source: SourceStatus, system_identifier: str) -> SourceDecision:
-    """`position` is the end of the WAL here, `system_identifier` that of the data here.
+    """Return the designated primary's next action towards the source.
 
-    A primary sends its WAL here before its own voters have it, so after a failover of the source this copy may hold
-    what no one was acknowledged and the new primary lacks. That goes. What this very cluster acknowledged as a
-    primary never goes by itself.
+    `position` and `system_identifier` describe the local data. The source can send WAL here before its own voters have
+    it. After a failover at the source, this cluster may therefore hold unacknowledged WAL that the new primary lacks,
+    and that WAL is rewound. Writes that this cluster acknowledged as a primary are never discarded automatically.
     """
     if source.system_identifier != system_identifier:
         return SourceDecision(
@@ -89,7 +95,8 @@ def verdict(position: WalPosition, lease: LeaseState, source: SourceStatus, syst
         )
     demoted = lease.site.demoted if lease.site is not None else ""
     if demoted:
-        # What was followed since had this cluster's writes, and the source went back to before them.
+        # Wait if the history followed so far included this cluster's writes, but the source has since forked before
+        # them.
         end = tokens.decode(demoted).position
         had = follows(end, lease.timeline, lease.lineage)
         if had and not follows(end, source.timeline, source.line):

@@ -1,4 +1,4 @@
-"""How a replica cluster stands, and what came of the wish to promote or to demote one."""
+"""Report the status of a replica cluster, and the progress of a requested promotion or demotion."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ from matriarch.decide.verdict import Readiness, Verdict
 
 
 def assess(facts: ClusterSnapshot) -> Verdict | None:
-    """What a replica cluster has to say before anything else; None when it is well so far, or a primary cluster that
-    nobody wants to be another."""
+    """Return the verdict specific to replica clusters, which takes precedence over the general one.
+
+    Return None for a replica cluster without such a problem, and for a primary cluster that is not being demoted.
+    """
     if not facts.follows:
         return _demoting(facts) if facts.wish.replica and facts.lease is not None and facts.lease.epoch else None
     if facts.lease is None or facts.lease.holder is None:
@@ -33,10 +35,10 @@ def assess(facts: ClusterSnapshot) -> Verdict | None:
 
 
 def conditions(facts: ClusterSnapshot) -> list[Condition]:
-    """Those that only a replica cluster has, or has in another form."""
+    """Return the conditions that only a replica cluster has, or that differ for it."""
     message = f"This is a replica cluster of {facts.wish.source} and takes no writes."
     found = [Condition("Available", "False", "ReplicaCluster", message)]
-    if not facts.wish.replica:  # somebody waits for writes here, and is to be told when none come
+    if not facts.wish.replica:  # a user is waiting for writes here, and must learn why there are none yet
         found = [
             Condition("Available", "False", "Promoting", "This cluster is to be promoted, and takes no writes yet.")
         ]
@@ -58,7 +60,7 @@ def conditions(facts: ClusterSnapshot) -> list[Condition]:
 
 
 def _replaying(facts: ClusterSnapshot, site: Site) -> str:
-    """To the minute: the condition is written each time that it changes."""
+    """Describe the archive replay. The time is given to the minute, because each change rewrites the condition."""
     message = f"{facts.holder} replays the WAL archive of the source"
     if site.last_commit is not None:
         message += f", up to a transaction of {site.last_commit.astimezone(UTC):%Y-%m-%d %H:%M} UTC"

@@ -1,8 +1,8 @@
-"""The token of a demotion: where one cluster stopped writing for good, and from where another may go on.
+"""The demotion token, which records where one cluster stopped writing for good and where another may continue.
 
-It names the shutdown checkpoint of the cluster that was demoted. Whoever has replayed that record holds every write
-that was ever acknowledged there, so a promotion by a token loses nothing. It is a fact and no secret; its checksum
-finds a copy that lost a part on the way.
+The token names the shutdown checkpoint of the demoted cluster. A standby that has replayed that record has every write
+that the cluster ever acknowledged, so a promotion with a token loses nothing. The token is not a secret. Its checksum
+only detects an incomplete copy.
 """
 
 from __future__ import annotations
@@ -19,19 +19,22 @@ from matriarch.postgres.lsn import format_lsn, parse_lsn
 from matriarch.postgres.timeline import WalPosition
 
 PREFIX = "mt1"
-"""Of the text form, with the version of the content."""
+"""The prefix of the text form, which includes the format version."""
 LONGEST = 1024
 MOST_AUTHORITIES = 3
-"""A cluster has one, and two or three while it changes it."""
+"""A cluster has one CA, or two or three during a CA rotation."""
 
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """`lsn`: where the record of the shutdown checkpoint begins. `claimed`: the highest timeline number that the
-    cluster ever claimed, above which the next one begins. `cluster` and `nonce` tell two demotions apart.
+    """The content of a demotion token.
 
-    `heir`: where the one cluster is reached that may go on; `heirs`: its certificate authorities, by which it knows
-    itself, since each cluster has its own. Empty: nobody knows who it is."""
+    `lsn` is where the shutdown checkpoint record begins. `claimed` is the highest timeline number that the cluster ever
+    claimed, and the next timeline starts above it. `cluster` and `nonce` distinguish two demotions.
+
+    `heir` is the address of the only cluster that may be promoted. `heirs` identifies that cluster's CAs, by which it
+    recognizes itself, since each cluster has its own. Both are empty if that cluster is unknown.
+    """
 
     system_identifier: str
     timeline: int
@@ -48,7 +51,7 @@ class Token:
 
 
 def encode(token: Token) -> str:
-    """`mt1.<content>.<checksum>`, of letters, digits, `-` and `_`."""
+    """Return the token as `mt1.<content>.<checksum>`, whose parts contain only letters, digits, `-` and `_`."""
     doc = {
         "system": token.system_identifier,
         "timeline": token.timeline,
@@ -63,10 +66,10 @@ def encode(token: Token) -> str:
 
 
 def decode(text: str) -> Token:
-    """The reverse of `encode`, whatever white space a copy brought along.
+    """Parse the output of `encode`, ignoring any whitespace that copying added.
 
     Raises:
-        ValueError: it is no token, or not a whole one. The message is for the person who set it.
+        ValueError: The text is not a token, or is incomplete. The message is meant for the user who set it.
     """
     parts = "".join(text.split()).split(".")
     if len(parts) != 3 or parts[0] != PREFIX:
@@ -90,8 +93,11 @@ def decode(text: str) -> Token:
 
 
 def authorities(bundle: str) -> tuple[str, ...]:
-    """What a token calls the certificates of a `ca.crt`. None where there are more than one cluster's: those of a
-    public authority, or of a whole system, say nothing of who answers."""
+    """Return the fingerprints by which a token identifies the certificates of a `ca.crt`.
+
+    The result is empty if the bundle has more certificates than one cluster would. A public CA or a system trust store
+    does not identify a cluster.
+    """
     found = re.findall(r"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----", bundle)
     if len(found) > MOST_AUTHORITIES:
         return ()
@@ -99,7 +105,7 @@ def authorities(bundle: str) -> tuple[str, ...]:
 
 
 def digest(text: str) -> str:
-    """What is remembered of a token that was used."""
+    """Return the digest under which a spent token is remembered."""
     return hashlib.sha256("".join(text.split()).encode()).hexdigest()[:24]
 
 
