@@ -1,15 +1,19 @@
-"""Whether the WAL archive keeps up, as a condition. Pure."""
+"""Report as a condition whether WAL archiving keeps up. Pure."""
 
 from __future__ import annotations
 
 from matriarch.decide.cluster.facts import ClusterSnapshot
 from matriarch.decide.conditions import Condition
 
-LATE = 60.0  # seconds that a finished file may wait: with archive_timeout this is when the promised RPO is missed
+# Seconds that a completed WAL file may wait. Added to archive_timeout, a longer wait misses the promised RPO.
+LATE = 60.0
 
 
 def condition(facts: ClusterSnapshot) -> Condition | None:
-    """ArchivingWal; None where there is no archive. The figures are in the status: they move all the time."""
+    """Return the ArchivingWal condition, or None if the cluster does not archive.
+
+    The message contains no metrics. They change constantly and are reported elsewhere in the status.
+    """
     if not facts.wish.archives and facts.wish.archive_trouble:
         message = (
             "Nothing is archived, so a restore loses what was written since its backup. An archive that nobody asked "

@@ -1,9 +1,11 @@
-"""When a cluster archives WAL without being told to.
+"""Decide when a cluster archives WAL without being configured to.
 
-It begins with a physical backup: before, nobody could replay WAL onto anything, so it would cost a bucket, and a volume
-while that is away, for nothing. It is on trial until the first file is stored. An archive that nobody asked for and
-that never worked is given up, or it would fill the volumes. One that worked goes on whatever becomes of the backups and
-of its store: where it stops and begins again there is a hole. Pure.
+Archiving starts with a physical backup. Before that there is nothing to replay WAL onto, so an archive would only use
+space in the bucket, and on the volume while the bucket is unavailable.
+
+Archiving is on trial until the first file is stored. An automatic archive that has never worked is abandoned, because
+it would fill the volumes. One that has worked continues regardless of what happens to the backups or its store, because
+stopping and restarting it would leave a gap. Pure.
 """
 
 from __future__ import annotations
@@ -12,18 +14,18 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
 TRIAL = timedelta(minutes=10)
-"""For so long a first file may fail: a store can be away for a moment."""
+"""How long storing the first file may keep failing, which allows for a brief outage of the store."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AutoArchiveState:
-    """What the status remembers of it."""
+    """The state of automatic archiving, as saved in the status."""
 
     store: str
     proven: bool = False
-    """It has stored something."""
+    """Whether at least one file has been stored."""
     since: datetime | None = None
-    """When it began, while it has yet to store something."""
+    """When archiving began. Set only until the first file is stored."""
     failing_since: datetime | None = None
     gave_up: datetime | None = None
     why: str = ""
@@ -35,21 +37,21 @@ class AutoArchiveState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AutoArchiveFacts:
-    """What is known at one moment."""
+    """The current observations that decide on automatic archiving."""
 
     now: datetime
     buckets: tuple[str, ...]
-    """The stores that an archive could go to, in the spec's order; none when it was switched off."""
+    """The stores that could hold an archive, in the order of the spec. Empty if archiving is disabled."""
     default: str | None
-    """The one that it would begin in; None: in none."""
+    """The store in which archiving would begin, or None if there is none."""
     backup: datetime | None
-    """When the newest physical Backup into that one was made, of those that are not over."""
+    """The creation time of the newest unfinished physical Backup to the default store."""
     stored: bool = False
-    """Something, in the store where it goes on now."""
+    """Whether a file has been stored in the current archive store."""
     failing: bool = False
-    """The primary has something that is not stored, or says nothing of its archive."""
+    """Whether the primary has WAL that it cannot store, or reports nothing about its archive."""
     pressure: bool = False
-    """A volume is short of room."""
+    """Whether a volume is short of free space."""
     problem: str = ""
 
 
@@ -62,14 +64,18 @@ def wants_to_begin(begun: AutoArchiveState | None, look: AutoArchiveFacts) -> bo
 
 
 def store(begun: AutoArchiveState, buckets: tuple[str, ...]) -> str | None:
-    """Where it goes on: in its own store, and one that worked in another when that was taken away."""
+    """Return the store in which archiving continues.
+
+    An archive stays in its own store. If that store was removed from the spec, an archive that has worked moves to
+    another one.
+    """
     if begun.store in buckets:
         return begun.store
     return buckets[0] if begun.proven and buckets else None
 
 
 def step(begun: AutoArchiveState | None, look: AutoArchiveFacts, *, can_begin: bool) -> AutoArchiveState | None:
-    """What is to be remembered from now on; None: nothing is archived, and never was."""
+    """Return the state to save, or None if nothing is archived and nothing ever was."""
     if can_begin and wants_to_begin(begun, look) and look.default is not None:
         return AutoArchiveState(store=look.default, since=look.now)
     if begun is None or (goes_to := store(begun, look.buckets)) is None:
@@ -77,8 +83,8 @@ def step(begun: AutoArchiveState | None, look: AutoArchiveFacts, *, can_begin: b
     if look.stored and begun.gave_up is None:
         return AutoArchiveState(store=goes_to, proven=True)
     if begun.proven or begun.gave_up is not None:
-        return begun  # its store may come back: an edit that is corrected in a minute moves nothing
-    if not look.failing:  # nothing to store is no failure
+        return begun  # keep the saved store, so that a spec edit that is soon reverted moves nothing
+    if not look.failing:  # having nothing to store is not a failure
         return replace(begun, failing_since=None)
     begun = replace(begun, failing_since=begun.failing_since or look.now)
     assert begun.failing_since is not None

@@ -1,9 +1,9 @@
-"""Which member a physical backup reads: its files are in one member's volume, so one has to be chosen.
+"""Choose the instance from whose volume a physical backup reads its files.
 
-A replica, so that clients meet none of it: first one beside the store, where the store is a volume too, for one Pod
-mounts both and volumes may be bound to their nodes; of those one whose acknowledgement no commit needs, then the one
-with the least to replay. The primary when no replica is fit. The engine looks again for itself: what is chosen here
-may have changed by the time that it connects.
+A replica is preferred, so that clients are not affected. If the store is also a volume, a replica on the store's node
+comes first, because one Pod mounts both volumes and each may be bound to a node. Next comes a replica whose
+acknowledgement no commit depends on, and then the one with the least lag. The primary is used if no replica is
+suitable. The backup engine checks again, because the instance may have changed by the time it connects.
 """
 
 from __future__ import annotations
@@ -14,37 +14,37 @@ from dataclasses import dataclass
 from matriarch.decide.verdict import Readiness, Verdict
 
 MAX_LAG = 60.0
-"""Seconds; a replica further behind would make an old backup. As for logical backups."""
+"""The maximum replica lag in seconds, as for logical backups. A replica further behind would give a stale backup."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SourceCandidate:
-    """One member as the cluster's status has it. Lag in bytes and seconds."""
+    """One instance, as the cluster's status describes it."""
 
     name: str
     role: str
     ready: bool
     delayed: bool = False
-    """Stays behind on purpose."""
+    """Whether it is a delayed replica."""
     voter: bool = False
     lag_bytes: int | None = None
     lag_seconds: float | None = None
     claim: bool = True
-    """Its volume is there and stays."""
+    """Whether its PVC exists and is not being deleted."""
     shared: bool = True
-    """A second Pod on its node may mount the volume."""
+    """Whether a second Pod on its node may mount the volume."""
     near: bool = True
-    """The store's volume is on its node, or none is."""
+    """Whether the store's volume is on its node, or the store has no volume."""
 
 
 def choose(candidates: Iterable[SourceCandidate], *, number: int, primary: bool, attempt: int = 1) -> str | Verdict:
-    """The member to read, or why there is none now.
+    """Return the instance to read from, or a verdict that explains why there is none now.
 
-    `attempt` counts from 1: each later one takes the next member, for the one before had no room for the Job's Pod or
-    lost it. The primary comes last, but second where it alone is beside the store.
+    `attempt` counts from 1. Each later attempt takes the next instance, because the previous one's node had no capacity
+    for the Job's Pod or lost it. The primary comes last, or second if it is the only instance on the store's node.
 
-    `number` replicas must have each commit: when no more voters than that are ready, a slow one slows every commit.
-    `primary`: the Backup asks for the primary.
+    `number` is how many replicas must acknowledge each commit. If no more voters than that are ready, a slow one slows
+    every commit. `primary` means that the Backup requests the primary.
     """
     there = tuple(candidates)
     fit = [c for c in there if c.ready and c.claim and c.shared]
@@ -57,7 +57,8 @@ def choose(candidates: Iterable[SourceCandidate], *, number: int, primary: bool,
     leaders = [c.name for c in fit if c.role == "primary"]
     order = leaders if primary else [name for *_, name in replicas] + leaders
     if not primary and len(replicas) > 1 and replicas[0][0] and any(c.near for c in fit if c.role == "primary"):
-        # Volumes may move or be bound to a node, which one try tells; then only the primary is beside the store.
+        # One attempt shows whether the volumes can move or are bound to nodes. If they are bound, only the primary
+        # shares a node with the store.
         order = [order[0], *leaders, *order[1 : -len(leaders)]]
     if order:
         return order[(attempt - 1) % len(order)]

@@ -1,8 +1,8 @@
-"""Chains of incremental backups: which backup the next one builds on, what of WAL that takes, which chains are sound.
+"""Chains of incremental backups: choosing a parent, finding the WAL range to cover, and checking a chain.
 
-An incremental backup holds the pages that WAL touched since its parent began. All else it takes from the parent, and
-that one from its own, down to a full backup: a chain is worth as much as its weakest link. So the choice has to end in
-a full one with a reason whenever there is a doubt. Pure.
+An incremental backup holds the pages that WAL has touched since its parent began. All other pages come from the parent,
+and so on down to a full backup, so a chain is only as good as its weakest link. Whenever there is doubt, the decision
+is a full backup, with a reason. Pure.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from matriarch.postgres.lsn import format_lsn
 from matriarch.postgres.timeline import Switch, WalPosition, follows
 
 MAX_INCREMENTS = 6
-"""After a full backup, unless somebody says otherwise: a week of nights is then one chain."""
+"""The default number of incremental backups after a full one, which makes a week of nightly backups one chain."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class WalRange:
-    """WAL of one timeline from `start` up to, without, `end`."""
+    """The WAL of one timeline from `start` (inclusive) to `end` (exclusive)."""
 
     timeline: int
     start: int
@@ -31,7 +31,7 @@ class WalRange:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ParentCandidate:
-    """A physical backup that may become the parent. LSNs in bytes."""
+    """A physical backup that may become the parent. LSNs are byte positions."""
 
     id: str
     system: str
@@ -39,31 +39,31 @@ class ParentCandidate:
     start: int
     stop: int
     increments: int
-    """How many there are from the full one to it; 0: it is full."""
+    """The number of incremental backups in the chain up to and including this one. 0 for a full backup."""
     encrypted: bool
     checksums: bool
     fault: str | None = None
-    """Why nothing may build on it, as the end of a sentence about it."""
+    """Why it cannot be a parent, worded to end a sentence about it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SourceServer:
-    """The server that is about to be read, in backup mode."""
+    """The server that is about to be backed up, already in backup mode."""
 
     system: str
     timeline: int
     line: tuple[Switch, ...]
-    """How its timeline came to be."""
+    """Its timeline history."""
     start: int
     reached: int
-    """Up to where its files hold what happened, at least: a standby replays ahead of its last restartpoint."""
+    """The LSN that its files have at least reached. A standby replays ahead of its last restartpoint."""
     encrypted: bool
     checksums: bool
 
 
 @dataclass(frozen=True, slots=True)
 class FullBackup:
-    """A full backup, and why; `because` is a sentence."""
+    """The decision to take a full backup. `because` gives the reason as a sentence."""
 
     because: str
 
@@ -71,7 +71,7 @@ class FullBackup:
 def choose_parent(
     newest_first: Sequence[ParentCandidate], source: SourceServer, max_increments: int
 ) -> ParentCandidate | FullBackup:
-    """The newest backup that fits; if none does, what is wrong with the newest one."""
+    """Return the newest suitable parent, or else a full backup that explains why the newest one is unfit."""
     first: str | None = None
     for candidate in newest_first:
         why = _unfit(candidate, source)
@@ -93,7 +93,7 @@ def _unfit(candidate: ParentCandidate, source: SourceServer) -> str | None:
     if candidate.encrypted != source.encrypted:
         return "it is encrypted" if candidate.encrypted else "it is not encrypted"
     if candidate.checksums != source.checksums:
-        # pg_checksums rewrites every page without a word in the WAL.
+        # pg_checksums rewrites every page without writing WAL.
         return "data checksums were switched on or off since"
     end = WalPosition(candidate.timeline, candidate.stop)
     if not follows(end, source.timeline, source.line):
@@ -106,7 +106,7 @@ def _unfit(candidate: ParentCandidate, source: SourceServer) -> str | None:
 
 
 def needed(parent: ParentCandidate, source: SourceServer) -> tuple[WalRange, ...]:
-    """The WAL between the parent's beginning and this one's, oldest first, along the line of timelines."""
+    """Return the WAL ranges from the parent's start to this backup's start, across timelines, oldest first."""
     bounds = {s.timeline: s for s in source.line}
     found: list[WalRange] = []
     timeline, end = source.timeline, source.start
@@ -121,7 +121,7 @@ def needed(parent: ParentCandidate, source: SourceServer) -> tuple[WalRange, ...
 
 
 def covering(wanted: Iterable[WalRange], summaries: Iterable[WalRange]) -> tuple[WalRange, ...] | WalRange:
-    """The summaries that together hold all of `wanted`, or the first stretch that none has."""
+    """Return the WAL summaries that together cover `wanted`, or the first range that none of them covers."""
     known = sorted(summaries)
     used: list[WalRange] = []
     for piece in wanted:
@@ -139,10 +139,10 @@ def covering(wanted: Iterable[WalRange], summaries: Iterable[WalRange]) -> tuple
 
 
 def parted(before: Mapping[WalRange, str], now: Mapping[WalRange, str]) -> WalRange | None:
-    """Where two looks at the summaries of one timeline show that the WAL was not the same; None: nothing shows.
+    """Return a range in which two listings of one timeline's WAL summaries prove that the WAL differed, or None.
 
-    Both are digests by what they cover. Each summary ends at a checkpoint, and begins at one if it is not the first
-    that its server made: then the one before ends there.
+    Both arguments map each summary's range to its digest. Every summary ends at a checkpoint. It also begins at one,
+    unless it is the first that its server wrote, and the previous summary then ends there.
     """
     for old, digest in sorted(before.items()):
         for new in now:
@@ -159,9 +159,10 @@ def _follows_one(summary: WalRange, known: Iterable[WalRange]) -> bool:
 
 
 def chain_of(backup: str, parents: Mapping[str, str | None]) -> tuple[str, ...] | str:
-    """The ids from `backup` down to its full one, or the first that is named as a parent and not there.
+    """Return the IDs from `backup` down to its full backup, or the ID of the first missing parent.
 
-    `parents` has every backup that is there. A circle, which nobody can make honestly, ends at its first repetition.
+    `parents` has an entry for every existing backup. A cycle cannot arise legitimately, and ends the walk at the first
+    repeated ID.
     """
     found = [backup]
     while (parent := parents[found[-1]]) is not None:
@@ -172,7 +173,7 @@ def chain_of(backup: str, parents: Mapping[str, str | None]) -> tuple[str, ...] 
 
 
 def sound(own: Mapping[str, bool], parents: Mapping[str, str | None]) -> frozenset[str]:
-    """Those that are good by themselves (`own`) and whose whole chain is."""
+    """Return the backups that are good themselves (`own`) and whose whole chain is good."""
     found = set()
     for backup in own:
         chain = chain_of(backup, parents)
@@ -182,8 +183,10 @@ def sound(own: Mapping[str, bool], parents: Mapping[str, str | None]) -> frozens
 
 
 def children_first(backups: Sequence[str], parents: Mapping[str, str | None]) -> tuple[str, ...]:
-    """`backups` in their order, but for each after all of them that build on it: a deletion that is interrupted
-    anywhere leaves no backup without its parent."""
+    """Return `backups` in their given order, except that each comes after all backups that build on it.
+
+    Deleting in this order never leaves a backup without its parent, wherever the deletion is interrupted.
+    """
     children: dict[str, list[str]] = {}
     for backup in backups:
         if (parent := parents.get(backup)) is not None:

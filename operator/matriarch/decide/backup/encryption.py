@@ -13,19 +13,23 @@ from dataclasses import dataclass
 from matriarch.decide.conditions import Condition
 
 SAVED = "matriarch.dev/saved"
-"""Annotation of the operator's Secret: `true` says that a person keeps a copy outside the Kubernetes cluster."""
+"""Annotation on the operator's key Secret. `true` confirms that a copy is kept outside the Kubernetes cluster."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoreKey:
-    """A store, and the Secret with the key of new backups there; None: they are not encrypted."""
+    """A store and the Secret with the key for its new backups. `secret` is None if they are not encrypted."""
 
     store: str
     secret: str | None
 
 
 def protection(keys: Iterable[StoreKey], *, made: str, saved: bool) -> list[Condition]:
-    """`made`: the Secret that the operator makes. A key that the user brought is the user's to keep."""
+    """Return the BackupsEncrypted and BackupKeySaved conditions.
+
+    `made` is the Secret that the operator generates. BackupKeySaved covers only that one, because users are responsible
+    for keys that they supply.
+    """
     keys = tuple(keys)
     if not keys:
         return []
@@ -65,7 +69,7 @@ def _stores(names: list[str]) -> str:
 
 
 TYPE = "BackupKeysPresent"
-_SHOWN = 3  # Backups that a message names
+_SHOWN = 3  # how many Backups a message names
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +81,10 @@ class KeyDependency:
 
 
 def keys_present(needed: Iterable[KeyDependency], present: Set[str]) -> Condition | None:
-    """`present`: the Secrets that are there and hold a key. None while none is missing."""
+    """Return a condition if a Backup's key Secret is missing, otherwise None.
+
+    `present` names the Secrets that exist and hold a key.
+    """
     missing: dict[str, list[str]] = {}
     for need in needed:
         if need.secret not in present:
@@ -97,7 +104,11 @@ def keys_present(needed: Iterable[KeyDependency], present: Set[str]) -> Conditio
 
 
 def keys_open(needed: Mapping[str, int], present: Set[str]) -> Condition | None:
-    """`needed`: ids of keys, and how many backups open with it alone; `present`: ids of those in Secrets."""
+    """Return a condition if some backups cannot be decrypted with any available key, otherwise None.
+
+    `needed` maps each key ID to the number of backups that only this key decrypts. `present` holds the IDs of the keys
+    in Secrets.
+    """
     missing = {key: count for key, count in sorted(needed.items()) if key not in present}
     if not missing:
         return None

@@ -1,4 +1,4 @@
-"""Whether a cluster's backups are in order: its condition BackupHealthy."""
+"""Compute a cluster's BackupHealthy condition."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Literal
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealthFacts:
-    """What a cluster's BackupHealthy condition rests on."""
+    """The inputs of a cluster's BackupHealthy condition."""
 
     configured: bool
     now: datetime
@@ -21,25 +21,26 @@ class HealthFacts:
     last_suspect: datetime | None = None
     last_suspect_name: str = ""
     due: Mapping[str, datetime | None]
-    """The newest scheduled time of each schedule that is not suspended, of those that are OVERDUE_AFTER ago, for an
-    hourly one always has a newer one; None: it has not come yet."""
+    """For each schedule that is not suspended, the newest scheduled time that is at least OVERDUE_AFTER ago.
+
+    Later times are left out, because an hourly schedule always has one. The value is None if no such time has come yet.
+    """
     succeeded: Mapping[str, datetime | None]
-    """When the newest good backup of each schedule ended: one schedule's do not stand in for another's."""
+    """When the newest good backup of each schedule finished. One schedule's backups do not count for another."""
     archives: bool | None = None
-    """Whether WAL is archived; None: there is no bucket for it."""
+    """Whether WAL is archived, or None if there is no bucket for it."""
     replaced: bool = False
-    """A Restore in place replaced the data, and no good backup is from after it."""
+    """Whether an in-place Restore replaced the data and no good backup was made since."""
     broken: Mapping[str, str] = field(default_factory=dict)
-    """Why a schedule that is not suspended can never make a backup, as a sentence, by its name."""
+    """For each schedule that is not suspended but can never make a backup, a sentence that explains why."""
 
 
 OVERDUE_AFTER = timedelta(hours=2)
-"""A scheduled backup that is not complete this long after its time is overdue; as long as a slow one may take before
-somebody should look."""
+"""A scheduled backup is overdue if it is not complete this long after its time. This allows for a slow backup."""
 
 
 def backup_health(facts: HealthFacts) -> tuple[Literal["True", "False", "Unknown"], str, str]:
-    """Status, reason and message of the cluster's BackupHealthy condition."""
+    """Return the status, reason and message of the cluster's BackupHealthy condition."""
     if not facts.configured:
         return (
             "False",
@@ -74,7 +75,7 @@ def backup_health(facts: HealthFacts) -> tuple[Literal["True", "False", "Unknown
             "Overdue",
             f"BackupSchedule {name} was due at {_at(due)} and no backup of it is complete since.",
         )
-    if facts.broken:  # good backups of others, or by hand, do not stand in for what it was to make
+    if facts.broken:  # manual backups and those of other schedules do not make up for this one
         name = min(facts.broken)
         return "False", "InvalidSchedule", f"BackupSchedule {name} makes no backups: {facts.broken[name]}"
     if facts.last_success is None:
@@ -98,5 +99,5 @@ def _at(time: datetime) -> str:
 
 
 def newest(times: Iterable[datetime | None]) -> datetime | None:
-    """The newest of times of which some may be unknown."""
+    """Return the newest of the times, ignoring unknown ones."""
     return max((time for time in times if time is not None), default=None)

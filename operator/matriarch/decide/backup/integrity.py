@@ -1,8 +1,8 @@
-"""Whether a store still has what it had: the chain of manifests, and the newest that was seen of it.
+"""Check that a store still has what it had, using the chain of manifests and the newest manifest seen.
 
-A bucket that is emptied, set back to an older state, or from which backups are taken looks like a healthy store with
-fewer backups. What it had is remembered outside of it, in statuses; what goes by retention leaves a tombstone, which is
-the manifest itself. So whatever is neither there nor buried was lost. Pure.
+A bucket that was emptied, rolled back or had backups removed looks like a healthy store with fewer backups. Its
+expected contents are therefore recorded outside it, in resource statuses. A backup that retention deletes leaves its
+manifest behind as a tombstone, so a backup with neither a manifest nor a tombstone was lost. Pure.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True, order=True)
 class Link:
-    """A manifest, or the tombstone of one; `sha256` is that of its bytes, `previous` that of the one before it."""
+    """A manifest or its tombstone. `sha256` is its digest, and `previous` that of the preceding manifest."""
 
     sequence: int
     id: str
     sha256: str
-    previous: str | None = field(default=None, compare=False)  # not read of a tombstone
+    previous: str | None = field(default=None, compare=False)  # not read from a tombstone
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,15 +31,15 @@ class KnownBackup:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExpectedContents:
-    """What is remembered of a store. Nothing is remembered of one that was never looked at."""
+    """What a store is expected to contain. This is empty for a store that was never checked."""
 
     head: Link | None = None
-    """The newest that was there, whether or not it has gone by retention since."""
+    """The newest manifest seen, even if retention has deleted it since."""
     wal: str | None = None
-    """The newest segment of its archive."""
+    """The newest segment seen in its WAL archive."""
     backups: tuple[KnownBackup, ...] = ()
     accepted: int = 0
-    """A person looked at what was lost up to the manifest of this number."""
+    """A user has accepted all losses up to the manifest with this sequence number."""
 
     @property
     def nothing(self) -> bool:
@@ -48,18 +48,18 @@ class ExpectedContents:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoreContents:
-    """What a store has. `buried`: tombstones of what was looked for, and of those that precede a manifest."""
+    """What a store contains. `buried` holds the tombstones of expected backups and of the manifests' predecessors."""
 
     owned: bool
-    """It says whose folder it is."""
+    """Whether the folder records its owner."""
     there: tuple[Link, ...] = ()
     buried: tuple[Link, ...] = ()
     wal: frozenset[str] | None = None
-    """Names of its segments; None: they were not looked at."""
+    """The names of its WAL segments, or None if they were not listed."""
 
 
 def what_is_lost(expected: ExpectedContents, holds: StoreContents) -> tuple[str, ...]:
-    """One sentence for each thing that should be there. Empty: the store is as it was left."""
+    """Return a sentence for each expected item that is missing. The result is empty if the store is intact."""
     if not holds.owned:
         return () if expected.nothing else ("The folder is empty or says no more whose it is, and had backups.",)
     links = (*holds.there, *holds.buried)

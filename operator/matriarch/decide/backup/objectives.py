@@ -1,5 +1,6 @@
-"""Whether a cluster's objectives are met: what may be lost now, by its backups and its archive, and what drills
-measured. Seconds throughout. Pure.
+"""Check a cluster's recovery objectives (RPO and RTO) against its backups, its WAL archive and its drills.
+
+All durations are in seconds. Pure.
 """
 
 from __future__ import annotations
@@ -10,8 +11,10 @@ from datetime import datetime
 from typing import Literal
 
 ARCHIVE_DELAY = 60
-"""What a working archive lacks at most: PostgreSQL closes a segment 45 s after something was written, and it is then
-stored; see docs/backup.md."""
+"""The most that a working archive lags behind.
+
+PostgreSQL closes a segment 45 s after a write, and the segment is then stored. See docs/backup.md.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,26 +30,30 @@ class DrillMeasurement:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ObjectiveFacts:
-    """Everything that the verdict rests on."""
+    """The inputs of the compliance check."""
 
     now: datetime
     rpo: int | None
     rto: int | None
     covered_until: datetime | None
-    """When the newest good backup was begun: what was committed later is not in it."""
+    """When the newest good backup started. It does not contain later commits."""
     archive: bool
-    """WAL is archived, and beside it lies a physical backup onto which it can be replayed."""
+    """Whether WAL is archived, and the same store has a physical backup to replay it onto."""
     archive_works: bool
     archive_waits: int
-    """Seconds that the oldest finished file has waited for the store."""
+    """Seconds that the oldest completed WAL file has waited to be stored."""
     drills: tuple[DrillMeasurement, ...]
     lost: str | None = None
-    """A store that lacks backups or WAL that it had: none of its backups counts as good."""
+    """A store that has lost backups or WAL. None of its backups counts as good."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Compliance:
-    """`exposure`: seconds of writes that would be lost if everything but the store went now; None: no backup."""
+    """The result of the compliance check.
+
+    `exposure` is the seconds of writes that would be lost if everything but the store were lost now. It is None if
+    there is no backup.
+    """
 
     status: Literal["True", "False", "Unknown"]
     reason: str
@@ -64,14 +71,17 @@ def exposure(facts: ObjectiveFacts) -> float | None:
 
 
 def comply(facts: ObjectiveFacts) -> Compliance:
-    """Messages hold no figure that changes by itself, so that a status is only written when something happened."""
+    """Check the objectives. Messages contain no values that change with time, which avoids needless status writes."""
     lost, drill = exposure(facts), _best(facts)
     status, reason, message = _verdict(facts, lost, drill)
     return Compliance(status=status, reason=reason, message=message, exposure=lost, drill=drill)
 
 
 def _best(facts: ObjectiveFacts) -> DrillMeasurement | None:
-    """The drill of the way back that one would take: one that meets both objectives, else the newest good one."""
+    """Return the drill of the recovery path that a user would choose.
+
+    A passed drill that meets both objectives is preferred. Otherwise the newest passed drill is returned.
+    """
     good = [d for d in facts.drills if d.passed]
     meeting = [d for d in good if _within(d.rto, facts.rto) and _within(d.rpo, facts.rpo)]
     return newest(meeting or good)

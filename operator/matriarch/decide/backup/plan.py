@@ -1,8 +1,8 @@
-"""How one Backup goes from wished to complete: what it lacks, when its turn is, what its Job's end means.
+"""Drive one Backup from creation to completion: its prerequisites, its turn in the queue, and its Job's outcome.
 
-The file name in the store is chosen once and written to the Backup's status before a Job exists. A Job that is killed,
-and one that is made again because it vanished, therefore writes to the same name, and the engine answers a second run
-of a finished name with the first one's result: however often this decision is repeated there is one backup.
+The backup's name in the store is chosen once, and written to the status before a Job exists. A Job that is killed, or
+recreated after it disappeared, therefore writes to the same name. If that backup is already complete, the engine
+returns the result of the first run. However often this decision is repeated, there is only one backup.
 """
 
 from __future__ import annotations
@@ -28,9 +28,12 @@ from matriarch.decide.jobs import (
 from matriarch.decide.verdict import Readiness, Verdict
 
 START_WITHIN = timedelta(hours=1)
-"""How long a Backup waits for what it lacks (a Secret that Git brings a moment later, a Job that the API server takes)
-before it fails. It counts from when that was first seen to be missing: however long it was in the queue before, and
-whatever others do meanwhile."""
+"""How long a Backup waits for a missing prerequisite before it fails.
+
+Examples are a Secret that a GitOps tool applies slightly later, or the API server accepting the Job. The time counts
+from when the prerequisite was first seen to be missing, regardless of earlier time in the queue and of what other
+Backups do.
+"""
 
 QUEUE_WITHIN = timedelta(hours=24)
 """How long a Backup waits for its turn."""
@@ -46,74 +49,74 @@ class ClusterFacts:
     deleting: bool
     ready_instances: int
     refusal: Verdict | None
-    """Why its settings do not allow this backup: no store, or none of that name."""
+    """Why its settings do not allow this backup: it has no store, or none with the requested name."""
     restoring: str | None
-    """The Restore that replaces its data in place, or is to when the backup at work is done."""
+    """The Restore that is replacing its data in place, or will once the running backup is done."""
     safety_backup: str | None
     """The Backup that this Restore waits for."""
     no_member: Verdict | None = None
-    """Why there is no member whose files a physical backup could read now; None: there is, or it is a logical one."""
+    """Why no instance can be read for a physical backup now. None if one can, or if the backup is logical."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OtherBackup:
-    """Another Backup of the same cluster that is not over."""
+    """Another unfinished Backup of the same cluster."""
 
     name: str
     created: datetime
     started: bool
-    """Its name in the store is chosen."""
+    """Whether its name in the store has been chosen."""
     obstructed: bool
-    """It lacks something of its own and does not hold up those behind it."""
+    """Whether it lacks a prerequisite of its own, in which case it does not block later Backups."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupFacts:
-    """Everything the decision about one Backup rests on, read at one time."""
+    """A snapshot of everything that the decision about one Backup depends on."""
 
     name: str
     cluster_name: str
     created: datetime
     now: datetime
     lacks_since: datetime | None
-    """Since when it lacks something of its own; None: it lacked nothing when it was last looked at."""
+    """Since when it has lacked a prerequisite, or None if it lacked none at the last reconcile."""
     phase: Phase | None
     backup_id: str | None
-    """Its file name in the store, once chosen."""
+    """Its name in the store, once chosen."""
     jobs_made: int
     job_seen: bool
-    """The Job number `jobs_made` was seen at least once."""
+    """Whether Job number `jobs_made` has been seen at least once."""
     cluster: ClusterFacts | None
     needs: tuple[Need, ...]
     others: tuple[OtherBackup, ...]
     job: JobFacts | None
-    """The Job number `jobs_made`, if it is there."""
+    """Job number `jobs_made`, if it exists."""
     result: Result | None
-    """Only that of `backup_id`."""
+    """The Job's result, only if it belongs to `backup_id`."""
     heard: datetime | None = None
-    """When its Job last said how far it is."""
+    """When its Job last reported progress."""
     physical: bool = False
     again: Verdict | None = None
-    """Why it is not done at all: it was, under an earlier object of its name."""
+    """Why it must not run at all: an earlier Backup object with the same name already did."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupPlan:
-    """At most one of `begin`, `make_job` is set. Status is written before anything else is done."""
+    """The next step of a Backup. At most one of `begin` and `make_job` is set. The status is written first."""
 
     phase: Phase
     verdict: Verdict
     begin: bool = False
-    """Choose the file name and write it down, against the resourceVersion that was read; then look again at once."""
+    """Choose the name in the store, save it under the resourceVersion that was read, and reconcile again at once."""
     make_job: bool = False
-    """Make Job number `jobs_made`; that it exists already is success."""
+    """Create Job number `jobs_made`. It is not an error if the Job already exists."""
     drop_job: bool = False
-    """Take Job number `job`'s away, whose pod never began; what follows is as after a Job that vanished."""
+    """Delete the current Job, whose Pod never started. The Backup then continues as if the Job had disappeared."""
     jobs_made: int = 0
     job_seen: bool = False
     finished: bool = False
     lacks_since: datetime | None = None
-    """To be remembered until the next look."""
+    """Saved for the next reconcile."""
     requeue: timedelta | None = None
 
 
@@ -128,9 +131,10 @@ def _waiting(facts: BackupFacts) -> BackupPlan:
     age = facts.now - facts.created
     obstacle = _obstacle(facts)
     if obstacle is not None:
-        since = None  # a restore is waited for as in the queue: nobody has to mend anything
+        since = None  # waiting for a restore counts as queueing, because there is nothing to fix
         if obstacle.reason != RESTORING:
-            since = min(facts.lacks_since or facts.now, facts.now)  # not in the future, by a clock that was ahead
+            # A clock that ran ahead may have saved a future time.
+            since = min(facts.lacks_since or facts.now, facts.now)
         late = age > QUEUE_WITHIN if since is None else facts.now - since > START_WITHIN
         if obstacle.standing is Readiness.STALLED or late:
             return _failed(facts, obstacle.reason, obstacle.message)
@@ -155,11 +159,11 @@ def _waiting(facts: BackupFacts) -> BackupPlan:
 def _running(facts: BackupFacts) -> BackupPlan:
     job, made = facts.job, facts.jobs_made
     if facts.result is not None and facts.result.ok:
-        # The manifest is in the store: that decides, even when the pod was killed before its exit counted.
+        # The manifest is in the store, so the backup is complete even if the Pod was killed before it could exit.
         verdict = _complete(facts.result)
         return BackupPlan(phase=Phase.COMPLETE, verdict=verdict, jobs_made=made, job_seen=True, finished=True)
     if job is None and not facts.job_seen and facts.cluster is not None and facts.cluster.no_member is not None:
-        return _held_up(facts, facts.cluster.no_member)  # it went away between the beginning and now
+        return _held_up(facts, facts.cluster.no_member)  # the instance became unavailable after the start
     if job is None and not facts.job_seen and facts.physical and facts.cluster is None:
         return _failed(facts, "ClusterDeleted", "The cluster was deleted before its files were read.")
     if job is None and not facts.job_seen:
@@ -170,7 +174,8 @@ def _running(facts: BackupFacts) -> BackupPlan:
     active = job if job is not None and job.state is JobState.ACTIVE else None
     idle = active is not None and never_begins(active, facts.heard, facts.now, physical=facts.physical)
     if active is not None and facts.cluster is None and (idle or facts.result is not None):
-        # The account of its next pod went with the cluster, so there will be none, and the Job waits for its deadline.
+        # The ServiceAccount was deleted with the cluster, so no further Pod can be created and the Job would wait for
+        # its deadline.
         message = "The cluster was deleted before its backup was complete."
         return replace(_failed(facts, "ClusterDeleted", message), drop_job=True)
     if active is not None and idle:
@@ -180,7 +185,8 @@ def _running(facts: BackupFacts) -> BackupPlan:
         return BackupPlan(phase=Phase.RUNNING, verdict=verdict, jobs_made=made, job_seen=True, requeue=LOOK_AGAIN)
     if job is not None and job.state is JobState.FAILED:
         return _failed(facts, *why_failed(job, facts.result, "backup"))
-    # It succeeded but its result is lost, or it vanished: the same task again tells, or finishes it.
+    # The Job disappeared, or succeeded but its result is lost. Running the same task again returns the result or
+    # finishes the work.
     if made < MAX_JOBS:
         verdict = Verdict(
             Readiness.WORKING,
@@ -207,12 +213,12 @@ def _complete(result: Result) -> Verdict:
 
 
 def refused(facts: BackupFacts, why: str) -> BackupPlan:
-    """The API server does not take the Job that was to be made, for a quota or a policy."""
+    """Plan for a Job that the API server rejected, because of a quota or a policy."""
     return _held_up(facts, Verdict(Readiness.WORKING, "JobRefused", f"The backup's Job can't be made: {why}"))
 
 
 def _held_up(facts: BackupFacts, verdict: Verdict) -> BackupPlan:
-    """Begun, and without a Job: those behind it wait as long as it does."""
+    """Wait with a Backup that has started but has no Job. The Backups queued behind it wait just as long."""
     since = min(facts.lacks_since or facts.now, facts.now)
     if facts.now - since > START_WITHIN:
         return _failed(facts, verdict.reason, verdict.message)
@@ -235,7 +241,7 @@ def _never_began(facts: BackupFacts, job: JobFacts) -> BackupPlan:
 
 
 def _obstacle(facts: BackupFacts) -> Verdict | None:
-    """The first thing that keeps the Job from being made, in the order in which a person would look."""
+    """Return the first reason why the Job cannot be created, in the order in which a user would check."""
     cluster = facts.cluster
     if facts.again is not None:
         return facts.again
@@ -273,7 +279,7 @@ def _obstacle(facts: BackupFacts) -> Verdict | None:
 
 
 def _ahead(facts: BackupFacts) -> str | None:
-    """Why it is not this Backup's turn, as the beginning of a sentence."""
+    """Return why it is not this Backup's turn, worded to start a sentence, or None if it is."""
     running = sorted(other.name for other in facts.others if other.started)
     if running:
         return f"Waits for Backup {running[0]}, which is at work"

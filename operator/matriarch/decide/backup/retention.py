@@ -17,11 +17,14 @@ from datetime import datetime, timedelta
 from matriarch.decide.backup.chain import children_first
 
 CLOCKS_APART = timedelta(days=2)
-"""A Job waits for a day at most; whoever finds it later than this has a wrong clock, by which every backup is old."""
+"""A Job waits for at most a day. A larger difference means a wrong clock, by which every backup could look old."""
 DAYS_AT_LEAST = 3
-"""`days` keeps the newest good backup of so many days that have one, however old: after a month without backups the
-first success would otherwise delete all from before it, and a monthly schedule would have one. With two the next night
-would do it. Never more than `days` says, so that a nightly schedule holds what it would hold without."""
+"""The `days` rule keeps the newest good backup of this many days that have one, however old they are.
+
+Otherwise, the first success after a month without backups would delete all earlier ones, and a monthly schedule would
+keep only one. With a value of two, the following night's backup would do the same. The number never exceeds `days`, so
+a nightly schedule keeps nothing extra.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,69 +33,82 @@ class BackupFact:
 
     id: str
     finished: datetime
-    """UTC, from the manifest, never from the store's listing."""
+    """In UTC. Taken from the manifest, never from the store's listing."""
     good: bool
-    """Its data is there in full size, and no key says that its manifest is forged."""
+    """Whether its data exists at full size, and no key shows its manifest to be forged."""
     opened: bool = True
-    """A key here says that it is ours. False: it is of another key, or in the clear where there is a key; it may be the
-    last one from before a change of keys, or have been put there by anybody."""
+    """Whether an available key authenticates it.
+
+    False if it uses another key, or is unencrypted although the store has a key. It may then be the last backup before
+    a key change, or have been put there by a third party.
+    """
     tables: int | None = None
-    """Of a logical one."""
+    """The number of tables in a logical backup."""
     schedule: str | None = None
-    """The BackupSchedule that made it; None: by hand, or before an in-place restore."""
+    """The BackupSchedule that made it. None for a manual backup, or a safety backup before an in-place restore."""
     verified: bool = False
-    """A restore has proven it."""
+    """Whether it has been restored successfully."""
     pinned: bool = False
     parent: str | None = None
-    """An incremental needs its parent."""
+    """The backup that an incremental backup depends on."""
     physical: bool = False
-    """WAL can be replayed onto it."""
+    """Whether WAL can be replayed onto it."""
     sequence: int = 0
-    """Counts the backups of the store in the order in which they were completed, whatever the clocks said."""
+    """Numbers the store's backups in order of completion, independently of any clock."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RetentionPolicy:
-    """How much to keep. A rule that is None keeps nothing by itself; times are in UTC."""
+    """The retention rules. A rule that is None keeps nothing by itself. Times are in UTC."""
 
     days: int | None = None
-    """Everything that finished within so many days, and see DAYS_AT_LEAST."""
+    """Keep every backup that finished within this many days. See also DAYS_AT_LEAST."""
     count: int | None = None
-    """The newest that count."""
+    """Keep this many of the newest counted backups."""
     daily: int | None = None
-    """The newest of each of so many days in which one counts; the next three likewise, weeks by ISO 8601."""
+    """Keep the newest counted backup of each of this many days that have one.
+
+    `weekly` (ISO 8601 weeks), `monthly` and `yearly` work in the same way.
+    """
     weekly: int | None = None
     monthly: int | None = None
     yearly: int | None = None
     schedule: str | None = None
-    """Only this schedule's backups are counted and may go; all others stay. None: all are this policy's."""
+    """Only this schedule's backups are counted and may be deleted. If None, the policy covers all backups."""
     window: timedelta | None = None
-    """How far back any moment is to be reachable by replaying WAL: the backup to begin with stays, whosever it is, and
-    the one that takes its place."""
+    """How far back point-in-time recovery must reach.
+
+    The base backup for the start of the window is kept, whichever schedule made it, and so is the one that will replace
+    it.
+    """
     asked: datetime | None = None
-    """When this was asked for, by another clock than that of `now`; None: nobody knows."""
+    """When this run was requested, by a different clock from that of `now`. None if unknown."""
 
 
 @dataclass(frozen=True, slots=True)
 class RetentionPlan:
-    """`keep` maps each kept id to its reasons, in the order of the rules; `delete` is the rest, oldest first, but
-    increments before what they build on: after any beginning of it every backup has its parent."""
+    """The backups to keep and to delete.
+
+    `keep` maps each kept ID to its reasons, in the order of the rules. `delete` lists the rest, oldest first but with
+    incremental backups before their parents, so that every backup still has its parent after any prefix is deleted.
+    """
 
     keep: Mapping[str, tuple[str, ...]]
     delete: tuple[str, ...]
     frozen: str | None = None
-    """Why nothing may be deleted now, as a sentence."""
+    """A sentence that explains why nothing may be deleted now."""
 
 
 def plan_retention(backups: Iterable[BackupFact], policy: RetentionPolicy, now: datetime) -> RetentionPlan:
-    """Decide which backups stay at `now`.
+    """Decide which backups to keep at `now`.
 
-    The rules count good backups that a key here opens and that were not made of an emptied database: others, however
-    many, push none of these out. Nor do these push out others: a doubtful one stays for as long as the rules reach.
+    The rules count only good backups that an available key authenticates and that are not of an emptied database. Other
+    backups never displace these, however many there are. Nor are they displaced themselves: a doubtful backup is kept
+    for as long as the rules reach back.
 
-    Deletes nothing while no backup of the policy counts, while its newest is not good, while no rule is set, while an
-    incremental's parent is unknown, or while a backup claims to come from the future: something is wrong then that
-    deleting cannot mend (the failure class of pgbackrest#680 and wal-g#230).
+    Nothing is deleted if no backup of the policy counts, the newest one is not good, no rule is set, an incremental
+    backup's parent is unknown, or a backup is dated in the future. Each of these indicates a problem that deleting
+    cannot fix (the failure class of pgbackrest#680 and wal-g#230).
     """
     facts = {b.id: b for b in backups}
     newest_first = sorted(facts.values(), key=lambda b: (b.finished, b.id), reverse=True)
@@ -120,7 +136,7 @@ def plan_retention(backups: Iterable[BackupFact], policy: RetentionPolicy, now: 
     if newest_verified := next((b for b in good if b.verified), None):
         keep(newest_verified, "newest proven by a restore")
     if policy.days is not None:
-        for b in ours:  # a suspect one stays for as long, to be looked into
+        for b in ours:  # a suspect backup is kept just as long, for investigation
             if now - b.finished <= timedelta(days=policy.days):
                 keep(b, f"within {policy.days} days")
         last = min(policy.days, DAYS_AT_LEAST)
@@ -150,7 +166,7 @@ def plan_retention(backups: Iterable[BackupFact], policy: RetentionPolicy, now: 
             parent = facts[child.parent]
             already = parent.id in reasons
             keep(parent, f"{child.id} needs it")
-            if already:  # and so its own chain is, or will be: it is one of those gone through here
+            if already:  # this loop has handled, or will handle, the parent's own chain
                 break
             child = parent
 
@@ -160,7 +176,7 @@ def plan_retention(backups: Iterable[BackupFact], policy: RetentionPolicy, now: 
 
 
 def _reach(policy: RetentionPolicy) -> timedelta:
-    """The longest that a rule looks back; how far a count does depends on backups, so it is taken for a month."""
+    """Return how far back the longest rule reaches. For `count` that depends on the backups, so a month is assumed."""
     days = (
         policy.days or 0,
         0 if policy.count is None else 30,
@@ -173,12 +189,14 @@ def _reach(policy: RetentionPolicy) -> timedelta:
 
 
 def _begin_of_window(newest_first: list[BackupFact], since: datetime) -> list[tuple[BackupFact, str]]:
-    """The newest good physical one from before the window, and the oldest in it: it becomes that. Where the other rules
-    reach less far than the window, none would grow old enough otherwise, and the begin and all WAL since then would
-    stay for ever.
+    """Return the base backups that the recovery window needs, each with its reason.
 
-    As long as there is none from before, those of another key from before it stay too: after a change of keys one of
-    them is the real begin, and which one is not known here.
+    These are the newest good physical backup from before the window, and the oldest one within it, which will replace
+    it. If the other rules reach back less far than the window, no backup would otherwise grow old enough, and the first
+    base backup and all WAL since would be kept forever.
+
+    While no authenticated backup predates the window, earlier backups under another key are kept too. After a key
+    change one of them is the real start of the window, and which one is not known here.
     """
     bases = [b for b in newest_first if b.good and b.physical]
     opened = [b for b in bases if b.opened]
@@ -245,15 +263,15 @@ def _newest_of_each(newest_first: list[BackupFact], period: Callable[[datetime],
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Expiry:
-    """Ids of backups."""
+    """The backup IDs to act on in one retention run."""
 
     recall: tuple[str, ...] = ()
-    """Announcements to take back: a rule keeps them again, they are gone, or the run is dry."""
+    """Announcements to withdraw, because a rule keeps the backup again, it is gone, or this is a dry run."""
     announce: tuple[str, ...] = ()
     delete: tuple[str, ...] = ()
-    """Increments before what they build on."""
+    """Backups to delete now, incremental ones before their parents."""
     waiting: Mapping[str, datetime]
-    """What goes later → from when on it may; in a dry run: what would be announced now."""
+    """Backups to delete later, each with the earliest time. In a dry run, those that would be announced now."""
 
 
 def plan_expiry(
@@ -265,14 +283,17 @@ def plan_expiry(
     *,
     dry_run: bool = False,
 ) -> Expiry:
-    """`announced`: id → since when, by the store's clock, as `now` is. While the plan is frozen nothing changes."""
+    """Decide which expiring backups to announce, withdraw or delete now. Nothing changes while the plan is frozen.
+
+    `announced` maps each ID to the time of its announcement. Those times and `now` are by the store's clock.
+    """
     if plan.frozen is not None:
         return Expiry(waiting={})
     going = set(plan.delete)
     if dry_run:
         return Expiry(recall=tuple(sorted(announced)), waiting=dict.fromkeys(plan.delete, now + grace))
     delete, waiting, needed = [], dict[str, datetime](), set[str]()
-    for backup in plan.delete:  # increments first
+    for backup in plan.delete:  # incremental backups come first
         after = announced.get(backup, now) + grace
         if after > now or backup in needed:
             waiting[backup] = max(after, now)

@@ -1,7 +1,7 @@
-"""When a schedule makes a backup, which of its records go, and when retention looks at the store.
+"""Decide when a schedule creates a Backup, which Backup resources it prunes, and when retention runs.
 
-`decide/cron.py` says which run is due. Each run is a Backup whose name follows from its scheduled time, so creating it
-twice is the same as creating it once.
+`decide/cron.py` determines which run is due. Each run is a Backup named after its scheduled time, so creating it is
+idempotent.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from matriarch.decide.cron import CronFacts, plan_cron
 from matriarch.decide.verdict import Readiness, Verdict
 
 CLUSTER_WITHIN = timedelta(minutes=5)
-"""Who applies all of a folder at once, as tools for Git do, may bring the schedule before its cluster."""
+"""How long the cluster may be missing. GitOps tools apply a whole folder at once, and may create the schedule first."""
 
 CLUSTER_LOOK = timedelta(minutes=1)
 
 
 class RunPhase(StrEnum):
-    """What became of one run."""
+    """The outcome of one run."""
 
     ACTIVE = "Active"
     COMPLETE = "Complete"
@@ -39,36 +39,36 @@ class Run:
     backup_id: str = ""
     pinned: bool = False
     proven: bool = False
-    """A restore or a drill has brought it back."""
+    """Whether a Restore or a drill has restored it."""
     message: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RetentionRun:
-    """The newest retention Job of this schedule, named by the Backup that caused it."""
+    """The newest retention Job of this schedule, identified by the Backup that triggered it."""
 
     after: str
-    """uid of that Backup"""
+    """The UID of that Backup."""
     state: str
-    """`active`, `done` or `failed`"""
+    """`active`, `done` or `failed`."""
     deleted: tuple[str, ...] = ()
-    """ids of backups that are no longer in the store"""
+    """The IDs of backups that are no longer in the store."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScheduleFacts(CronFacts):
-    """Everything a schedule's decision rests on, read at one time."""
+    """A snapshot of everything that a schedule's decision depends on."""
 
     name: str
     cluster: str
     missing: timedelta | None
-    """For how long there has been no DatabaseCluster of that name; None: there is one."""
+    """How long the DatabaseCluster has been missing, or None if it exists."""
     created: datetime
     runs: tuple[Run, ...]
     catch_up: timedelta | None
-    """How late a missed run may start; None: the default of `plan_cron`."""
+    """How late a missed run may start. None selects the default of `plan_cron`."""
     overlap: bool
-    """A run starts although an earlier one is still at work: it waits for its turn as a Backup of its own."""
+    """Whether a run is created while an earlier one is still active. Its Backup then waits in the queue."""
     keep_complete: int
     keep_failed: int
     retention_run: RetentionRun | None
@@ -76,15 +76,15 @@ class ScheduleFacts(CronFacts):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SchedulePlan:
-    """What to do, in this order: delete records, make a Backup, start retention; then status, then look again."""
+    """The actions in order: prune Backup resources, create a Backup, start retention, write the status, requeue."""
 
     verdict: Verdict
     create: datetime | None = None
-    """Scheduled time of the Backup to make now."""
+    """The scheduled time of the Backup to create now."""
     prune: tuple[str, ...] = ()
-    """Names of Backup resources to delete; never of data in the store."""
+    """The names of Backup resources to delete. Their data in the store is not deleted."""
     retention_after: str | None = None
-    """uid of the Backup after which retention is to look at the store now."""
+    """The UID of the Backup that triggers a retention run now."""
     last_run: datetime | None = None
     next_run: datetime | None = None
     last_success: datetime | None = None
@@ -93,12 +93,12 @@ class SchedulePlan:
 
 
 def run_name(schedule: str, scheduled: datetime) -> str:
-    """Name of the Backup for one scheduled time, such as `nightly-20260301020000`; `scheduled` is in UTC."""
+    """Return the Backup's name for a scheduled time in UTC, such as `nightly-20260301020000`."""
     return f"{schedule}-{scheduled:%Y%m%d%H%M%S}"
 
 
 def plan_schedule(facts: ScheduleFacts) -> SchedulePlan:
-    """Decide for one schedule at `facts.now`."""
+    """Plan one schedule at `facts.now`."""
     runs = sorted(facts.runs, key=lambda run: (run.scheduled, run.name))
     active = tuple(run.name for run in runs if run.phase is RunPhase.ACTIVE)
     last_success = max((run.finished for run in runs if run.finished and run.phase is RunPhase.COMPLETE), default=None)
@@ -128,16 +128,16 @@ def plan_schedule(facts: ScheduleFacts) -> SchedulePlan:
 
 
 def _prune(facts: ScheduleFacts, runs: list[Run]) -> tuple[str, ...]:
-    """Records that go: beyond the history limits, or whose data retention took from the store.
+    """Return the Backup resources to delete: those beyond the history limits, and those whose data has expired.
 
-    The newest complete run's record always stays: people and Restores look for it by name. So does one that failed
-    until there is a newer run: it is what conditions and alerts go by.
+    The newest complete Backup is always kept, because users and Restores refer to it by name. A failed Backup is kept
+    until there is a newer run, because conditions and alerts depend on it.
     """
     complete = [run for run in runs if run.phase is RunPhase.COMPLETE]
     proven = next((run for run in reversed(complete) if run.proven), None)
-    # The pin is on the record, and by the record retention knows which backup a restore has proven.
+    # Retention learns from the Backup resources which backups are pinned and which one a restore has verified.
     counted = [run for run in complete if not run.pinned and run is not proven]
-    failed = [run for run in runs if run.phase is RunPhase.FAILED and not run.pinned]  # a Suspect one has data too
+    failed = [run for run in runs if run.phase is RunPhase.FAILED and not run.pinned]  # a Suspect backup has data too
     gone = set(facts.retention_run.deleted) if facts.retention_run else set()
     over = counted[: max(0, len(counted) - max(1, facts.keep_complete))]
     over += [run for run in complete[:-1] if run.backup_id in gone and run not in over]
@@ -147,8 +147,12 @@ def _prune(facts: ScheduleFacts, runs: list[Run]) -> tuple[str, ...]:
 
 
 def _retention_after(facts: ScheduleFacts, runs: list[Run]) -> str | None:
-    """Retention follows a success of this schedule, once, and never a failure: a store that takes no new backups is
-    no place to delete old ones from. Nor while the schedule is suspended, which is how people keep what there is."""
+    """Return the UID of the Backup that should trigger retention now, or None.
+
+    Retention runs once after each success of this schedule. It never runs after a failure, because old backups must not
+    be deleted from a store that accepts no new ones. It also does not run while the schedule is suspended, which is how
+    users preserve the existing backups.
+    """
     if facts.suspended:
         return None
     finished = [run for run in runs if run.phase is not RunPhase.ACTIVE]

@@ -1,8 +1,9 @@
-"""Whether two clusters keep their backups in one folder, where the retention of one takes what the other needs.
+"""Detect two clusters that back up to the same folder, where one's retention would delete what the other needs.
 
-Neither name nor database system tells them apart: a replica cluster in another Kubernetes has those of its source, and
-with the same store the same folder. Nor does the UID alone: a cluster that was deleted and created again over its
-volumes has another one, and goes on in its own folder. But by the UID of before nobody comes any more. Pure.
+Neither the name nor the system identifier distinguishes them. A replica cluster in another Kubernetes cluster has the
+same ones as its source, and thus the same folder if it uses the same store. The UID alone is not enough either, because
+a cluster that was deleted and recreated on its volumes has a new UID but continues in its own folder. In that case,
+however, the old UID never shows up again. Pure.
 """
 
 from __future__ import annotations
@@ -13,14 +14,17 @@ from datetime import datetime, timedelta
 from matriarch.decide.backup.store_maintenance import LONGEST_PAUSE, STARVED
 
 AWAY: timedelta = STARVED + 2 * LONGEST_PAUSE
-"""Who was not here for so long is gone: the Jobs of one that lives come more often. Less than FROZEN_LONG, or somebody
-would be called for a cluster that was only created again."""
+"""A cluster that has not visited the folder for this long is gone, because a live cluster's Jobs run more often.
+
+This must be less than FROZEN_LONG, or a cluster that was merely recreated would raise an alert.
+"""
 
 
 def shared(own: str, seen: Mapping[str, datetime], now: datetime) -> str | None:
-    """Why nothing may be deleted, as a sentence; None where nobody else is here.
+    """Return a sentence that explains why nothing may be deleted, or None if no other cluster uses the folder.
 
-    `seen`: when the cluster of each UID was here last. `own` is empty for a person, who means whoever came last.
+    `seen` maps each cluster's UID to its last visit. `own` is empty for a manual run, which acts for the cluster that
+    visited last.
     """
     alive = {uid: at for uid, at in seen.items() if now - at < AWAY}
     own = own or max(alive, key=lambda uid: (alive[uid], uid), default="")

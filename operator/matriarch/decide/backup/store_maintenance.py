@@ -1,8 +1,8 @@
-"""When a store is tended to: a Job compares it with what it had, and deletes WAL that nothing needs any more.
+"""Schedule repository maintenance: a Job that checks a store's integrity and deletes WAL that is no longer needed.
 
-It follows each backup, comes back when what it marked may go, and looks once a day in any case. It never works beside a
-backup, a restore or another deletion, unless those leave it no room for two days: then it looks, and says what keeps it
-from deleting. Pure.
+The Job runs after each backup, again when the WAL that it marked may be deleted, and at least once a day. It does not
+run alongside a backup, a restore or another deletion, unless those have blocked it for two days. It then only checks
+the store, and reports what keeps it from deleting. Pure.
 """
 
 from __future__ import annotations
@@ -16,23 +16,23 @@ STARVED = timedelta(days=2)
 FIRST_PAUSE = timedelta(minutes=15)
 LONGEST_PAUSE = timedelta(hours=6)
 FROZEN_LONG = timedelta(days=3)
-"""A frozen expiry is a healthy answer to a doubt; this long, and somebody has to look at the doubt."""
+"""Freezing expiry is the normal response to a doubt. After this long, the cause needs manual investigation."""
 FAILED_OFTEN = 3
 GAP_AGAIN = timedelta(hours=1)
-"""Between looks while the newest backup does not lead on: an instance that comes back may store what is missing."""
+"""The interval between runs while WAL is missing after the newest backup. A returning instance may still archive it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LastRun:
-    """The newest run as the status remembers it. `again`: when it asked to be run again."""
+    """The newest run, as saved in the status. `again` is the time for which it requested another run."""
 
     started: datetime
     finished: datetime | None
     again: datetime | None = None
     failures: int = 0
-    """How many in a row."""
+    """The number of consecutive failures."""
     gap: bool = False
-    """It found that no backup leads to what is written now."""
+    """Whether it found that no backup can be recovered up to the current WAL."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,17 +41,17 @@ class MaintenanceFacts:
 
     now: datetime
     filled: bool
-    """A backup was completed there, or WAL was stored."""
+    """Whether the store has received a complete backup or any WAL."""
     newest_backup: datetime | None
     busy: bool
-    """A backup, a restore or a retention pass of this cluster is at work."""
+    """Whether a backup, a restore or a retention run of this cluster is active."""
     asked: bool = False
-    """A person said something that only a new run can take up."""
+    """Whether a user made a request that only a new run can act on."""
     last: LastRun | None = None
 
 
 def due(facts: MaintenanceFacts) -> bool:
-    """Whether a Job is to be made now."""
+    """Return whether to create a maintenance Job now."""
     last = facts.last
     if last is None:
         return facts.filled and not facts.busy
@@ -68,13 +68,13 @@ def due(facts: MaintenanceFacts) -> bool:
         or (last.again is not None and facts.now >= last.again)
         or (last.gap and facts.now - last.started >= GAP_AGAIN)
         or facts.now - last.started >= DAILY
-        or last.started - facts.now > DAILY  # a clock that was put right
+        or last.started - facts.now > DAILY  # the clock was corrected since the last run
     )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Expiry:
-    """How the expiry of an archive stands."""
+    """The state of WAL expiry for one archive."""
 
     now: datetime
     automatic: bool
@@ -84,11 +84,11 @@ class Expiry:
     failures: int = 0
     error: str = ""
     outcome: str = ""
-    """What the newest run found, as a sentence."""
+    """A sentence that describes what the newest run found."""
 
 
 def expiry_verdict(e: Expiry) -> tuple[Literal["True", "False", "Unknown"], str, str]:
-    """Status, reason and message of the condition WalExpiry."""
+    """Return the status, reason and message of the WalExpiry condition."""
     if e.failures >= FAILED_OFTEN or (e.failures and not e.ran):
         return "False", "ExpiryFailed", f"The last {e.failures} looks at the archive failed: {e.error}"
     if not e.ran:

@@ -1,11 +1,12 @@
-"""Which files of a WAL archive may go.
+"""Decide which files of a WAL archive may be deleted.
 
-A file goes only when it ends at or before the place where the earliest physical backup begins. LSNs are compared
-across timelines on purpose: whatever line a recovery follows, it reads nothing below the start of the backup it begins
-with, so no history has to be believed, or even be readable, for this to be safe. The price: the end of a line that was
-left stays until every backup begins above it.
+A file is deleted only if it ends at or before the start of the earliest physical backup. LSNs are deliberately compared
+across timelines. Whichever timeline a recovery follows, it reads nothing before the start of its base backup, so the
+rule is safe without trusting, or even reading, any history file. The cost is that the end of an abandoned timeline
+stays until every backup starts after it.
 
-Two phases: what may go is written down first (a `Mark`), and goes when that was still true a while later. Pure.
+Deletion has two phases. The expendable range is first recorded in a `Mark`, and is deleted if it is still expendable a
+while later. Pure.
 """
 
 from __future__ import annotations
@@ -17,24 +18,27 @@ from enum import StrEnum
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
 WAIT = timedelta(hours=1)
-"""Between mark and deletion: longer than a marker of a running backup stays fresh, and time to take it back."""
+"""The delay between marking and deleting.
+
+It is longer than a running backup's marker stays fresh, and leaves time to withdraw the mark.
+"""
 AHEAD = timedelta(hours=1)
-"""A time so far in the future is no clock's inaccuracy."""
+"""A timestamp this far in the future cannot be explained by clock inaccuracy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PhysicalFact:
-    """One physical backup that has a manifest, whatever state it is in: each may be somebody's last hope."""
+    """A physical backup that has a manifest. Its state does not matter, because any backup may be a last resort."""
 
     id: str
     timeline: int
     start: int
-    """LSN where its replay begins."""
+    """The LSN at which its replay starts."""
     finished: datetime
     good: bool
-    """Its data is there in full size, no page was bad, and a key here opens it."""
+    """Whether its data exists at full size, it has no bad pages, and an available key opens it."""
     authentic: bool = True
-    """False: a key fits, and the manifest was not written by its holder."""
+    """False if a key matches but the manifest was not written with that key."""
     segment_size: int = SEGMENT_SIZE
 
 
@@ -44,7 +48,7 @@ class WalFact:
 
     timeline: int
     end: int | None
-    """The LSN behind the segment that it is, or, for a label, speaks of. None: a history."""
+    """The end LSN of this segment, or of the segment that a backup label refers to. None for a history file."""
     name: str
     stored: datetime
     """When the store received it, by the store's clock."""
@@ -52,40 +56,43 @@ class WalFact:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Archive:
-    """What is known at one moment. `broken`: the keys of manifests that cannot be read."""
+    """A snapshot of the archive and its backups. `broken` lists the keys of unreadable manifests."""
 
     now: datetime
     backups: tuple[PhysicalFact, ...]
     files: tuple[WalFact, ...]
     running: tuple[str, ...] = ()
-    """Backups of whatever kind that are being made; where they begin is not known yet."""
+    """Running backups of any kind, whose start LSN is not known yet."""
     broken: tuple[str, ...] = ()
     elsewhere: tuple[int, ...] = ()
-    """LSNs where backups in other stores begin that need this archive to go on from."""
+    """The start LSNs of backups in other stores that depend on this archive."""
     lost: tuple[str, ...] = ()
-    """What the store should have and has not, as sentences."""
+    """Sentences that describe what the store should have but lacks."""
     shared: str | None = None
-    """That another cluster has its backups here too, as a sentence."""
+    """A sentence that reports another cluster's backups in the same folder."""
     remembered: str | None = None
-    """The newest segment that the controller knows of. The next look asks for it, unless this one's word arrives."""
+    """The newest segment that the controller knows of.
+
+    The next run expects to find it, unless this run's result reaches the controller first.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class WalPlan:
-    """`gone` may be deleted, in this order: after any part of it, what stays is no worse."""
+    """The expendable files. `gone` is ordered so that deleting only a prefix leaves the archive equally usable."""
 
     gone: tuple[str, ...]
     before: int
-    """LSN: everything that ends behind it stays."""
+    """Every file that ends after this LSN is kept."""
     frozen: str | None = None
-    """Why nothing may go now, as a sentence."""
+    """A sentence that explains why nothing may be deleted now."""
     because: str = ""
-    """What needs the oldest WAL that stays, as the end of a sentence."""
+    """What needs the oldest WAL that is kept, worded to end a sentence."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Mark:
-    """That everything up to LSN `before` was found to be needed by nothing, at `made` by the store's clock."""
+    """A record that no WAL up to LSN `before` was needed at the time `made`, by the store's clock."""
 
     before: int
     made: datetime
@@ -101,29 +108,33 @@ class Step(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ExpiryAction:
-    """What to do now; `gone` with DELETE, and the rest of `plan` is looked at again in the next run."""
+    """The action for this run. `gone` is set for DELETE, and the next run reconsiders the rest of the plan."""
 
     step: Step
     gone: tuple[str, ...] = ()
     until: datetime | None = None
-    """With WAIT and MARK: when it can go on."""
+    """For WAIT and MARK, when the deletion can proceed."""
 
 
 def plan_wal(archive: Archive, window: timedelta | None) -> WalPlan:
-    """What may go. Files that were stored within `window` stay, although no backup needs them; None and 0: none do."""
+    """Return the files that may be deleted.
+
+    Files that were stored within `window` are kept even if no backup needs them. A window of None or zero keeps no
+    extra files.
+    """
     if (why := _frozen(archive)) is not None:
         return WalPlan((), 0, why)
     before, because = _needed(archive)
     if window:
-        # One young file keeps all that follows it: what stays of a timeline is one piece.
+        # One recent file keeps all files after it, so that the rest of a timeline stays contiguous.
         young = [f.end - SEGMENT_SIZE for f in archive.files if f.end is not None and archive.now - f.stored <= window]
         if min([before, *young]) < before:
             before, because = min(young), f"the window of {window.days} days"
-    # The newest stays in any case: by it a later look sees that the archive was not emptied or set back.
+    # The newest segment is always kept, so that a later run can see that the archive was not emptied or rolled back.
     newest = max(((f.timeline, f.end) for f in archive.files if f.end is not None), default=None)
     old = [f for f in archive.files if f.end is not None and f.end <= before and (f.timeline, f.end) != newest]
-    # PostgreSQL finds the newest timeline by counting up from the backup's: histories above it leave no hole. One
-    # below it is read by nobody; it goes after the last WAL of its timeline.
+    # PostgreSQL finds the newest timeline by counting up from the backup's, so the history files above that must have
+    # no gaps. Those below it are never read, and each is deleted after the last WAL of its timeline.
     lowest = min(b.timeline for b in archive.backups)
     going = {f.name for f in old}
     alive = {f.timeline for f in archive.files if f.end is not None and f.name not in going}
@@ -140,7 +151,7 @@ def plan_wal(archive: Archive, window: timedelta | None) -> WalPlan:
 
 
 def _needed(archive: Archive) -> tuple[int, str]:
-    """The start of the segment in which the earliest backup begins, and whose that is."""
+    """Return the start of the segment in which the earliest backup begins, and a description of that backup."""
     first = min(archive.backups, key=lambda b: (b.start, b.id))
     if archive.elsewhere and min(archive.elsewhere) < first.start:
         return min(archive.elsewhere) // SEGMENT_SIZE * SEGMENT_SIZE, "a backup in another store"
@@ -148,7 +159,7 @@ def _needed(archive: Archive) -> tuple[int, str]:
 
 
 def next_step(plan: WalPlan, mark: Mark | None, archive: Archive) -> ExpiryAction:
-    """The one step that this run takes. A doubt takes the mark back, so that the wait begins anew."""
+    """Return the one step for this run. Any doubt withdraws the mark, so that the waiting period starts again."""
     if plan.frozen is not None or not plan.gone:
         return ExpiryAction(Step.NOTHING if mark is None else Step.UNMARK)
     if mark is None or mark.made - archive.now > AHEAD:
@@ -162,7 +173,10 @@ def next_step(plan: WalPlan, mark: Mark | None, archive: Archive) -> ExpiryActio
 
 
 def _up_to(plan: WalPlan, before: int, archive: Archive) -> tuple[str, ...]:
-    """What the plan and the mark agree on; histories only once no older WAL than the plan's stays unmarked."""
+    """Return the files that both the plan and the mark allow to be deleted.
+
+    History files are included only once the mark covers all WAL in the plan.
+    """
     ends = {f.name: f.end for f in archive.files}
     if archive.remembered in plan.gone and (end := ends[archive.remembered]) is not None:
         before = min(before, end - SEGMENT_SIZE)

@@ -1,8 +1,9 @@
-"""Before data is replaced in place nobody writes any more, and afterwards everybody comes back.
+"""Stop all writes before data is replaced in place, and let clients back in afterwards.
 
-The order is that of a recovery by hand: stop the application, back up what is there, replace it, start the application.
-Whatever was acknowledged is then in the safety backup. Workloads that the Restore names are scaled to nothing; then the
-instances refuse clients, whoever they are, until the data is replaced or the Restore has failed or was deleted. Pure.
+The order is that of a manual recovery: stop the application, back up the current data, replace it, and start the
+application. The safety backup then contains every acknowledged commit. The workloads that the Restore selects are
+scaled to zero. After that, the instances refuse all clients until the data is replaced, or the Restore fails or is
+deleted. Pure.
 """
 
 from __future__ import annotations
@@ -15,22 +16,22 @@ from matriarch.decide.restore.steps import at_work, done, failed, late, target_l
 from matriarch.decide.verdict import Readiness, Verdict
 
 APPLICATION_WITHIN = timedelta(minutes=15)
-"""How long Pods of the application may take to end: longer than any grace that is usual."""
+"""How long the application's Pods may take to terminate. This exceeds any usual grace period."""
 
 DOOR_WITHIN = timedelta(minutes=5)
-"""How long instances may take to refuse clients, or to let them in again."""
+"""How long the instances may take to start refusing clients, or to admit them again."""
 
 LOOK = timedelta(seconds=2)
 
 
 def keeps_out(steps: Mapping[Step, StepState]) -> bool:
-    """Whether a Restore at these steps wants clients to be refused."""
+    """Return whether a Restore with these step states requires clients to be refused."""
     begun = (StepState.RUNNING, StepState.DONE)
     return steps.get(Step.CLOSE) in begun and steps.get(Step.OPEN) not in begun
 
 
 def stop_application(facts: RestoreFacts) -> RestorePlan:
-    """Scale what the Restore names to nothing, and wait until it has ended."""
+    """Scale the selected workloads to zero, and wait until their Pods have terminated."""
     step = Step.STOP_APPLICATION
     if (lost := target_lost(facts, step)) is not None:
         return lost
@@ -50,14 +51,15 @@ def stop_application(facts: RestoreFacts) -> RestorePlan:
 
 
 def close(facts: RestoreFacts) -> RestorePlan:
-    """Wait until the primary refuses clients, and every other instance that answers knows that it shall.
+    """Wait until the primary refuses clients, and every other instance that answers has received the instruction.
 
-    A replica that is being copied, or does not follow, has no door to close: it opens none later than it is told.
+    A replica that is being cloned, or follows no primary, has no open connection gate to close. Once instructed, it
+    does not open one.
     """
     step = Step.CLOSE
     if (lost := target_lost(facts, step)) is not None:
         return lost
-    if facts.skip_safety:  # whoever cannot be backed up may not answer; there is no backup that anything could miss
+    if facts.skip_safety:  # a cluster that cannot be backed up may not answer, and no backup could miss a write
         return done(facts, step)
     verdict = _letting_in(facts)
     if verdict is None:
@@ -73,7 +75,7 @@ _NEVER = {"ClosingDoor": "DoorDoesNotClose"}
 
 
 def _letting_in(facts: RestoreFacts) -> Verdict | None:
-    """Who still lets clients in, or might."""
+    """Return a verdict that names the instances that still admit clients or might, or None if there are none."""
     if facts.unaware:
         return too_old(facts)
     holder = facts.hold.instance if facts.hold is not None else ""
@@ -87,7 +89,10 @@ def _letting_in(facts: RestoreFacts) -> Verdict | None:
 
 
 def too_old(facts: RestoreFacts) -> Verdict | None:
-    """Known before anything is stopped, and looked at again when it matters."""
+    """Return a verdict if some agents are too old to refuse clients.
+
+    This is checked before anything is stopped, and again when clients are to be refused.
+    """
     if not facts.unaware:
         return None
     message = (
@@ -98,7 +103,10 @@ def too_old(facts: RestoreFacts) -> Verdict | None:
 
 
 def open_again(facts: RestoreFacts) -> RestorePlan:
-    """Wait until the primary lets clients in. Not for ever: the data is there, and the cluster says how it stands."""
+    """Wait until the primary admits clients.
+
+    A timeout also completes the step, because the data is restored and the cluster reports its own state.
+    """
     holder = facts.hold.instance if facts.hold is not None else ""
     found = facts.doors.get(holder)
     opened = found is not None and found.lets_in and not found.told
@@ -109,7 +117,7 @@ def open_again(facts: RestoreFacts) -> RestorePlan:
 
 
 def start_application(facts: RestoreFacts) -> RestorePlan:
-    """Whatever this Restore stopped gets its replicas back."""
+    """Scale the workloads that this Restore stopped back to their previous replica counts."""
     stopped = tuple(w for w in facts.workloads if w.stopped_by == facts.uid)
     if not stopped:
         return done(facts, Step.START_APPLICATION)
@@ -118,7 +126,7 @@ def start_application(facts: RestoreFacts) -> RestorePlan:
 
 
 def nothing_selected(facts: RestoreFacts) -> Verdict | None:
-    """A selector that matches nothing is a mistake, found before anything is done."""
+    """Return a verdict if the application selector matches nothing, so that the mistake is found before any change."""
     if facts.selects is None or facts.workloads:
         return None
     message = (

@@ -1,7 +1,7 @@
-"""Which backup to replay onto when none was named.
+"""Choose the base backup for a recovery that does not name one.
 
-For a moment or an LSN that is the newest one before it. Where in the WAL a transaction was committed or a restore point
-was set nobody knows, so these have rules of their own. Pure.
+For a time or an LSN, it is the newest backup that ended before the target. The WAL position of a transaction's commit
+or of a restore point is not known in advance, so those targets have their own rules. Pure.
 """
 
 from __future__ import annotations
@@ -13,18 +13,21 @@ from matriarch.decide.restore.pitr import Archive, Route, Target, newest_before,
 from matriarch.decide.restore.recovery_window import BaseBackup
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
-_WRAP = 1 << 32  # PostgreSQL's own numbers of transactions, and those in its WAL, begin again here
+_WRAP = 1 << 32  # PostgreSQL's 32-bit transaction IDs, including those in the WAL, wrap around here
 
 
 @dataclass(frozen=True, slots=True)
 class BaseChoice:
-    """`guessed`: it is the oldest that may lead there, and a later one that does would be quicker."""
+    """The chosen base backup.
+
+    `guessed` means that it is the oldest backup that may reach the target, and that a later one might be faster.
+    """
 
     made: BaseBackup
     guessed: bool = False
 
     def says(self, name: str, target: Target) -> str:
-        """For people, of a guess; `name`: the backup's."""
+        """Return a message that explains a guessed choice, or an empty string. `name` is the backup's name."""
         if not self.guessed:
             return ""
         what = f"restore point {target.value}" if target.kind == "name" else f"transaction {target.value}"
@@ -39,24 +42,27 @@ class BaseChoice:
 
 
 def choose(bases: Iterable[BaseBackup], target: Target, archive: Archive) -> BaseChoice | None:
-    """The newest backup that ended before `target`; where that is not known the oldest from which WAL leads on to the
-    newest, so that the target is met if it is in the archive at all."""
+    """Return the newest backup that ended before `target`.
+
+    If that is unknown, return the oldest backup from which WAL continues to the newest one. Recovery then reaches the
+    target if it is in the archive at all.
+    """
     bases = sorted(bases, key=lambda b: (b.finished, b.id))
     newest = newest_before(bases, target, archive)
     if newest is None or target.kind not in ("xid", "name"):
         return None if newest is None else BaseChoice(newest)
     earliest = min(bases, key=lambda b: b.timeline)
-    if archive.hides(earliest) is not None:  # it may be the one, and says itself what is wrong
+    if archive.hides(earliest) is not None:  # it may be the right one, and routing it reports the problem
         return BaseChoice(earliest)
     way = route(newest, archive, target)
     if not isinstance(way, Route):
-        return BaseChoice(newest)  # which says itself what is wrong
+        return BaseChoice(newest)  # routing it reports the problem
     if target.kind == "xid":
         began = _whole(int(target.value), bases)
         known = (b for b in reversed(bases) if b.next_xid is not None and b.next_xid <= began)
         if (found := next((b for b in known if _leads(b, way.timeline, 0, archive, target)), None)) is not None:
             return BaseChoice(found)
-    # The segment in which the newest ended may not be archived yet.
+    # The segment in which the newest backup ended may not be archived yet.
     until = newest.stop // SEGMENT_SIZE * SEGMENT_SIZE
     first = next((b for b in bases if _leads(b, way.timeline, until, archive, target)), newest)
     return BaseChoice(first, guessed=first != newest)
@@ -65,7 +71,7 @@ def choose(bases: Iterable[BaseBackup], target: Target, archive: Archive) -> Bas
 def choose_accepting(
     good: Iterable[BaseBackup], suspect: Iterable[BaseBackup], target: Target, archive: Archive
 ) -> BaseChoice | None:
-    """As `choose`, for who also takes backups whose pages were bad: where no good one is known to lead to `target`."""
+    """Choose like `choose`, but also accept backups with bad pages if no good one is known to reach `target`."""
     good = list(good)
     every = [*good, *suspect]
     choice = choose(good, target, archive)
@@ -75,7 +81,7 @@ def choose_accepting(
 
 
 def _surely(made: BaseBackup, bases: Sequence[BaseBackup], target: Target) -> bool:
-    """Whether it ended before `target`. Of what `choose` took for a moment or an LSN that is so."""
+    """Return whether the backup is known to have ended before `target`. For a time or an LSN, `choose` ensures that."""
     if target.kind == "xid":
         bases = sorted(bases, key=lambda b: (b.finished, b.id))
         return made.next_xid is not None and made.next_xid <= _whole(int(target.value), bases)
@@ -83,14 +89,17 @@ def _surely(made: BaseBackup, bases: Sequence[BaseBackup], target: Target) -> bo
 
 
 def _leads(made: BaseBackup, timeline: int, until: int, archive: Archive, target: Target) -> bool:
-    """Whether its WAL goes on to the timeline that counts, and without a hole to that LSN."""
+    """Return whether WAL continues from the backup to `timeline`, without a gap before the LSN `until`."""
     found = route(made, archive, target)
     return isinstance(found, Route) and found.timeline == timeline and found.end >= until
 
 
 def _whole(xid: int, bases: Sequence[BaseBackup]) -> int:
-    """All 64 bits of a transaction's number. Of 32 (`xmin`, the server's log) it is the one nearest to the newest
-    backup: so PostgreSQL compares them too."""
+    """Return the full 64-bit transaction ID.
+
+    A 32-bit ID, as in `xmin` or the server log, is extended to the value nearest to the newest backup. PostgreSQL
+    compares transaction IDs in the same way.
+    """
     near = next((b.next_xid for b in reversed(bases) if b.next_xid is not None), None)
     if near is None or xid >= _WRAP:
         return xid

@@ -1,9 +1,11 @@
-"""When a schedule's newest good backup is restored for a proof, and what the proof says.
+"""Schedule drills, which test-restore a schedule's newest good backup, and evaluate their results.
 
-A drill is written into the schedule's status, with the name of its Job, before that Job exists: a controller that dies
-in between makes the same Job again, and never two. One drill of a schedule is at work at a time. One that was missed is
-made up for while it is nearer than the next one, and never more than one. What cannot be drilled at its time (no good
-backup, a Secret that is gone) has failed, there and then: nobody could restore it either.
+A drill and the name of its Job are written to the schedule's status before the Job exists. A controller that crashes in
+between therefore creates the same Job, never a second one. A schedule runs one drill at a time. At most one missed
+drill is made up for, and only while its time is closer than that of the next one.
+
+A drill that cannot run at its time, for example without a good backup or a Secret, fails at once, because a real
+restore would fail too.
 """
 
 from __future__ import annotations
@@ -17,15 +19,15 @@ from matriarch.decide.jobs import JobFacts, JobState, Result
 from matriarch.decide.verdict import Verdict
 
 MADE_WITHIN = timedelta(hours=1)
-"""How long the API server may refuse the Job before the drill has failed."""
+"""How long the API server may reject the Job before the drill fails."""
 
 LOOK_EVERY = timedelta(seconds=30)
-"""While a drill is at work; its Job's end is told by an event."""
+"""The requeue interval while a drill runs. The end of its Job also triggers a reconcile."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrillCandidate:
-    """The newest complete Backup of the schedule whose pages were sound."""
+    """The schedule's newest complete Backup without checksum failures."""
 
     name: str
     finished: datetime
@@ -33,40 +35,40 @@ class DrillCandidate:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActiveDrill:
-    """The drill that the status says is at work."""
+    """The drill that the status records as running."""
 
     backup: str
     started: datetime
     scheduled: datetime | None
     seen: bool
-    """Its Job was there."""
+    """Whether its Job has been seen."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LastDrill:
-    """The newest drill that is over."""
+    """The newest finished drill."""
 
     passed: bool
     backup: str
     reason: str
     message: str
     planned: bool = False
-    """By `spec.drill`, and not by the annotation."""
+    """Whether `spec.drill` scheduled it, rather than the annotation requesting it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrillFacts(CronFacts):
-    """Everything the decision rests on, read at one time."""
+    """A snapshot of everything that the decision about drills depends on."""
 
     asked: bool
-    """The schedule's spec wants drills."""
+    """Whether the schedule's spec configures drills."""
     request: str | None
-    """The annotation's value."""
+    """The value of the annotation that requests a drill."""
     handled: str | None
-    """The value that was carried out last."""
+    """The last value of that annotation that was handled."""
     newest: DrillCandidate | None
     blocked: Verdict | None = None
-    """Why no Job could restore it."""
+    """Why no Job could restore `newest`."""
     active: ActiveDrill | None = None
     job: JobFacts | None = None
     result: Result | None = None
@@ -75,7 +77,7 @@ class DrillFacts(CronFacts):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartDrill:
-    """A drill to write down now."""
+    """A drill to record in the status now."""
 
     backup: str
     scheduled: datetime | None
@@ -83,7 +85,7 @@ class StartDrill:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FinishedDrill:
-    """A drill that is over."""
+    """A drill that has finished."""
 
     passed: bool
     backup: str | None
@@ -95,7 +97,7 @@ class FinishedDrill:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Restorable:
-    """The condition of that name."""
+    """The Restorable condition."""
 
     status: Literal["True", "False", "Unknown"]
     reason: str
@@ -104,7 +106,7 @@ class Restorable:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrillPlan:
-    """What is written first, then whether to make the Job of the drill that was written down earlier."""
+    """What to write to the status first, and whether to then create the Job of a drill that was recorded earlier."""
 
     begin: StartDrill | None = None
     ended: FinishedDrill | None = None
@@ -120,10 +122,10 @@ class DrillPlan:
 
 
 def plan_drill(facts: DrillFacts) -> DrillPlan:
-    """Decide for the drills of one schedule at `facts.now`."""
+    """Plan the drills of one schedule at `facts.now`."""
     begin, ended = None, None
     last_run, handled = facts.last_run, facts.handled
-    # Drills that were only just configured count from now.
+    # A newly configured drill schedule starts counting now.
     cron = plan_cron(facts, after=[facts.since or facts.now]) if facts.asked else CronPlan()
     due, next_run = cron.due, cron.next_run
     if facts.active is not None:
@@ -169,7 +171,7 @@ def _why_not(facts: DrillFacts) -> tuple[str, str] | None:
 
 
 def _ended(facts: DrillFacts, active: ActiveDrill) -> FinishedDrill | None:
-    """What became of the drill at work; None while it is."""
+    """Return the outcome of the active drill, or None while it is running."""
     found = _outcome(facts, active)
     if found is None:
         return None
@@ -236,6 +238,6 @@ def _restorable(
 def _requeue(
     facts: DrillFacts, begin: StartDrill | None, ended: FinishedDrill | None, cron: CronPlan
 ) -> timedelta | None:
-    if begin is not None or ended is not None:  # its Job; or what was asked for meanwhile
+    if begin is not None or ended is not None:  # to create the Job, or to handle a request that came meanwhile
         return CLOCK_SLACK
     return LOOK_EVERY if facts.active is not None else cron.requeue

@@ -1,4 +1,4 @@
-"""What the decision about a Restore rests on and what it says: `decide/restore/plan.py` decides."""
+"""The inputs and the result of the decision about a Restore, which `decide/restore/plan.py` makes."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from matriarch.decide.jobs import JobFacts, Need, Phase, Result
 from matriarch.decide.verdict import Verdict
 
 BUSY = "BackupInProgress"
-"""Why a Restore in place waits that lacks nothing."""
+"""The reason for an in-place Restore that has all its prerequisites but waits for a running backup."""
 
 
 class Mode(StrEnum):
-    """Where to."""
+    """The kind of restore. NEW and IN_PLACE restore a logical backup into a new cluster or in place."""
 
     NEW = "new"
     IN_PLACE = "in-place"
@@ -30,27 +30,27 @@ class Mode(StrEnum):
 
 
 class Step(StrEnum):
-    """The steps in their order; which ones there are depends on the mode."""
+    """The steps of a Restore. `STEPS` gives the sequence for each mode."""
 
     CHECK = "check"
-    """All that is named exists, and nothing is in the way."""
+    """Check that all referenced objects exist and that nothing conflicts."""
     VERIFY = "verify"
-    """A Job reads the whole backup and checks it; it touches nothing."""
+    """A Job reads and checks the whole backup, without changing anything."""
     CREATE = "create-cluster"
     READY = "wait-ready"
     STOP_APPLICATION = "stop-application"
-    """The workloads that the Restore names are scaled to nothing."""
+    """Scale the workloads that the Restore selects to zero."""
     CLOSE = "close-door"
-    """Instances refuse clients, so that the safety backup has all that was acknowledged."""
+    """The instances refuse clients, so that the safety backup contains every acknowledged commit."""
     SAFETY = "safety-backup"
     RESTORE = "restore"
-    """A Job loads, compares and switches; or fills the first volume."""
+    """A Job loads the data, compares it and switches to it. For a physical backup, it fills the first volume."""
     STOP = "stop-instances"
-    """The Lease holds the cluster up, and no instance runs any more."""
+    """Put a hold in the Lease, and wait until all instances have stopped."""
     PREPARE = "prepare-volume"
-    """The held cluster has its Lease and its first volume."""
+    """Wait until the held cluster has its Lease and its first volume."""
     START = "start"
-    """The hold is lifted, and the cluster takes writes."""
+    """Lift the hold, and wait until the cluster accepts writes."""
     OPEN = "open-door"
     START_APPLICATION = "start-application"
 
@@ -84,7 +84,7 @@ STEPS: Mapping[Mode, tuple[Step, ...]] = {
 
 
 class StepState(StrEnum):
-    """As `status.steps` shows it."""
+    """The state of a step, as shown in `status.steps`."""
 
     PENDING = "pending"
     RUNNING = "running"
@@ -94,37 +94,37 @@ class StepState(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TargetFacts:
-    """The DatabaseCluster of the target's name."""
+    """The DatabaseCluster that has the target's name."""
 
     uid: str
     deleting: bool
     ready: bool
-    """Its primary takes writes."""
+    """Whether its primary accepts writes."""
     made_by: str | None
-    """uid of the Restore that made it."""
+    """The UID of the Restore that created it."""
     system: str | None = None
     """Its database system identifier, once it is known."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HoldFacts:
-    """The Lease of a cluster that a Restore fills, as far as that needs it."""
+    """What a Restore needs to know about the Lease of the cluster that it fills."""
 
     restore: str | None
-    """uid of the Restore that it waits for; None: for none, or it began already."""
+    """The UID of the Restore that the Lease waits for. None if there is none, or the cluster has already started."""
     lifted: bool
     volume: bool
-    """The claim of the instance that begins is there."""
+    """Whether the PVC of the instance that starts first exists."""
     instance: str = ""
-    """Whose volume the Restore fills: the one that begins, or in place that of the present primary."""
+    """The instance whose volume is filled: the bootstrap instance or, for an in-place Restore, the current primary."""
     system: str = ""
-    """The database system that the Lease names; empty at epoch 0, or where it cannot be read."""
+    """The system identifier in the Lease. Empty at epoch 0, or if the Lease is unreadable."""
     begins: str = ""
-    """Where the data of the last Restore in place began."""
+    """The instance on which the data of the last in-place Restore first started."""
     lost: bool = False
-    """A Restore's data counts, and its volume is gone before anybody ran on it."""
+    """Whether a Restore's data became authoritative, but its volume was lost before any instance ran on it."""
     replaced: str = ""
-    """The database system that the last Restore in place did away with."""
+    """The system identifier of the data that the last in-place Restore replaced."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,11 +135,11 @@ class SafetyFacts:
     reason: str = ""
     message: str = ""
     waiting: str = ""
-    """Why nothing of it is at work now, as a sentence; empty when something is."""
+    """A sentence that explains why it is not running now. Empty while it runs."""
     at_work: datetime | None = None
-    """When it last said how far it is."""
+    """When it last reported progress."""
     suspect: bool = False
-    """Pages failed their checksum, so that no Restore takes it; only a physical one knows."""
+    """Whether pages failed their checksum, so that no Restore accepts it. Only physical backups detect this."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -149,11 +149,11 @@ class Workload:
     kind: str
     name: str
     replicas: int
-    """Wanted; 0 when it is stopped."""
+    """The desired number of replicas, which is 0 once it is stopped."""
     there: int
-    """Pods of it that have not ended."""
+    """The number of its Pods that have not terminated."""
     stopped_by: str = ""
-    """uid of the Restore that stopped it."""
+    """The UID of the Restore that stopped it."""
 
     def __str__(self) -> str:
         return f"{self.kind} {self.name}"
@@ -161,28 +161,28 @@ class Workload:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientAccess:
-    """What one instance does with clients. Restores by uid."""
+    """How one instance treats clients. Restores are identified by UID."""
 
     told: str = ""
-    """For which Restore it shall refuse them; empty: for none."""
+    """The Restore for which it was instructed to refuse clients, or empty."""
     closed_by: str = ""
-    """For which one it does, and nobody is left."""
+    """The Restore for which it refuses clients and has none left connected."""
     lets_in: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepJob:
-    """The Job of the step at work."""
+    """The Job of the current step."""
 
     made: int
-    """How many were made for this step."""
+    """How many Jobs were created for this step."""
     noted: bool
-    """The status names the newest of them."""
+    """Whether the status records the newest of them."""
     job: JobFacts | None
     suspended: bool
     result: Result | None
     began: bool = False
-    """A Pod of it has said how far it is."""
+    """Whether one of its Pods has reported progress."""
 
 
 NO_JOB = StepJob(made=0, noted=False, job=None, suspended=False, result=None)
@@ -190,7 +190,7 @@ NO_JOB = StepJob(made=0, noted=False, job=None, suspended=False, result=None)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestoreFacts:
-    """Everything the decision about one Restore rests on, read at one time."""
+    """A snapshot of everything that the decision about one Restore depends on."""
 
     name: str
     uid: str
@@ -202,70 +202,70 @@ class RestoreFacts:
     phase: Phase | None
     steps: Mapping[Step, StepState]
     step_started: datetime | None
-    """When the step at work began."""
+    """When the current step started."""
     source: Verdict | None
-    """What is wrong with the source: a Backup that is not there, not complete, or has failed."""
+    """What is wrong with the source: its Backup is missing, incomplete or failed."""
     needs: tuple[Need, ...]
     target: TargetFacts | None
     target_uid: str | None
-    """The cluster that this Restore works on, once noted."""
+    """The UID of the cluster that this Restore works on, once recorded."""
     leftover: str | None
-    """A volume or Lease of a deleted cluster of the target's name."""
+    """A volume or Lease left by a deleted cluster with the target's name."""
     rival: str | None
-    """Another Restore into this target that is at work or was made earlier and is not over."""
+    """Another Restore into this target that is running, or that was created earlier and is unfinished."""
     busy: str | None
-    """A Backup of the target that is at work and is not ours."""
+    """A running Backup of the target, other than this Restore's own."""
     safety_name: str
     safety: SafetyFacts | None
     work: StepJob = NO_JOB
     hold: HoldFacts | None = None
-    """None: there is no Lease."""
+    """None if there is no Lease."""
     system: str | None = None
-    """The identifier of the database system that the Job made, as the status has it."""
+    """The system identifier of the data that the Job restored, as recorded in the status."""
     skip_safety: bool = False
-    """Somebody said that no safety backup is wanted."""
+    """Whether the user opted out of the safety backup."""
     pods: tuple[str, ...] = ()
-    """Of the target's instances, those whose Pod is there."""
+    """The target's instances that still have a Pod."""
     stopping_since: datetime | None = None
-    """When the last of them was asked to end; None while one was not."""
+    """When the last of those Pods was asked to terminate, or None while one has not been asked."""
     unaware: tuple[str, ...] = ()
-    """Instances that may not obey a hold: their agent is of an older version, or does not answer."""
+    """Instances that may ignore a hold, because their agent is too old or does not answer."""
     room: int | None = None
-    """Bytes that are free on the volume to be restored onto, where its agent says so."""
+    """The free bytes on the target volume, if its agent reports them."""
     size: int = 0
-    """Bytes that the backup takes there."""
+    """The bytes that the restored backup takes on that volume."""
     selects: str | None = None
-    """The selector of the application's workloads, for people; None: there is none."""
+    """The selector of the application's workloads, as text for messages. None if there is no selector."""
     workloads: tuple[Workload, ...] = ()
     doors: Mapping[str, ClientAccess] = field(default_factory=dict)
-    """Of the instances that answer."""
+    """The client access state of each instance that answers."""
     rival_gives_way: bool = False
-    """`rival` names a backup that is not there, and is over as soon as it is looked at."""
+    """Whether `rival` refers to a missing backup, so that it will fail at its next reconcile."""
     later: str | None = None
-    """A Restore into this target that was made after this one and is not over."""
+    """An unfinished Restore into this target that was created after this one."""
     unsettled: Verdict | None = None
-    """Why nobody can say yet what was committed up to the moment that is asked for."""
+    """Why it is not known yet what was committed up to the recovery target."""
     busy_heard: datetime | None = None
-    """When `busy` last said how far it is, or else began; without one when the last backup of the cluster ended."""
+    """When `busy` last reported progress, or else when it started. Without `busy`, when the last backup ended."""
     refused: str | None = None
-    """Why the API server does not take what this step would create, as a sentence."""
+    """A sentence that explains why the API server rejects the object that this step would create."""
     left: str = ""
-    """Folder that the replaced database system leaves in the target's backup stores."""
+    """The folder that the replaced database system leaves behind in the target's backup stores."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestorePlan:
-    """Status is written first, then at most one action is carried out."""
+    """The next step of a Restore. The status is written first, and then at most one action is carried out."""
 
     phase: Phase
     verdict: Verdict
     steps: Mapping[Step, StepState]
     step: Step | None = None
-    """The step at work."""
+    """The current step."""
     message: str = ""
-    """For that step."""
+    """The message for the current step."""
     remark: str = ""
-    """For the step that has just ended."""
+    """A remark on the step that has just ended."""
     note_target: str | None = None
     jobs_made: int = 0
     job_noted: bool = False
@@ -274,12 +274,12 @@ class RestorePlan:
     make_job: Step | None = None
     resume_job: bool = False
     suspend: str = ""
-    """Hold the running cluster up, so that its data can be replaced on the volume of this instance."""
+    """Put a hold on the running cluster, so that the data can be replaced on this instance's volume."""
     scale: tuple[Workload, ...] = ()
-    """Of the application, to nothing."""
+    """The application's workloads to scale to zero."""
     start: bool = False
-    """Give whatever this Restore stopped its replicas back."""
+    """Scale the workloads that this Restore stopped back up."""
     lift: bool = False
-    """Let the instances start on what the Job made."""
+    """Lift the hold, so that the instances start on the restored data."""
     finished: bool = False
     requeue: timedelta | None = None

@@ -1,7 +1,7 @@
-"""What is particular to a physical backup in place: the cluster is stopped by its Lease, and started on other data.
+"""The steps specific to restoring a physical backup in place: stop the cluster, then start it on the restored data.
 
-Until the hold is lifted nothing of the cluster's own data was touched, and whoever gives up, deletes the Restore or
-cannot go on leaves it to the cluster's controller to take the hold back (`decide/cluster/plan.py`). Pure.
+The cluster is stopped by a hold in its Lease, and its own data is untouched until the hold is lifted. If the Restore
+gives up, is deleted or cannot continue, the cluster's reconciler removes the hold (`decide/cluster/plan.py`). Pure.
 """
 
 from __future__ import annotations
@@ -13,21 +13,21 @@ from matriarch.decide.restore.steps import READY_WITHIN, at_work, done, failed, 
 from matriarch.decide.verdict import Readiness, Verdict
 
 STOP_WITHIN = timedelta(minutes=15)
-"""How long Pods may take to end; a node that is away would take for ever."""
+"""How long Pods may take to terminate. On an unavailable node they would never finish."""
 
 LONGEST = timedelta(hours=24)
-"""For what nobody can say how long it takes, such as copies of a large database."""
+"""The limit for work of unpredictable duration, such as cloning a large database."""
 
 LOOK = timedelta(seconds=2)
 
 
 def unchanged(facts: RestoreFacts) -> str:
-    """What holds whenever a step before the last one fails."""
+    """Return the sentence that applies whenever a step before the last one fails: the data is unchanged."""
     return f"Nothing was replaced: DatabaseCluster {facts.target_name} goes on with the data that it had."
 
 
 def stop(facts: RestoreFacts) -> RestorePlan:
-    """Hold the cluster up by its Lease, then wait until nobody runs."""
+    """Put a hold in the cluster's Lease, then wait until all instances have stopped."""
     if (lost := target_lost(facts, Step.STOP)) is not None:
         return lost
     hold, name = facts.hold, facts.target_name
@@ -49,7 +49,7 @@ def stop(facts: RestoreFacts) -> RestorePlan:
         if not hold.volume:
             message = f"The volume of {hold.instance}, to be restored onto, is gone or going. {unchanged(facts)}"
             return failed(facts, Step.STOP, "NoVolume", message)
-        if facts.room is not None and facts.room < facts.size:  # less than when it was checked, or not known then
+        if facts.room is not None and facts.room < facts.size:  # it has shrunk since the check, or was unknown then
             return failed(facts, Step.STOP, "NoRoom", _too_full(facts, hold, facts.room, facts.size))
         if facts.unaware:
             message = (
@@ -76,8 +76,11 @@ def stop(facts: RestoreFacts) -> RestorePlan:
 
 
 def no_room(facts: RestoreFacts) -> RestorePlan | None:
-    """Before anybody is stopped for it. What a logical backup needs is known roughly; where that is too little, the Job
-    notices that the volume runs full."""
+    """Fail the Restore if the volume lacks free space, before anything is stopped.
+
+    The size of a restored logical backup is only an estimate. If that is too low, the Job notices that the volume is
+    filling up.
+    """
     result, hold = facts.work.result, facts.hold
     if not facts.mode.in_place or result is None or hold is None or facts.room is None:
         return None
@@ -103,7 +106,7 @@ def _too_full(facts: RestoreFacts, hold: HoldFacts, room: int, needed: int) -> s
 
 
 def hindered(facts: RestoreFacts) -> RestorePlan | None:
-    """Why the Job that fills the volume shall not go on: nobody keeps the cluster stopped, or it cannot begin."""
+    """Fail the Restore if the Lease no longer keeps the cluster stopped, or if its Job cannot start."""
     hold = facts.hold
     if hold is not None and hold.system and hold.restore != facts.uid:
         return _hold_lost(facts, hold, Step.RESTORE)
@@ -111,13 +114,13 @@ def hindered(facts: RestoreFacts) -> RestorePlan | None:
 
 
 def never_begins(facts: RestoreFacts) -> RestorePlan | None:
-    """The Job that brings the data has no Pod for long, or one that does not start, and nobody is served meanwhile."""
+    """Fail the Restore if its Job has long had no Pod, or one that does not start, since clients are locked out."""
     job = facts.work.job
     if job is None or not job.waiting:
         return None
-    # Between a Pod that a drain sent away and the next one there is none, too.
+    # There is also no Pod between an eviction by a drain and the replacement.
     unborn = not job.pending and not facts.work.began and late(facts, STOP_WITHIN)
-    if unborn or job.pending > STOP_WITHIN:  # this Pod, not those before that did work
+    if unborn or job.pending > STOP_WITHIN:  # counts only this Pod, not earlier ones that did run
         outcome = unknown(facts) if facts.mode is Mode.IN_PLACE and facts.work.began else unchanged(facts)
         message = (
             f"The Job could not begin within {STOP_WITHIN // timedelta(minutes=1)} minutes ({job.waiting}), and nobody "
@@ -136,7 +139,7 @@ def _hold_lost(facts: RestoreFacts, hold: HoldFacts, step: Step) -> RestorePlan:
 
 
 def start(facts: RestoreFacts) -> RestorePlan:
-    """Let what was restored count, and wait until it takes writes."""
+    """Make the restored data authoritative, and wait until the cluster accepts writes."""
     hold, name, target = facts.hold, facts.target_name, facts.target
     counts = hold is not None and ((hold.restore == facts.uid and hold.lifted) or hold.system == facts.system)
     if (lost := target_lost(facts, Step.START)) is not None:
@@ -167,8 +170,11 @@ def start(facts: RestoreFacts) -> RestorePlan:
 
 
 def starts_within(facts: RestoreFacts) -> timedelta:
-    """How long a cluster may take to serve what was restored. Once somebody leads on it, what is left are copies for
-    the replicas, and with durability `required` it waits for one of them."""
+    """Return how long a cluster may take to serve the restored data.
+
+    Once a primary runs on it, the replicas still have to be cloned, and with durability `required` the cluster waits
+    for one of them.
+    """
     begun = facts.hold is not None and facts.hold.system == facts.system
     return LONGEST if begun else READY_WITHIN
 

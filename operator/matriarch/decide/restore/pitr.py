@@ -1,10 +1,11 @@
-"""To which moment a physical backup and a WAL archive lead, and along which timeline.
+"""Plan a point-in-time recovery (PITR): how far a physical backup and a WAL archive reach, and on which timeline.
 
-PostgreSQL's own `recovery_target_timeline = latest` looks for the next number until one is missing. Ours have gaps: a
-number that an election claimed and never used. So the timeline is chosen here, from what the archive holds: the newest
-one that came out of the backup. A member that was deposed can add files to an older timeline, and never to that one.
+PostgreSQL's `recovery_target_timeline = latest` tries consecutive timeline numbers until one is missing. Our numbers
+have gaps, because an election can claim a number and never use it. The timeline is therefore chosen here from the
+archive's content, as the newest one that descends from the backup. A deposed primary can add files to an older
+timeline, but never to that one.
 
-LSNs in bytes, times with their zone.
+LSNs are byte positions, and times have a time zone.
 """
 
 from __future__ import annotations
@@ -21,14 +22,14 @@ from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_
 from matriarch.postgres.timeline import Switch
 
 Kind = Literal["latest", "immediate", "time", "lsn", "xid", "name"]
-NAME_LIMIT = 63  # bytes of a restore point's name, PostgreSQL's MAXFNAMELEN less its end
+NAME_LIMIT = 63  # bytes in a restore point's name: PostgreSQL's MAXFNAMELEN without the terminator
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """Where replay ends. `value` is as PostgreSQL's setting of that kind takes it; `time` is inclusive.
+    """The recovery target. `value` has the format of the matching PostgreSQL setting, and a `time` is inclusive.
 
-    `latest`: the end of all WAL that there is; `immediate`: as soon as the backup is consistent.
+    `latest` replays all available WAL. `immediate` stops as soon as the backup is consistent.
     """
 
     kind: Kind
@@ -62,23 +63,32 @@ LATEST = Target("latest")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Archive:
-    """`histories`: the whole line of each timeline; `segments`: (timeline, number) → when it was stored; `unread`:
-    timelines whose history is there and cannot be read, with why."""
+    """The content of a WAL archive.
+
+    `histories` holds the full history of each timeline. `segments` maps (timeline, segment number) to the time when the
+    segment was stored. `unread` holds the timelines whose history file exists but is unreadable, each with the reason.
+    """
 
     histories: Mapping[int, tuple[Switch, ...]]
     segments: Mapping[tuple[int, int], datetime]
     unread: Mapping[int, Verdict] = field(default_factory=dict)
 
     def hides(self, made: BaseBackup) -> Verdict | None:
-        """The history that may be the one that counts for a backup, or that PostgreSQL asks for on its way from there.
-        It asks for none of before, whose lines are in the later ones too."""
+        """Return the error of an unreadable history file that recovery from `made` may need, or None.
+
+        That file may describe the target timeline, or PostgreSQL may request it on the way there. PostgreSQL requests
+        no history file from before the backup's timeline, because the later files include their content.
+        """
         return next((why for timeline, why in sorted(self.unread.items()) if timeline >= made.timeline), None)
 
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """Whatever was committed up to the time that is asked for lies before `lsn` on `timeline`: its primary said so, at
-    a later time. WAL that has all of it and no later commit ends at that very moment, which nobody sees from WAL."""
+    """A WAL position that covers the target time: every commit up to that time lies before `lsn` on `timeline`.
+
+    The primary reported the position after the target time. WAL that reaches it and has no later commit is complete up
+    to the target time, which the WAL alone cannot show.
+    """
 
     timeline: int
     lsn: int
@@ -86,8 +96,11 @@ class Written:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Route:
-    """`end` is the LSN behind the last byte that is there without a hole; `until` when that was stored; `lacks` the
-    segment that is missing there, although later ones of its timeline are there."""
+    """The timeline that a recovery follows, and how far it can get.
+
+    `end` is the LSN after the last byte that is available without a gap, and `until` is when that byte was stored.
+    `lacks` names the segment that is missing at `end`, if later segments of the timeline exist.
+    """
 
     timeline: int
     end: int
@@ -95,25 +108,27 @@ class Route:
     lacks: str = ""
 
     def holds(self, written: Written, archive: Archive) -> bool:
-        """Whether all of that is there. A line that left its timeline before has something else in its place."""
+        """Return whether the route includes all WAL up to `written`. A history that forked earlier does not."""
         left = [s.lsn for s in archive.histories.get(self.timeline, ()) if s.parent == written.timeline]
         if self.timeline != written.timeline and (not left or left[0] < written.lsn):
             return False
         return self.end >= written.lsn
 
     def goes_on_after(self, lsn: int) -> bool:
-        """Whether a replay of all of it that ended there left something out. Not within the last segment, in which a
-        switch may lie anywhere."""
+        """Return whether a full replay that ended at `lsn` left out some WAL.
+
+        The last segment is ignored, because a segment switch can occur anywhere in it.
+        """
         return lsn < self.end - SEGMENT_SIZE
 
 
 def route(
     made: BaseBackup, archive: Archive, target: Target, written: Written | None = None, *, torn: bool = False
 ) -> Route | Verdict:
-    """The way to `target`, or why there is none: then nothing may be changed. `written` is about a time.
+    """Return the route to `target`, or a verdict that explains why there is none. In that case nothing may be changed.
 
-    `torn`: the newest may be what lies before a hole at the archive's end. Several files are stored at a time, and
-    where their cluster was lost meanwhile, an earlier one may never come.
+    `written` applies only to a time target. `torn` lets `latest` stop before a gap at the very end of the archive.
+    Several files are archived concurrently, so an earlier one may never arrive if the cluster was lost meanwhile.
     """
     if (hidden := archive.hides(made)) is not None:
         return hidden
@@ -121,7 +136,7 @@ def route(
     line = archive.histories.get(timeline, ()) if timeline != made.timeline else ()
     lost = _unfollowed(made, timeline, archive)
     segments = archive.segments
-    if lost is not None:  # it may be the one that counts, so nothing is followed past where it can have begun
+    if lost is not None:  # it may be the right timeline, so follow no WAL past its possible start
         segments = {(t, n): stored for (t, n), stored in segments.items() if n < lost[1]}
     far = reach(made, timeline, line, segments)
     number = far.last // SEGMENT_SIZE
@@ -139,10 +154,10 @@ def route(
 
 
 def _left_behind(made: BaseBackup, archive: Archive) -> tuple[Switch, datetime] | None:
-    """Where the newest timeline left the backup's line, if before the backup's end, and when its first WAL was stored.
+    """Return the fork and the time of its first archived WAL, if the newest timeline forked before the backup's end.
 
-    So it is after a failover for a backup of who did not follow, and after a restore in place to an earlier moment. A
-    history without WAL does not count: its promotion may have failed.
+    This happens to a backup of an instance that did not follow a failover, and after an in-place restore to an earlier
+    point. A history file without WAL does not count, because its promotion may have failed.
     """
     lines = {t: line for t, line in archive.histories.items() if line}
     newest = max((t for t, _ in archive.segments if t in lines), default=0)
@@ -155,7 +170,7 @@ def _left_behind(made: BaseBackup, archive: Archive) -> tuple[Switch, datetime] 
 
 
 def _given_up(made: BaseBackup, archive: Archive, target: Target, found: Route) -> Verdict | None:
-    """What was given up is restored for who names a moment of it, and never as the newest there is."""
+    """Refuse to restore an abandoned timeline as the latest state. It is restored only for a target that lies on it."""
     if target.kind not in ("latest", "time") or (left := _left_behind(made, archive)) is None:
         return None
     fork, begun = left
@@ -172,8 +187,10 @@ def _given_up(made: BaseBackup, archive: Archive, target: Target, found: Route) 
 
 
 def _unfollowed(made: BaseBackup, timeline: int, archive: Archive) -> tuple[int, int] | None:
-    """A later timeline with WAL and without its history, and the number of its first segment: the one that begins
-    first. One that begins before the backup's end did not come out of it."""
+    """Return the earliest-starting later timeline that has WAL but no history file, and its first segment number.
+
+    A timeline that starts before the backup's end cannot descend from the backup, and is ignored.
+    """
     first: dict[int, int] = {}
     for t, n in archive.segments:
         if t > timeline and t not in archive.histories:
@@ -183,10 +200,10 @@ def _unfollowed(made: BaseBackup, timeline: int, archive: Archive) -> tuple[int,
 
 
 def newest_before(bases: Iterable[BaseBackup], target: Target, archive: Archive) -> BaseBackup | None:
-    """The backup to take for `target`: the newest that ended before it. For a transaction or a name it is simply the
-    newest, and `base_choice` says more.
+    """Return the newest backup that ended before `target`.
 
-    One that the newest timeline left behind is taken for a time that it leads to, and else when there is no other.
+    For a transaction ID or a restore point this is simply the newest backup, and `base_choice` refines the choice. A
+    backup on an abandoned timeline is chosen for a time that it can reach, and otherwise only if there is no other.
     """
     able = [
         b
@@ -205,7 +222,7 @@ def _is_followed(made: BaseBackup, archive: Archive, target: Target) -> bool:
 
 
 def expected_end(made: BaseBackup, archive: Archive, found: Route, target: Target) -> int:
-    """About where replay to `target` ends, for a progress in bytes."""
+    """Estimate the LSN at which replay to `target` ends, for progress reporting."""
     if target.kind == "lsn":
         return min(max(parse_lsn(target.value), made.stop), found.end)
     if target.kind == "immediate":
@@ -233,7 +250,7 @@ def _refusal(
 ) -> Verdict | None:
     number = found.end // SEGMENT_SIZE
     before, missing = (timeline_at(begins, n) for n in (number - 1, number))
-    # PostgreSQL would take an older timeline's segment in its place, and replay what was given up with it.
+    # PostgreSQL would substitute an older timeline's segment, and replay WAL that was abandoned with that timeline.
     forks = any(before <= t < missing and (t, number) in archive.segments for t, _ in begins)
     gap = ""
     if lost is not None:

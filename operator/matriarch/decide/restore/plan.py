@@ -1,16 +1,20 @@
-"""How one Restore goes from wished to done, step by step, once and never again.
+"""Drive one Restore through its steps. A Restore runs once and is never repeated.
 
-Four ways. Into a new cluster: the backup is checked, a DatabaseCluster is made, it becomes ready, the backup is loaded
-and compared. In place: the backup is checked, nobody writes any more (`decide/restore/application.py`), the cluster is
-backed up, then its data is replaced in one step, and clients come back.
-Whatever fails before the last step has changed nothing; the last step is one Job that leaves the old data serving
-unless everything was loaded and compared. By recovery, for physical backups: a DatabaseCluster is made of which no
-instance starts (the hold in its Lease), a Job fills the first volume, and only then the hold is lifted; the Job may be
-run again, for nobody has written meanwhile. And by recovery in place (`decide/restore/in_place.py`).
+There are four modes:
 
-Every step's end is in the status before the next step begins. The Job that changes data is made suspended, noted in
-the status, and only then let go: if a noted Job is gone, it may have run, and nobody runs it a second time over what
-clients have written since.
+- Logical, into a new cluster. The backup is checked, a DatabaseCluster is created and becomes ready, and the backup is
+  loaded and compared.
+- Logical, in place. The backup is checked, writes are stopped (`decide/restore/application.py`), the cluster is backed
+  up, its data is replaced in one step, and clients are admitted again. A failure before the replacement changes
+  nothing. The replacement is one Job, which leaves the old data in service unless everything was loaded and compared.
+- Physical, into a new cluster. A DatabaseCluster is created with a hold in its Lease, so that no instance starts. A Job
+  fills the first volume, and only then is the hold lifted. The Job can be repeated, because no client has written in
+  the meantime.
+- Physical, in place. See `decide/restore/in_place.py`.
+
+The end of each step is recorded in the status before the next step starts. The Job that changes data is created
+suspended, recorded in the status, and only then resumed. If a recorded Job is gone, it may have run, so it is never run
+a second time over what clients have written since.
 """
 
 from __future__ import annotations
@@ -89,7 +93,8 @@ def _check(facts: RestoreFacts) -> RestorePlan:
         target = facts.target.uid if facts.mode.in_place and facts.target else None
         return done(facts, Step.CHECK, note_target=target)
     since = facts.created
-    # A failover in the middle of a long backup, or one that ended it, is no reason to give up, either.
+    # Count from the backup's last progress, so that a failover that interrupts or ends a long backup does not fail the
+    # Restore either.
     if verdict.reason in (BUSY, "BackupNotComplete", "ClusterNotReady") and facts.busy_heard is not None:
         since = max(since, min(facts.busy_heard, facts.now))
     if verdict.standing is Readiness.STALLED or facts.now - since > START_WITHIN:
@@ -98,7 +103,7 @@ def _check(facts: RestoreFacts) -> RestorePlan:
 
 
 def _refusal(facts: RestoreFacts) -> Verdict | None:
-    """What no waiting can mend; nothing was changed."""
+    """Return a problem that waiting cannot fix, or None. Nothing has been changed at this point."""
     name = facts.target_name
     if facts.rival is not None and not facts.rival_gives_way:
         return no(
@@ -133,12 +138,12 @@ def _refusal(facts: RestoreFacts) -> Verdict | None:
 
 
 def _obstacle(facts: RestoreFacts) -> Verdict | None:
-    """What may be mended while we wait, or is known only once the source is."""
+    """Return a problem that may be fixed while the Restore waits, or that shows only once the source is known."""
     if facts.source is not None:
         return facts.source
     if facts.rival is not None:
         return wait("AnotherRestore", f"Waits until Restore {facts.rival} has given way, whose backup is not there.")
-    if facts.skip_safety and facts.mode is Mode.IN_PLACE:  # known only now: what is not complete has no method yet
+    if facts.skip_safety and facts.mode is Mode.IN_PLACE:  # an incomplete Backup has no method yet
         return no(
             "SafetyBackupNeeded",
             "Databases are replaced by a logical restore only after a safety backup. Nothing was changed; make a "
@@ -238,7 +243,7 @@ def _safety(facts: RestoreFacts) -> RestorePlan:
             f"The safety backup {facts.safety_name} failed ({facts.safety.reason}): {facts.safety.message} Nothing was "
             "changed; the cluster serves its data as before.",
         )
-    worked = facts.safety.at_work  # a Pod that a drain sent away after hours has its time to find another node
+    worked = facts.safety.at_work  # a Pod that is evicted after hours of work gets time to find another node
     idle = worked is None or facts.now - worked > in_place.STOP_WITHIN
     if facts.safety.waiting and idle and late(facts, in_place.STOP_WITHIN):
         minutes = in_place.STOP_WITHIN // timedelta(minutes=1)

@@ -1,4 +1,7 @@
-"""When a source can say what was committed up to a time: after it, by the clock that the commits have. Pure."""
+"""Decide when a source cluster can report everything that was committed up to a recovery target time.
+
+It can do so only after that time has passed on the clock that stamps its commits. Pure.
+"""
 
 from __future__ import annotations
 
@@ -7,22 +10,26 @@ from datetime import datetime, timedelta
 from matriarch.decide.verdict import Readiness, Verdict
 
 SETTLED = timedelta(seconds=3)
-"""A commit gets its time before its record is written."""
+"""The margin after the target time. A commit gets its timestamp before its record is written."""
 PATIENCE = timedelta(minutes=2)
-"""After the time. A source that says nothing for so long is lost perhaps, and its restore waits for nobody."""
+"""How long after the target time to wait. A source that is silent for longer may be lost, so the restore proceeds."""
 BRIEFLY = timedelta(seconds=15)
-"""After the Restore was made, for who names no time: as long as a switchover takes. What is asked for is in the archive
-already, as a rule, and a source may be lost."""
+"""How long after its creation a Restore without a target time waits, which is about the duration of a switchover.
+
+The requested WAL is usually archived already, and the source may be lost.
+"""
 
 
 def is_settled(moment: datetime, at: datetime) -> bool:
-    """Whether WAL that was looked at then has all that was committed up to `moment`."""
+    """Return whether WAL that was observed at `at` contains every commit up to `moment`."""
     return at >= moment + SETTLED
 
 
 def wait_for(moment: datetime, now: datetime, patience: timedelta = PATIENCE) -> Verdict | None:
-    """For who has not heard it yet; None when nothing is waited for. A moment that is still to come is refused by the
-    check."""
+    """Return a waiting verdict while the source has not reported yet, or None if there is no reason to wait.
+
+    A target time in the future does not wait here, because the backup check refuses it.
+    """
     if moment > now or now - moment > patience:
         return None
     message = f"Waits until what was written up to {moment.isoformat()} is archived."

@@ -1,8 +1,8 @@
-"""What can be restored: for each physical backup and each timeline that goes on from it, how far the WAL reaches.
+"""Compute the recovery window: how far WAL reaches from each physical backup, on each timeline that continues it.
 
-PostgreSQL takes a segment from the newest timeline of the line it follows that has begun by then (XLogFileReadAnyTLI);
-a line may leave a timeline only after the backup is consistent. A backup holds its own WAL, so that its end is
-reachable without any archive. Pure.
+PostgreSQL reads a segment from the newest timeline in the target's history that has begun by that segment
+(XLogFileReadAnyTLI). A history may fork from the backup's timeline only after the backup is consistent. A backup
+includes its own WAL, so its end can be reached without any archive. Pure.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from matriarch.postgres.timeline import Switch, history_file
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BaseBackup:
-    """A physical backup. LSNs in bytes."""
+    """A physical backup. LSNs are byte positions."""
 
     id: str
     timeline: int
     stop: int
-    """Consistent from here on."""
+    """The LSN at which the backup becomes consistent."""
     finished: datetime
     next_xid: int | None = None
-    """Transactions from this number on, of 64 bits, began after its end; None where nobody wrote it down."""
+    """The first 64-bit transaction ID that was assigned after the backup ended, or None if it was not recorded."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,12 +34,12 @@ class Segment:
     timeline: int
     start: int
     stored: datetime
-    """When the store received it: what was committed in it is older."""
+    """When the store received it. Every commit in it is older."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveryRange:
-    """From `first` (consistent) to `last` on `timeline`; everything in between can be chosen."""
+    """The valid recovery targets on `timeline`, from the consistent point `first` to `last`."""
 
     backup: str
     timeline: int
@@ -48,18 +48,18 @@ class RecoveryRange:
     first_time: datetime
     last_time: datetime
     gap: str = ""
-    """What is missing between `last` and WAL that lies behind it, by the names of the files."""
+    """A sentence that names the files missing between `last` and later WAL."""
     gap_start: str | None = None
-    """Name of the first segment in that gap."""
+    """The name of the first segment in that gap."""
 
 
 @dataclass(frozen=True, slots=True)
 class RecoveryWindow:
     reaches: tuple[RecoveryRange, ...]
     gaps: tuple[str, ...]
-    """What is missing, one sentence each, that a backup would need."""
+    """One sentence for each missing piece that a backup would need."""
     unreachable: tuple[int, ...] = ()
-    """Timelines with WAL that no backup leads to, for all that is known."""
+    """Timelines that have WAL but, as far as is known, cannot be reached from any backup."""
 
 
 def recovery(
@@ -69,8 +69,12 @@ def recovery(
     unread: Mapping[int, str] = MappingProxyType({}),
     damaged: Collection[tuple[int, int]] = frozenset(),
 ) -> RecoveryWindow:
-    """`histories` are those that could be read, `unread` those that could not, with why; a timeline above 1 without
-    one cannot be followed. `damaged`: (timeline, number) of segments that are there and of no use."""
+    """Compute the recovery window of a store.
+
+    `histories` holds the readable history files, and `unread` the reasons for the unreadable ones. A timeline above 1
+    cannot be followed without its history. `damaged` holds the (timeline, segment number) of segments that exist but
+    are unusable.
+    """
     stored = {(s.timeline, s.start // SEGMENT_SIZE): s.stored for s in segments}
     bases = sorted(backups, key=lambda b: (b.finished, b.id))
     timelines = sorted({t for t, _ in stored} | set(histories))
@@ -96,7 +100,7 @@ def recovery(
 
 
 def leads(base: BaseBackup, line_of: Iterable[Switch]) -> bool:
-    """Whether the line goes through the backup's timeline and leaves it after the backup's end."""
+    """Return whether the history passes through the backup's timeline and forks from it after the backup's end."""
     return any(s.parent == base.timeline and s.lsn >= base.stop for s in line_of)
 
 
@@ -106,8 +110,11 @@ def _passed(
     histories: Mapping[int, tuple[Switch, ...]],
     stored: Mapping[tuple[int, int], datetime],
 ) -> bool:
-    """It has no WAL of its own, and a later one left it within its first segment, with a copy of all it had: two
-    failovers while little was written. That segment will never be stored, and nobody misses it."""
+    """Return whether the timeline has no WAL of its own because a later one forked from it within its first segment.
+
+    This happens after two failovers with few writes in between, and the later timeline has a copy of all its WAL. That
+    segment will never be archived, and no recovery needs it.
+    """
     first = line_of[-1].lsn // SEGMENT_SIZE
     return not any(t == timeline for t, _ in stored) and any(
         s.parent == timeline and s.lsn // SEGMENT_SIZE == first for line in histories.values() for s in line
@@ -115,12 +122,12 @@ def _passed(
 
 
 def begin_of(base: BaseBackup, line_of: Iterable[Switch]) -> list[tuple[int, int]]:
-    """The timelines from the backup's on, each with the number of the segment in which it begins."""
+    """Return the timelines from the backup's onwards, each with the number of the segment in which it begins."""
     return [(base.timeline, 0)] + [(s.timeline, s.lsn // SEGMENT_SIZE) for s in line_of if s.timeline > base.timeline]
 
 
 def timeline_at(begins: Sequence[tuple[int, int]], number: int) -> int:
-    """Whose segment of that number counts: the newest timeline's that has begun by then."""
+    """Return the timeline from which segment `number` is read: the newest one that has begun by then."""
     return next(timeline for timeline, begin in reversed(begins) if begin <= number)
 
 
@@ -131,11 +138,14 @@ def reach(
     stored: Mapping[tuple[int, int], datetime],
     damaged: Collection[tuple[int, int]] = frozenset(),
 ) -> RecoveryRange:
-    """How far the WAL reaches; `stored`: (timeline, number of the segment) → when, also of those that are damaged."""
+    """Return how far WAL reaches from `base` on `timeline`.
+
+    `stored` maps (timeline, segment number) to the time when the segment was stored, and includes damaged segments.
+    """
     begins = begin_of(base, line_of)
     limit = max((n for t, n in stored if t == timeline), default=-1)
     if timeline != base.timeline:
-        limit = max(limit, begins[-1][1])  # a line without WAL of its own is not reached: its first segment is missing
+        limit = max(limit, begins[-1][1])  # without WAL of its own, the timeline's first segment is missing
     number, last, last_time = base.stop // SEGMENT_SIZE, base.stop, base.finished
     while number <= limit:
         at = (timeline_at(begins, number), number)

@@ -1,7 +1,7 @@
-"""What failed drills say of the backups that are there: while one may be damaged, retention deletes none.
+"""Put retention on hold while a failed drill suggests that the backups may be damaged.
 
-Damage that no checksum shows is in every backup since it began. Rules that only count days would delete those from
-before it while each drill fails. Pure.
+Damage that no checksum reveals is in every backup made since it occurred. Rules that only count days would delete the
+last undamaged backups while every drill fails. Pure.
 """
 
 from __future__ import annotations
@@ -12,17 +12,17 @@ from matriarch.decide.restore.drill import LastDrill
 
 _SAYS_NOTHING = frozenset(
     {
-        # no room, no node, no time
+        # The drill lacked space, a node or time.
         "TimedOut", "OutOfMemory", "NoRoom", "JobFailed", "JobVanished", "JobRefused", "NoResult", "Cancelled",
         "TargetUnavailable",
-        # it never came to the data
+        # The drill never got as far as reading the data.
         "NoBackup", "MissingCluster", "UnknownStore", "UnsupportedVersion", "QueriesTooLong", "BadSpec",
         "VersionUnsupported", "MissingSecret", "MissingSecretKey", "MissingClaim", "InvalidSecret", "KeyMissing",
         "BadKey", "WrongKey", "StoreUnavailable", "StoreFull", "StoreRefused", "BucketMissing", "CredentialsMissing",
         "CredentialsRefused", "ClockSkewed",
     }
 )  # fmt: skip
-"""Reasons for which a drill fails whatever the backup is like. All others are a doubt, also one that is new."""
+"""Failure reasons that are unrelated to the backup's content. Any other reason, even a new one, casts doubt on it."""
 _FULL = "No space left on device"
 """The C library's text for ENOSPC, which PostgreSQL and its tools pass on."""
 
@@ -31,18 +31,18 @@ DRILL_FAILED = "DrillFailed"
 
 
 def doubted(newest_first: Iterable[LastDrill]) -> LastDrill | None:
-    """The drill for which retention stands still: the newest that says anything of a backup, if it failed."""
+    """Return the drill that puts retention on hold: the newest conclusive one, if it failed."""
     telling = next((d for d in newest_first if tells(d)), None)
     return telling if telling is not None and not telling.passed else None
 
 
 def tells(drill: LastDrill) -> bool:
-    """Whether it says anything of the backup."""
+    """Return whether the drill's outcome is conclusive about the backup."""
     return drill.passed or (drill.reason not in _SAYS_NOTHING and _FULL not in drill.message)
 
 
 def frozen_by(drill: LastDrill, schedule: str) -> str:
-    """For `status.retention.frozen`."""
+    """Return the message for `status.retention.frozen`."""
     return (
         f"The drill of Backup {drill.backup} failed ({drill.reason}), and the same may be wrong with those after it. "
         "Nothing is deleted until a drill passes. "

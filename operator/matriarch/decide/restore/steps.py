@@ -1,4 +1,4 @@
-"""What all steps of a Restore have in common: how one ends, goes on, fails, or is done by a Job."""
+"""Helpers that all steps of a Restore share: finishing, continuing or failing a step, and running it as a Job."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ SOON = timedelta(0)
 
 
 def late(facts: RestoreFacts, limit: timedelta) -> bool:
-    """Whether the step has been at work for longer."""
+    """Return whether the current step has been running for longer than `limit`."""
     return facts.step_started is not None and facts.now - facts.step_started > limit
 
 
 def target_lost(facts: RestoreFacts, step: Step) -> RestorePlan | None:
-    """The cluster was deleted, or deleted and made again, under our hands: never restore into a stranger."""
+    """Fail the Restore if its cluster was deleted or recreated, so that it never writes to another cluster."""
     if facts.target is not None and facts.target.uid == facts.target_uid and not facts.target.deleting:
         return None
     outcome = "Nothing of the backup was restored"
@@ -35,7 +35,7 @@ def target_lost(facts: RestoreFacts, step: Step) -> RestorePlan | None:
 
 
 def unknown(facts: RestoreFacts) -> str:
-    """What holds when a logical restore ended and did not say how far it got."""
+    """Return the sentence that applies when a logical restore ended without reporting how far it got."""
     return (
         f"Data is switched in one step at the end, so {facts.target_name} holds either all of the backup or none of "
         "it: look at it. The restore is not repeated."
@@ -43,7 +43,7 @@ def unknown(facts: RestoreFacts) -> str:
 
 
 def through_job(facts: RestoreFacts, step: Step, what: str, *, after: str, repeatable: bool) -> RestorePlan:
-    """A step that one Job does. `repeatable`: running it a second time harms nobody."""
+    """Plan a step that one Job carries out. `repeatable` means that running the Job a second time is harmless."""
     work, job = facts.work, facts.work.job
     reason = "Verifying" if step is Step.VERIFY else "Restoring"
     working = Verdict(Readiness.WORKING, reason, f"The {what}'s Job is at work.")
@@ -62,7 +62,7 @@ def through_job(facts: RestoreFacts, step: Step, what: str, *, after: str, repea
             )
             return at_work(facts, step, retry, jobs_made=work.made + 1, again=SOON)
         if not repeatable and job is not None:
-            return done(facts, step)  # it says that it succeeded, only the figures of its comparison are lost
+            return done(facts, step)  # the Job succeeded, and only the counts from its comparison are lost
         outcome = after if repeatable else unknown(facts)
         return failed(facts, step, "JobVanished", f"The {what}'s Job is gone without a result. {outcome}")
     if job.state is JobState.SUCCEEDED:
@@ -82,8 +82,10 @@ def through_job(facts: RestoreFacts, step: Step, what: str, *, after: str, repea
 
 
 def suspect(facts: RestoreFacts) -> str:
-    """What to know where the safety backup has bad pages. It ends nothing: bad pages are a reason to restore, and the
-    replaced data is kept."""
+    """Return a warning if the safety backup has bad pages, or an empty string.
+
+    The Restore continues, because bad pages are a reason to restore and the replaced data is kept.
+    """
     if facts.safety is None or not facts.safety.suspect:
         return ""
     return (

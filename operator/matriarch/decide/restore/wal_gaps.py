@@ -1,7 +1,7 @@
-"""Holes in a WAL archive: the times between which no moment can be restored, for all that physical backups there hold.
+"""Find gaps in a WAL archive: periods to which none of the store's physical backups can be recovered.
 
-WAL that was lost with a volume, or deleted, is missed by nobody until somebody restores. A backup that is made after a
-hole begins anew, so only a hole behind the newest one wants something done; an earlier one is told for as long as a
+WAL that was deleted or lost with a volume goes unnoticed until a restore needs it. A backup made after a gap provides a
+new starting point, so only a gap after the newest backup needs action. An earlier gap is reported for as long as a
 backup from before it is kept. Pure.
 """
 
@@ -18,7 +18,7 @@ from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import Switch, history_file
 
 SETTLED = timedelta(minutes=10)
-"""Several files are stored at a time: what lies before one that is older than this is not on its way any more."""
+"""Files are archived concurrently. Once a file has been stored for this long, no earlier file is still in flight."""
 
 TYPE = "WalContinuous"
 _TIME = "%Y-%m-%dT%H:%M:%SZ"
@@ -27,11 +27,11 @@ _TIME = "%Y-%m-%dT%H:%M:%SZ"
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WalGap:
     since: datetime
-    """What was committed until then can be restored."""
+    """Commits up to this time can be restored."""
     until: datetime | None
-    """The end of the first backup behind it; None: there is none yet."""
+    """The end of the first backup after the gap, or None if there is none yet."""
     lacking: str
-    """The end of a sentence, by the names of the files."""
+    """The missing files, worded to end a sentence."""
 
 
 def holes(
@@ -41,8 +41,11 @@ def holes(
     now: datetime,
     unread: Mapping[int, str] = MappingProxyType({}),
 ) -> tuple[WalGap, ...] | str:
-    """Along the newest timeline, oldest first; or why nobody can tell. `stored`: (timeline, number of the segment) →
-    when; `unread`: timelines whose history is there and can't be read here, with why."""
+    """Return the gaps along the newest timeline, oldest first, or a sentence on why they cannot be determined.
+
+    `stored` maps (timeline, segment number) to the time when the segment was stored. `unread` holds the timelines whose
+    history file exists but cannot be read here, each with the reason.
+    """
     newest = max((at for at, when in stored.items() if now - when >= SETTLED), default=None)
     bases = sorted(bases, key=lambda b: b.stop)
     if not bases:
@@ -62,17 +65,17 @@ def holes(
     begun = min(number for _, number in stored)
     ends: dict[int, WalGap] = {}
     for base, one in zip(led, found, strict=True):
-        first = one.last // SEGMENT_SIZE  # that is missing, if one is
-        if not one.gap or (timeline_at(begin_of(base, line), first), first) > newest:  # it may be on its way
+        first = one.last // SEGMENT_SIZE  # the first missing segment, if any is missing
+        if not one.gap or (timeline_at(begin_of(base, line), first), first) > newest:  # it may be in flight
             continue
         until = next((r.first_time for r in found if r.first > one.last), None)
-        if until is None or first >= begun:  # before that there was no archive
+        if until is None or first >= begun:  # WAL from before archiving began is not a gap
             ends[one.last] = WalGap(since=one.last_time, until=until, lacking=one.gap)
     return tuple(ends.values())
 
 
 def condition(found: Sequence[WalGap] | str) -> Condition:
-    """WalContinuous; `found`: as holes() says it."""
+    """Return the WalContinuous condition for the result of `holes`."""
     if isinstance(found, str):
         return Condition(TYPE, "Unknown", "NotKnown", found)
     if not found:
