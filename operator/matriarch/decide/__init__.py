@@ -1,1 +1,1 @@
-"""Decisions: pure functions from facts to plans. No clock, no input or output, no asyncio."""
+"""Pure functions that turn facts into plans. They read no clock, perform no I/O and do not use asyncio."""

@@ -1,8 +1,9 @@
-"""Conditions of all resources, and which ones a cluster has.
+"""Build the status conditions of all resources, and choose those of a DatabaseCluster.
 
-The contract that kstatus (Flux, Helm), Argo CD and `kubectl wait` read alike: Ready True when all is as wished;
-Reconciling True while waiting is right; Stalled True when only a person can help; the last two exclude each other.
-`observedGeneration` is in every condition and moves on failures too; `lastTransitionTime` moves only on a change.
+kstatus (Flux, Helm), Argo CD and `kubectl wait` share one contract. Ready is True when the resource matches its spec.
+Reconciling is True while the operator is working towards that, and Stalled is True when manual intervention is needed;
+these two exclude each other. Every condition carries `observedGeneration`, which also advances on failures.
+`lastTransitionTime` changes only when the condition's status does.
 """
 
 from __future__ import annotations
@@ -26,12 +27,12 @@ from matriarch.decide.ha.lease import UNKNOWN, LeaseState
 from matriarch.decide.verdict import Readiness, Verdict
 
 LOSS_SEEN = "matriarch.dev/loss-seen"
-"""The annotation by which somebody says that a possible loss was looked at; its value is the epoch."""
+"""The annotation that acknowledges a possible data loss. Its value is the epoch of the loss."""
 
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """One wanted condition."""
+    """A condition to set, without its generation and timestamp."""
 
     type: str
     status: Literal["True", "False", "Unknown"]
@@ -40,7 +41,7 @@ class Condition:
 
 
 def standing(verdict: Verdict) -> list[Condition]:
-    """Ready, Reconciling and Stalled, as the contract wants them."""
+    """Return the Ready, Reconciling and Stalled conditions for a verdict."""
     conditions = [
         Condition("Ready", "True" if verdict.standing is Readiness.READY else "False", verdict.reason, verdict.message)
     ]
@@ -52,10 +53,10 @@ def standing(verdict: Verdict) -> list[Condition]:
 
 
 def of_cluster(facts: ClusterSnapshot, verdict: Verdict, now: datetime) -> list[Condition]:
-    """All conditions of a DatabaseCluster but those of other writers (BackupHealthy)."""
+    """Return the conditions of a DatabaseCluster, except those that other reconcilers write (BackupHealthy)."""
     found = standing(verdict)
     if facts.follows:
-        pass  # `decide/replica_cluster/status.py` says it
+        pass  # `decide/replica_cluster/status.py` sets Available for a replica cluster
     elif facts.serving and (full := writes_stopped(facts)) is not None:
         told = verdict if verdict.reason in ("VolumeFull", "VolumeGrowing") else full
         found.append(Condition("Available", "False", told.reason, told.message))
@@ -89,7 +90,10 @@ def of_cluster(facts: ClusterSnapshot, verdict: Verdict, now: datetime) -> list[
 
 
 def _throttled(facts: ClusterSnapshot) -> str:
-    """Said of a CPU limit that the spec does not ask for. An outdated Pod may have it of an earlier one."""
+    """Return advice about a CPU limit that the spec does not request, or an empty string.
+
+    Outdated Pods are ignored, because their limit may come from an earlier spec.
+    """
     limits = {
         i.name: i.pod.cpu_limit
         for i in facts.instances
@@ -106,7 +110,7 @@ def _throttled(facts: ClusterSnapshot) -> str:
 
 
 def _lost(facts: ClusterSnapshot, lease: LeaseState) -> Condition | None:
-    """A takeover that may have lost writes, until somebody says that it was looked at."""
+    """Return the PossibleLoss condition after a takeover that may have lost writes, until a user acknowledges it."""
     loss = lease.loss
     if loss is None or facts.wish.loss_seen == str(loss.epoch):
         return None
@@ -127,7 +131,10 @@ def _lost(facts: ClusterSnapshot, lease: LeaseState) -> Condition | None:
 
 
 def _kept(facts: ClusterSnapshot) -> Condition | None:
-    """Data that a Restore in place replaced, until somebody says that nobody needs it."""
+    """Return the ReplacedDataKept condition while volumes keep data that an in-place Restore replaced.
+
+    The data is kept until a user confirms that it is no longer needed.
+    """
     kept = [(i.name, uid) for i in facts.instances if i.agent is not None for uid in i.agent.kept_data]
     if not kept:
         return None
@@ -146,7 +153,10 @@ def _bytes(count: int) -> str:
 
 
 def _healthy(facts: ClusterSnapshot, now: datetime) -> Condition:
-    """What the replica doctors say, and what the primary does: a doctor that does not reach it finds nothing."""
+    """Return the ReplicasHealthy condition from the replicas' own diagnoses and the primary's list of streams.
+
+    Both are needed, because a replica that cannot reach the primary diagnoses no fault.
+    """
     ill = [(i.name, i.agent.illness) for i in facts.instances if i.agent is not None and i.agent.illness is not None]
     said = [
         f"{name}: {found.why}; remedy: {found.remedy}" + (f" ({found.note})" if found.note else "")
@@ -160,7 +170,7 @@ def _healthy(facts: ClusterSnapshot, now: datetime) -> Condition:
 
 
 def _synchronous(facts: ClusterSnapshot) -> Condition:
-    """Whether a commit is on as many replicas as the spec asks before it is acknowledged."""
+    """Return the SyncDegraded condition, which shows whether commits wait for as many replicas as the spec requests."""
     lease = facts.lease
     assert lease is not None
     if lease.mode == "alone" and facts.wish.asynchronous:
@@ -208,7 +218,10 @@ def _pooler(facts: ClusterSnapshot) -> Condition:
 def conditions(
     previous: Iterable[Mapping[str, Any]], wanted: Iterable[Condition], generation: int, now: str
 ) -> list[dict[str, Any]]:
-    """Conditions as the status holds them. `now` is RFC 3339; a condition that keeps its status keeps its time."""
+    """Return the conditions in the form that the status stores.
+
+    `now` is an RFC 3339 timestamp. A condition whose status is unchanged keeps its `lastTransitionTime`.
+    """
     before = {c.get("type"): c for c in previous}
     made = []
     for c in wanted:

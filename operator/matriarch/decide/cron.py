@@ -19,7 +19,7 @@ CLOCK_SLACK = timedelta(seconds=1)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fires:
-    """The cron line's times around `now`; both None when it never fires."""
+    """The scheduled times just before and after `now`. Both are None if the cron line never fires."""
 
     last: datetime | None
     next: datetime | None

@@ -1,4 +1,4 @@
-"""What Backups, Restores and drills have in common: a Job does the work.
+"""Job handling that Backups, Restores and drills share.
 
 This module describes what a Job mounts, its state, its result and why it failed. It also limits how long other backups
 wait behind a Job whose Pod does not start. A missing image or Secret, full nodes or a quota would not end that Job
@@ -14,15 +14,17 @@ from enum import StrEnum
 from matriarch.decide.verdict import Readiness, Verdict
 
 MAX_JOBS = 3
-"""A Job that vanished before its result was known is made again so often, all in all. Within one Job pods that were
-killed are replaced by Kubernetes, see resources/job.py."""
+"""The total number of Jobs to create for one task when Jobs disappear before their result is known.
+
+Within one Job, Kubernetes replaces Pods that were killed; see `resources/job.py`.
+"""
 
 LOOK_AGAIN = timedelta(seconds=15)
-"""While something is missing that raises no event here, such as a Secret."""
+"""The requeue delay while waiting for an object that the controller does not watch, such as a Secret."""
 
 
 class Phase(StrEnum):
-    """Of Backups and Restores, for people."""
+    """The phase of a Backup or Restore, as shown to users."""
 
     PENDING = "Pending"
     RUNNING = "Running"
@@ -31,12 +33,12 @@ class Phase(StrEnum):
 
     @property
     def over(self) -> bool:
-        """Never changes again."""
+        """Whether the phase is final."""
         return self in (Phase.COMPLETE, Phase.FAILED)
 
 
 class JobState(StrEnum):
-    """What the Job's own conditions say."""
+    """The state of a Job according to its conditions."""
 
     ACTIVE = "Active"
     SUCCEEDED = "Succeeded"
@@ -45,33 +47,33 @@ class JobState(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobFacts:
-    """One Job as it stands."""
+    """The observed state of one Job."""
 
     name: str
     state: JobState
     reason: str = ""
-    """Why it failed, in the Job controller's word, such as `DeadlineExceeded`."""
+    """The Job controller's reason for the failure, such as `DeadlineExceeded`."""
     waiting: str = ""
-    """Why its pod does not run yet, as a sentence; empty when it runs."""
+    """A sentence that explains why the Pod is not running yet. Empty once it runs."""
     pending: timedelta = timedelta(0)
-    """How long its pod has not begun to run."""
+    """How long the Pod has been pending."""
     podless: datetime | None = None
-    """When it began, if it has no pod now."""
+    """The Job's start time, if the Job currently has no Pod."""
     out_of_memory: bool = False
-    """The last of its pods that ended was killed, or a process in it, because it used more than its limit."""
+    """Whether the most recently terminated Pod, or a process in it, was killed for exceeding its memory limit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Result:
-    """The last word of a Job about its task."""
+    """The final result that a Job reports for its task."""
 
     ok: bool
     reason: str = ""
     message: str = ""
     suspect: int = 0
-    """Pages that failed their checksum: such a backup is kept and never counts as good."""
+    """The number of pages with a checksum failure. A backup with such pages is kept, but never counts as good."""
     least: int = 0
-    """Bytes that a restore needs in any case beside the data that it replaces."""
+    """The minimum free space, in bytes, that a restore needs in addition to the data that it replaces."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,19 +83,19 @@ class Need:
     kind: str
     name: str
     holds: str
-    """What it holds, as the end of a sentence: `the credentials of store offsite`."""
+    """The object's content, worded to end a sentence: `the credentials of store offsite`."""
     keys: tuple[str, ...] = ()
-    """Keys that a Secret must have."""
+    """The keys that a Secret must have."""
     found: frozenset[str] | None = None
-    """Keys that it has; None when there is no such object."""
+    """The keys that the object has, or None if it does not exist."""
     problem: str = ""
-    """What is wrong with its content, as a sentence."""
+    """A sentence that describes what is wrong with the content."""
     reason: str = ""
-    """CamelCase word for `problem`; `InvalidSecret` if empty."""
+    """The CamelCase reason for `problem`. The default is `Invalid` followed by the kind, as in `InvalidSecret`."""
 
 
 def lacking(need: Need) -> Verdict | None:
-    """What is wrong with something that a Job would mount; None when it is as it should be."""
+    """Return a verdict if an object that the Job would mount is missing or invalid, otherwise None."""
     if need.found is None:
         return Verdict(
             Readiness.WORKING,
@@ -114,8 +116,11 @@ def lacking(need: Need) -> Verdict | None:
 
 
 def why_failed(job: JobFacts, result: Result | None, what: str) -> tuple[str, str]:
-    """Reason and sentence of a Job that failed for good: its own word if it left one, else Kubernetes'. Without memory
-    its word is about what came of that, such as a pg_dump that was killed."""
+    """Return the reason and message for a Job that has failed permanently.
+
+    The Job's own result takes precedence over the reason from Kubernetes. An out-of-memory kill is the exception,
+    because the result then describes only a symptom, such as a killed pg_dump.
+    """
     if job.out_of_memory:
         return "OutOfMemory", too_little(what)
     if result is not None and (result.reason or result.message):
@@ -139,33 +144,46 @@ def too_little(what: str) -> str:
 
 
 BEGINS_WITHIN = timedelta(minutes=10)
-"""How long the Pod may wait before another Job is made, MAX_JOBS in all. That of a physical backup waits beside the
-member that was chosen (its node may be full, or the member gone), and another member is chosen then. That of a logical
-one gets the image, the limits and the nodes that the cluster's spec names by now."""
+"""How long a Pod may wait to start before its Job is replaced, up to MAX_JOBS Jobs in total.
+
+The Pod of a physical backup must run on the node of the chosen instance. That node may be full or the instance gone, so
+the instance is chosen again. The new Job of a logical backup gets the image, limits and node placement from the
+cluster's current spec.
+"""
 
 BOUND_WITHIN = timedelta(seconds=30)
-"""The same where it needs volumes that are bound to different nodes: a member's, and that of the store."""
+"""The same limit for a Pod that needs an instance's volume and the store's volume, bound to different nodes."""
 
 _BOUND = ("match PersistentVolume's node affinity", "volume node affinity conflict")
-"""The scheduler's words, those of now and those of before."""
-_ELSEWHERE = "match pod affinity rules"  # the member is on another node
+"""The scheduler's current and older messages for a volume that is bound to another node."""
+_ELSEWHERE = "match pod affinity rules"  # the instance is on another node
 
 
 def never_begins(job: JobFacts, heard: datetime | None, now: datetime, *, physical: bool) -> bool:
-    """`heard`: when a Pod of this backup last said how far it is. Between one that a drain sent away and the next there
-    is none, and that is no reason to begin anew."""
+    """Return whether the Job has waited too long for its Pod to start.
+
+    `heard` is when a Pod of this backup last reported progress. After a drain evicts a Pod, the Job briefly has none,
+    which is no reason to replace the Job.
+    """
     if job.podless is None:
         return job.pending > _patience(job, physical=physical)
     return now - max(job.podless, heard or job.podless) > BEGINS_WITHIN
 
 
 def _patience(job: JobFacts, *, physical: bool) -> timedelta:
-    """A logical one needs the store's volume alone, and a node may come to it."""
+    """Return how long the Pod may stay pending.
+
+    A logical backup always gets the longer limit. It needs only the store's volume, and a suitable node may still
+    appear.
+    """
     return BOUND_WITHIN if physical and _is_bound(job.waiting) else BEGINS_WITHIN
 
 
 def _is_bound(waiting: str) -> bool:
-    """Whether no node has both volumes. The scheduler says why for each, and one that is full may have room soon."""
+    """Return whether the scheduler's message shows that no node can mount both volumes.
+
+    The message gives a reason for each node. A node that is only full may have capacity soon.
+    """
     reasons = waiting.partition("nodes are available: ")[2].partition(". ")[0].split(", ")
     bound = [any(words in reason for words in _BOUND) for reason in reasons]
     return any(bound) and all(b or _ELSEWHERE in reason for b, reason in zip(bound, reasons, strict=True))
@@ -176,13 +194,13 @@ def _waited(job: JobFacts, *, physical: bool) -> str:
 
 
 def another(job: JobFacts, *, physical: bool) -> str:
-    """Why a Job is made in the place of this one."""
+    """Return the message that explains why this Job is replaced."""
     follows = " beside the member to read: one is chosen again." if physical else ": another one is tried."
     return f"Its pod did not begin for {_waited(job, physical=physical)}{follows} {job.waiting}".strip()
 
 
 def given_up(job: JobFacts, *, physical: bool) -> str:
-    """Why there is no further one, and what to do."""
+    """Return the message that explains why no further Job is created, and what to do."""
     where = " beside the member to read" if physical else ""
     advice = (
         "Make room on the member's node, or make a logical backup." if physical else "Mend that, then back up anew."

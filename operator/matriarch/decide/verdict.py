@@ -1,7 +1,7 @@
-"""How one resource stands, in the words that its conditions are made of.
+"""The outcome of reconciling one resource, from which its conditions are built.
 
-A decision says one verdict; the contract that kstatus, kubectl wait, Argo CD and Flux agree on (Ready, Reconciling,
-Stalled) follows from it in one place instead of being written out at every exit.
+Each decision returns one verdict. The Ready, Reconciling and Stalled conditions that kstatus, `kubectl wait`, Argo CD
+and Flux expect are derived from it in one place, rather than at every return statement.
 """
 
 from __future__ import annotations
@@ -11,19 +11,19 @@ from enum import StrEnum
 
 
 class Readiness(StrEnum):
-    """What a person or a tool that waits should do: nothing, wait, or step in."""
+    """Whether a user or tool that waits for the resource can proceed, should keep waiting, or must intervene."""
 
     READY = "Ready"
-    """As wished: Ready=True."""
+    """The resource matches its spec: Ready=True."""
     WORKING = "Working"
-    """On its way, waiting is right: Ready=False, Reconciling=True."""
+    """The operator is working towards the spec: Ready=False, Reconciling=True."""
     STALLED = "Stalled"
-    """Waiting cannot help, a person has to act: Ready=False, Stalled=True."""
+    """The resource needs manual intervention: Ready=False, Stalled=True."""
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """A standing with its reason (CamelCase) and one sentence that says what, why and what to do."""
+    """A readiness state, a CamelCase reason, and a message that explains what happened, why, and what to do."""
 
     standing: Readiness
     reason: str
