@@ -1,1 +1,4 @@
-"""The controller process: Kopf's watches fill a queue of keys; gather, decide, execute."""
+"""The controller process.
+
+Kopf's watches fill a work queue with keys. For each key, a reconciler gathers facts, computes a plan and executes it.
+"""

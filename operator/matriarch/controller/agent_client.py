@@ -1,7 +1,7 @@
-"""Calls from the controller to the agents in a cluster's pods: mutual TLS, short time limits, no retries.
+"""The HTTP client for the agents in a cluster's Pods. Calls use mutual TLS and short timeouts, and are not retried.
 
-The controller has no certificate on disk: for each cluster it issues itself one from the cluster's authority, in
-memory, and makes a new one before it runs out.
+The controller keeps no certificate on disk. For each cluster it issues itself a client certificate from the cluster's
+CA, holds it in memory, and renews it before it expires.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from matriarch.resources import names
 COMMON_NAME = "matriarch-controller"
 PORT = 7443
 _LIFE = timedelta(hours=24)
-_CLUSTERS = 2000  # contexts that are kept
-_MOST = 1 << 20  # bytes of an answer
+_CLUSTERS = 2000  # maximum number of cached TLS contexts
+_MOST = 1 << 20  # maximum size of a response, in bytes
 
 
 class AgentTimeout(Unavailable):
@@ -35,7 +35,7 @@ class AgentTimeout(Unavailable):
 
 @dataclass(frozen=True, slots=True)
 class AgentCredentials:
-    """How to reach the agents of one cluster: its Secret `…-ca` decoded, and what they are called."""
+    """The name of a cluster and its decoded CA Secret (`…-ca`), which are needed to connect to its agents."""
 
     namespace: str
     cluster: str
@@ -43,49 +43,52 @@ class AgentCredentials:
     bundle: str
 
     def host(self, instance: str) -> str:
-        """The name in the certificate of that instance."""
+        """Return the host name in the instance's certificate."""
         return f"{instance}.{names.members_service(self.cluster)}.{self.namespace}.svc"
 
 
 @dataclass(slots=True)
 class AgentClient:
-    """For one event loop. Keeps a TLS context per cluster; connections are not kept: pods come and go."""
+    """Calls agents from a single event loop.
+
+    It caches one TLS context per cluster. Connections are not reused, because Pods can be replaced at any time.
+    """
 
     _contexts: dict[tuple[str, str], tuple[str, float, ssl.SSLContext]] = field(default_factory=dict)
     _session: aiohttp.ClientSession | None = None
 
     async def status(self, door: AgentCredentials, instance: str, ip: str, *, limit: float) -> dict[str, Any]:
-        """`GET /v1/status`. Raises Unavailable when the agent does not answer within `limit` seconds."""
+        """Return the agent's status. Raises Unavailable if the agent does not respond within `limit` seconds."""
         return await self._call("GET /v1/status", door, instance, ip, limit=limit)
 
     async def switchover(self, door: AgentCredentials, instance: str, ip: str, to: str, *, limit: float = 5.0) -> None:
-        """Ask the holder to hand over to `to`. Raises Refused with the agent's reason."""
+        """Ask the primary to switch over to the instance `to`. Raises Refused with the agent's reason."""
         await self._call("POST /v1/switchover", door, instance, ip, body={"to": to}, limit=limit)
 
     async def take_over(
         self, door: AgentCredentials, instance: str, ip: str, epoch: int, *, limit: float = 15.0
     ) -> None:
-        """Have an instance lead by force, if the Lease is at `epoch`. Raises Refused with the agent's reason."""
+        """Force an instance to become primary if the Lease is at `epoch`. Raises Refused with the agent's reason."""
         await self._call("POST /v1/takeover", door, instance, ip, body={"epoch": epoch}, limit=limit)
 
     async def restart(
         self, door: AgentCredentials, instance: str, ip: str, *, in_place: bool, limit: float = 5.0
     ) -> None:
-        """Ask an agent to restart its postgres. Raises Refused when it will not."""
+        """Ask an agent to restart PostgreSQL. Raises Refused if the agent declines."""
         await self._call("POST /v1/restart", door, instance, ip, body={"in_place": in_place}, limit=limit)
 
     async def end_segment(
         self, door: AgentCredentials, instance: str, ip: str, *, limit: float = 5.0
     ) -> dict[str, Any]:
-        """Have the holder finish its WAL segment. Raises Refused when it does not archive."""
+        """Ask the primary to switch to a new WAL segment. Raises Refused if it does not archive WAL."""
         return await self._call("POST /v1/segment", door, instance, ip, limit=limit)
 
     async def elect(self, door: AgentCredentials, instance: str, ip: str, reason: str, *, limit: float = 1.0) -> None:
-        """Tell a replica that its primary seems gone. It looks for itself."""
+        """Notify a replica that its primary seems to have failed. The replica verifies this itself."""
         await self._call("POST /v1/elect", door, instance, ip, body={"reason": reason}, limit=limit)
 
     async def close(self) -> None:
-        """Close what is open."""
+        """Close the HTTP session."""
         if self._session is not None:
             await self._session.close()
 
@@ -103,7 +106,8 @@ class AgentClient:
         if self._session is None or self._session.closed:
             self._session = aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(limit=0, force_close=True),
-                auto_decompress=False,  # agents don't compress, and a small answer could become a huge one
+                # Agents do not compress, and a small compressed response could expand to a huge one.
+                auto_decompress=False,
                 headers={"Accept-Encoding": "identity"},
             )
         url = f"https://{f'[{ip}]' if ':' in ip else ip}:{PORT}{path}"
@@ -137,7 +141,7 @@ class AgentClient:
         known = self._contexts.get(key)
         if known is not None and known[0] == material and time.monotonic() < known[1]:
             return known[2]
-        made = await asyncio.to_thread(_make_context, door)  # key generation would hold up the loop
+        made = await asyncio.to_thread(_make_context, door)  # key generation would block the event loop
         while len(self._contexts) >= _CLUSTERS:
             self._contexts.pop(next(iter(self._contexts)))
         self._contexts[key] = (material, time.monotonic() + _LIFE.total_seconds() / 2, made)
@@ -157,7 +161,10 @@ def _make_context(door: AgentCredentials) -> ssl.SSLContext:
 
 
 async def _read(answer: aiohttp.ClientResponse) -> bytes:
-    """The Pod that answers is its namespace's, and the memory here is everybody's. Raises ValueError."""
+    """Read a response body. Raises ValueError if it exceeds the size limit.
+
+    A Pod is controlled by the users of its namespace, whereas the controller's memory is shared by all namespaces.
+    """
     body = bytearray()
     async for piece in answer.content.iter_any():
         body += piece

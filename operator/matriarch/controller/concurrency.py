@@ -1,7 +1,8 @@
-"""How many resources are looked at at once. Looks that only wait for a silent agent are not counted.
+"""Limit the number of concurrent reconciles, not counting those that only wait for an unresponsive agent.
 
-Kubernetes goes on saying of a lost node's containers that they run, until somebody deletes the Node. So each look at a
-cluster that had an instance there waits for its agent in vain, again and again, and all other clusters would wait, too.
+Kubernetes reports the containers of a lost node as running until the Node is deleted. Every reconcile of a cluster with
+an instance on that node therefore waits for the agent to time out. If it kept its worker slot meanwhile, it would delay
+all other clusters.
 """
 
 from __future__ import annotations
@@ -11,33 +12,33 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-SOON = 0.5  # seconds in which agents answer, also those of a busy node
-ASIDE = 100  # looks that wait without a place: each holds all that was read of its cluster
+SOON = 0.5  # seconds within which an agent normally responds, even on a busy node
+ASIDE = 100  # maximum number of reconciles that wait without a slot; each keeps its cluster's objects in memory
 
 
 @dataclass(slots=True)
 class WorkerSlots:
-    """For one event loop, and one task that takes places."""
+    """Counts the worker slots in use. It belongs to one event loop, and only one task may call `take`."""
 
     _taken: int = 0
     _aside: int = 0
     _left: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def take(self, most: int) -> None:
-        """Wait until fewer than `most` are taken, and take one; `leave` must follow."""
+        """Wait until fewer than `most` slots are in use, then take one. The caller must release it with `leave`."""
         while self._taken >= most:
             self._left.clear()
             await self._left.wait()
         self._taken += 1
 
     def leave(self) -> None:
-        """Its run ended."""
+        """Release a slot."""
         self._taken -= 1
         self._left.set()
 
     @contextmanager
     def waiting(self) -> Iterator[None]:
-        """Inside, a run only waits for agents: when that takes long, another run begins meanwhile."""
+        """Mark a block that only waits for agents. If the wait is long, another reconcile gets the slot."""
         gave = False
 
         def give() -> None:
@@ -52,6 +53,6 @@ class WorkerSlots:
             yield
         finally:
             timer.cancel()
-            if gave:  # it goes on at once, though there may be one too many then: what it has read grows old
+            if gave:  # Resume at once, even if this exceeds the limit: the objects already read would become stale.
                 self._aside -= 1
                 self._taken += 1

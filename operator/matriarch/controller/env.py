@@ -1,4 +1,4 @@
-"""What every reconciler is given: the API server, the agents, the recorder, the queue and the settings."""
+"""The dependencies of every reconciler: the API client, the agent client, the Event recorder, queue and settings."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ MANAGER = "matriarch-controller"
 
 @dataclass(frozen=True, slots=True)
 class Env:
-    """One per process. Reconcilers hold no state of their own: they may be run on another replica next time."""
+    """The dependencies that all reconcilers of a process share.
+
+    Reconcilers keep no state of their own, because the next reconcile may run on another controller replica.
+    """
 
     kube: Kube
     agents: AgentClient
@@ -32,9 +35,9 @@ class Env:
     places: WorkerSlots = field(default_factory=WorkerSlots)
 
     def enqueue(self, kind: str, namespace: str, name: str) -> None:
-        """Have another object looked at, for example the owner of this one."""
+        """Queue a reconcile of another object, such as the owner of the current one."""
         self.queue.add(Key(kind, namespace, name))
 
     def now(self) -> datetime:
-        """The wall clock, UTC; asked once per reconcile, while gathering."""
+        """Return the wall-clock time in UTC. A reconciler reads it once, while it gathers facts."""
         return datetime.now(UTC)

@@ -1,7 +1,7 @@
-"""The only place where Kopf's events arrive, and all they do is put keys into the queue.
+"""The Kopf event handlers, which turn watch events into keys in the work queue.
 
-No create, update, delete or timer handlers: they keep state in annotations, add finalizers and cause a storm of
-patches at every start. Kopf lists and watches; the level-triggered work is in `reconcile.py`.
+Create, update, delete and timer handlers are not used, because they keep state in annotations, add finalizers and cause
+a burst of patches at every start. Kopf only lists and watches. The level-triggered work is in `reconcile.py`.
 """
 
 from __future__ import annotations
@@ -37,35 +37,38 @@ OWNED = (
     "Deployment",
 )
 
-_PAGE = 100  # resources that a watch begins with at a time
+_PAGE = 100  # resources per page of a watch's initial list
 
 
 CLIENTS_FIRST = 0.75
-"""Seconds that news of a Lease or a Pod waits for its cluster's turn. A failover is the agents' work and makes many of
-them within half a second: looking at each would take processor time from those who let the clients in. What is asked
-of an election goes out at once."""
+"""Seconds by which a Lease or Pod event delays the reconcile of its cluster.
+
+The agents perform a failover themselves, and it produces many such events within half a second. A reconcile for each
+would take CPU time from the processes that restore client access. Election triggers are not delayed.
+"""
 
 
 class LeaseWatchState:
-    """What the watch has shown of the controller's own Lease: the proof that events still arrive."""
+    """The last event for the controller's own Lease, which proves that the watch still delivers events."""
 
     def __init__(self) -> None:
-        self.own_renewal = ""  # spec.renewTime as it came back
+        self.own_renewal = ""  # spec.renewTime in the last event
         self.seen_at = time.monotonic()
 
 
 class EventHandlers:
-    """Turns events into keys. `put` is called on Kopf's own thread, with the seconds that the key may wait."""
+    """Turns watch events into queue keys. `put` is called on Kopf's thread with a key and its delay in seconds."""
 
     def __init__(self, put: Callable[[Key, float], None], roots: Iterable[str], own_lease: tuple[str, str]) -> None:
         self.watched = LeaseWatchState()
         self._put = put
         self.roots = frozenset(roots)
         self._own_lease = own_lease
-        self._seen: dict[tuple[str, str, str], bytes] = {}  # of quiet kinds and resources: what mattered, last time
+        # A digest of the relevant metadata of each object whose events are filtered, as of its last event.
+        self._seen: dict[tuple[str, str, str], bytes] = {}
 
     def register(self, registry: kopf.OperatorRegistry, settings: kopf.OperatorSettings) -> None:
-        """Watch the resources, and everything labelled as ours."""
+        """Register watches on the custom resources and on all objects that carry the operator's label."""
         settings.watching.chunk_size = _PAGE
         for kind in sorted(self.roots):
             _on_event(registry, kind, self._resource)
@@ -79,7 +82,7 @@ class EventHandlers:
         METRICS.events[kind] += 1
         if kind == "DatabaseCluster":
             _show(event, body)
-        # our own writes of the status come back too; they are no news
+        # The controller's own status updates also cause events. They need no reconcile.
         if self._news(event, body, "generation", "labels", "annotations", "deletionTimestamp", "finalizers"):
             self._put(Key(kind, metadata["namespace"], metadata["name"]), 0)
 
@@ -91,11 +94,11 @@ class EventHandlers:
                 self.watched.own_renewal = (body.get("spec") or {}).get("renewTime") or ""
                 self.watched.seen_at = time.monotonic()
                 return
-            # holders renew every few seconds; a new epoch or another state is news
+            # The holder renews the Lease every few seconds. Only a new epoch or a state change needs a reconcile.
             if not self._news(event, _without_renewal(body), "annotations", "deletionTimestamp"):
                 return
         elif kind == "EndpointSlice" and not self._news(event, body, "labels", "ownerReferences"):
-            return  # the agents' business
+            return  # the agents manage the endpoints
         if kind == "Pod" and (cluster := (metadata.get("labels") or {}).get(CLUSTER_LABEL)):
             self._put(Key("Election", metadata["namespace"], cluster), 0)
         for key in owners(body, self.roots):
@@ -107,7 +110,7 @@ class EventHandlers:
         if event.get("type") == "DELETED":
             self._seen.pop(key, None)
             return True
-        # a digest: whoever may create a Backup may also fill its annotations
+        # Store only a digest: any user who can create a Backup can also give it very large annotations.
         content = sha256(repr([metadata.get("uid"), *(metadata.get(f) for f in fields)]).encode()).digest()
         if self._seen.get(key) == content:
             return False
@@ -116,7 +119,7 @@ class EventHandlers:
 
 
 def _show(event: Mapping[str, Any], body: Mapping[str, Any]) -> None:
-    """One that is being deleted is over: nothing that its figures say needs anybody."""
+    """Update a cluster's metrics. Drop them once its deletion begins, so that they trigger no alerts."""
     place = (body["metadata"]["namespace"], body["metadata"]["name"])
     if event.get("type") == "DELETED" or body["metadata"].get("deletionTimestamp"):
         METRICS.seen.pop(place, None)
@@ -125,13 +128,13 @@ def _show(event: Mapping[str, Any], body: Mapping[str, Any]) -> None:
 
 
 def _without_renewal(body: Mapping[str, Any]) -> Mapping[str, Any]:
-    """A Lease without what each renewal changes: in mode async that is the end of the holder's WAL."""
+    """Return the Lease without the WAL position, which the primary updates with every renewal in async mode."""
     metadata = body["metadata"]
     annotations = metadata.get("annotations") or {}
     try:
         text = encode(replace(decode(annotations[ANNOTATION]), wal=None))
     except (KeyError, ValueError):
-        return body  # that it cannot be read is news
+        return body  # an unreadable Lease needs a reconcile
     return {**body, "metadata": {**metadata, "annotations": {**annotations, ANNOTATION: text}}}
 
 
@@ -141,7 +144,10 @@ def _on_event(registry: kopf.OperatorRegistry, kind: str, fn: Callable[..., Any]
 
 
 def owners(body: Mapping[str, Any], roots: Iterable[str]) -> set[Key]:
-    """Which resources an owned object belongs to: by label (outlives the owner) and by owner reference."""
+    """Return the keys of an object's owners, from its owner references and its cluster label.
+
+    The label still applies after the owner has been deleted.
+    """
     metadata = body["metadata"]
     namespace = metadata.get("namespace", "")
     found = {
@@ -149,7 +155,7 @@ def owners(body: Mapping[str, Any], roots: Iterable[str]) -> set[Key]:
         for ref in metadata.get("ownerReferences") or ()
         if ref.get("kind") in roots
         and str(ref.get("apiVersion", "")).startswith(f"{GROUP}/")
-        and NAME.fullmatch(ref["name"])  # Kubernetes does not look at it, and anybody may write it
+        and NAME.fullmatch(ref["name"])  # Kubernetes does not validate this name, and any user can set it
     }
     cluster = (metadata.get("labels") or {}).get(CLUSTER_LABEL)
     if cluster:

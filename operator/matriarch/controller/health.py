@@ -1,7 +1,8 @@
-"""Liveness and figures over plain HTTP: a controller that looks alive but sees nothing must be restarted.
+"""The controller's liveness, readiness and metrics endpoints, served over plain HTTP.
 
-`/healthz` fails when the event loop lags, when a run is far over its deadline, or when a renewal of our own Lease
-that we wrote has not come back on our own watch for a minute: behind load balancers a watch can die without a word.
+A controller that runs but receives no events must be restarted. `/healthz` therefore fails when the event loop lags,
+when a reconcile is far past its deadline, or when a renewal of the controller's own Lease has not appeared on its watch
+for a minute. Behind a load balancer, a watch can die without any error.
 """
 
 from __future__ import annotations
@@ -18,19 +19,20 @@ from matriarch.controller.queue import WorkQueue
 from matriarch.controller.reconcile import DEADLINE
 
 STALLED_WATCH = 60.0  # seconds
-LAG = 10.0  # seconds that the loop may be late
+LAG = 10.0  # seconds that the event loop may lag
 
 
 @dataclass(slots=True)
 class Health:
-    """Collects what `/healthz` and `/readyz` say.
+    """The state behind `/healthz` and `/readyz`.
 
-    `echo` gives the seconds since our own Lease was last seen back, `trouble` why this process could not take over.
+    `echo` returns the seconds since the controller's own Lease last appeared on the watch. `trouble` returns the reason
+    why this process could not become the leader.
     """
 
     queue: WorkQueue
     active: bool = False
-    active_since: float = 0.0  # seconds since the epoch
+    active_since: float = 0.0  # Unix time
     echo: Callable[[], float] | None = None
     trouble: Callable[[], str] | None = None
     _beat: float = field(default_factory=time.monotonic)
@@ -38,7 +40,7 @@ class Health:
     _pulse: asyncio.Task[None] | None = None
 
     def problems(self) -> list[str]:
-        """Why this process should be restarted; empty when it should not."""
+        """Return the reasons to restart this process, or an empty list if it is healthy."""
         found = []
         lag = time.monotonic() - self._beat
         if lag > LAG:
@@ -51,7 +53,7 @@ class Health:
         return found
 
     async def serve(self, port: int) -> None:
-        """Listen until `close`."""
+        """Start the HTTP server, which runs until `close` is called."""
         app = web.Application()
         app.router.add_get("/healthz", self._healthz)
         app.router.add_get("/readyz", self._readyz)
@@ -62,7 +64,7 @@ class Health:
         self._pulse = asyncio.create_task(self._beat_for_ever(), name="loop-lag")
 
     async def close(self) -> None:
-        """Stop listening."""
+        """Stop the HTTP server."""
         if self._pulse is not None:
             self._pulse.cancel()
         if self._runner is not None:
@@ -78,7 +80,7 @@ class Health:
         return web.Response(status=503 if problems else 200, text="; ".join(problems) or "ok")
 
     async def _readyz(self, _: web.Request) -> web.Response:
-        """A replica that stands by is ready too, if it could take over."""
+        """Report readiness. A standby controller is also ready, provided that it could become the leader."""
         if self.active:
             return web.Response(text="active")
         trouble = self.trouble() if self.trouble is not None else ""

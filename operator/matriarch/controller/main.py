@@ -1,7 +1,8 @@
-"""The controller process: `python -m matriarch.controller.main`.
+"""The entry point of the controller: `python -m matriarch.controller.main`.
 
-Starts health and leader election at once and everything that acts only once it is the active one. Kopf is embedded: it
-lists and watches, no more. SIGTERM ends the watches and the workers, lets go of the Lease, and leaves.
+The health server and leader election start immediately. The watches and workers start only when this replica becomes
+the leader. Kopf is embedded, and only lists and watches. On SIGTERM the process stops the watches and workers, releases
+the Lease and exits.
 """
 
 from __future__ import annotations
@@ -37,17 +38,19 @@ from matriarch.kube.kinds import KINDS
 from matriarch.kube.lease import Leadership
 
 LOCK = "matriarch-controller"
-LOCK_SECONDS = 12.0  # how long a controller that died is waited for; one that hangs starts again after two thirds
+# The duration of the leader Lease: how long a standby waits for a dead leader. A leader that cannot renew the Lease
+# restarts after two thirds of this time.
+LOCK_SECONDS = 12.0
 _LABELS = {"app.kubernetes.io/name": "matriarch", "app.kubernetes.io/managed-by": "matriarch"}
 
 log = logging.getLogger(__name__)
 
 
 def start_again() -> None:
-    """Replace this process by a fresh one at once: nothing of the old one acts any more.
+    """Replace this process with a fresh one, which immediately stops all work of the old one.
 
-    Exiting would do, too, but the kubelet lets a container wait up to five minutes before it starts again, and an API
-    server that was away for a moment must not cost that.
+    Exiting would also stop it, but the kubelet's back-off can delay a container restart by up to five minutes. A brief
+    outage of the API server must not cost that much.
     """
     os.execv(sys.executable, sys.orig_argv)  # noqa: S606 - our own command line
 
@@ -59,9 +62,9 @@ async def run(
     health: Health | None = None,
     give_up: Callable[[], None] = start_again,
 ) -> None:
-    """Be a controller until `stop` is set; returns after a clean hand-over.
+    """Run the controller until `stop` is set, and return after releasing the leadership.
 
-    Raises whatever ended a part that must not end: the process is to be restarted.
+    If a background task fails, its exception is raised and the process must be restarted.
     """
     health = health or Health(env.queue)
     leadership = Leadership(
@@ -79,7 +82,7 @@ async def run(
     try:
         await asyncio.wait({stopping, acting}, return_when=asyncio.FIRST_COMPLETED)
         if not health.active:
-            acting.cancel()  # it stood by; one that acts ends by `stop`
+            acting.cancel()  # only a standby needs this; the leader exits on `stop`
         with suppress(asyncio.CancelledError):
             await acting
     finally:
@@ -113,13 +116,13 @@ async def _act(env: Env, leadership: Leadership, stop: asyncio.Event, health: He
             stopping.cancel()
             watching.cancel()
             for part in working:
-                part.cancel()  # all of them before the Lease is let go: nothing acts any more by then
+                part.cancel()  # all workers must have stopped before the Lease is released
             await asyncio.gather(*working, watching, return_exceptions=True)
 
 
 def _echo(leadership: Leadership, watched: LeaseWatchState) -> Callable[[], float]:
     def seconds() -> float:
-        """For how long the newest renewal that we wrote has not come back."""
+        """Return for how long the controller's latest Lease renewal has been missing from the watch."""
         if watched.own_renewal >= leadership.written:
             return 0.0
         return time.monotonic() - watched.seen_at
@@ -128,7 +131,7 @@ def _echo(leadership: Leadership, watched: LeaseWatchState) -> Callable[[], floa
 
 
 async def _main(settings: Settings) -> None:
-    # Webhooks have up to 30 s, and only then the server says that one is away.
+    # The API server waits up to 30 s for a webhook before it reports the webhook as unavailable.
     kube = Kube.connect(manager=MANAGER, timeout=15.0, writes=32.0)
     if kube.impersonates:  # Kopf logs in separately for its watches, and would ignore it
         raise Refused("The controller does not support impersonation: use a kubeconfig without `as`.")
@@ -148,7 +151,7 @@ async def _main(settings: Settings) -> None:
 
 
 def main() -> int:
-    """Exit code 0 after SIGTERM, 1 when something that is needed is missing or a part ended that must not."""
+    """Run the controller. Return 0 after SIGTERM, or 1 if a prerequisite is missing or a background task fails."""
     configure_logging()
     try:
         asyncio.run(_main(operator_settings.from_environment()))

@@ -1,8 +1,8 @@
-"""Keys that wait to be reconciled: many events, few runs.
+"""The work queue, which coalesces many events into few reconciles.
 
-Events only say which object to look at; what is true is read when its turn comes. So a key stands in the queue at most
-once, a key that arrives while its run is going on is run once more after it, and a failed run comes back later and
-later. This is controller-runtime's queue; nothing in it knows about Kubernetes.
+An event only identifies an object; the reconciler reads its current state when it runs. A key is therefore queued at
+most once. A key that is added during its own reconcile runs once more afterwards, and a failed reconcile is retried
+with exponential backoff. The design is that of controller-runtime's queue, and has no dependency on Kubernetes.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ FIRST_RETRY, LAST_RETRY = 0.5, 300.0  # seconds
 
 
 class Key(NamedTuple):
-    """One object to look at, by kind, namespace and name."""
+    """Identifies an object to reconcile."""
 
     kind: str
     namespace: str
@@ -30,19 +30,19 @@ class Key(NamedTuple):
 
 @dataclass(slots=True)
 class WorkQueue:
-    """For one event loop. Bounded by the number of distinct keys, never by the number of events."""
+    """A queue of keys for a single event loop. Its size is bounded by the number of distinct keys, not of events."""
 
     _ready: asyncio.Queue[Key] = field(default_factory=asyncio.Queue)
-    _dirty: set[Key] = field(default_factory=set)  # waiting in _ready, or to run again when their run ends
-    _busy: dict[Key, float] = field(default_factory=dict)  # running, and since when (monotonic)
+    _dirty: set[Key] = field(default_factory=set)  # waiting in _ready, or due again after the current reconcile
+    _busy: dict[Key, float] = field(default_factory=dict)  # running keys and their start times (monotonic)
     _failures: dict[Key, int] = field(default_factory=dict)
-    _failing: dict[Key, float] = field(default_factory=dict)  # since when (monotonic) each run of it has failed
+    _failing: dict[Key, float] = field(default_factory=dict)  # start of each key's run of failures (monotonic)
     _later: list[tuple[float, Key]] = field(default_factory=list)
-    _due: dict[Key, float] = field(default_factory=dict)  # the one entry of _later that counts
+    _due: dict[Key, float] = field(default_factory=dict)  # each key's valid entry in _later
     _timer: asyncio.TimerHandle | None = None
 
     def add(self, key: Key) -> None:
-        """Look at it as soon as a worker is free."""
+        """Queue the key for the next free worker."""
         if key in self._dirty:
             return
         self._dirty.add(key)
@@ -50,7 +50,7 @@ class WorkQueue:
             self._ready.put_nowait(key)
 
     def add_after(self, key: Key, seconds: float) -> None:
-        """Look at it in `seconds` at the latest; the earliest wish wins."""
+        """Queue the key after at most `seconds`. If it is scheduled more than once, the earliest time wins."""
         if seconds <= 0:
             self.add(key)
             return
@@ -62,47 +62,47 @@ class WorkQueue:
         self._arm()
 
     def retry(self, key: Key) -> float:
-        """Look at it again after a failure; returns in how many seconds."""
+        """Schedule the key again after a failure, with backoff. Return the delay in seconds."""
         failures = self._failures[key] = self._failures.get(key, 0) + 1
         self._failing.setdefault(key, time.monotonic())
-        seconds = min(LAST_RETRY, FIRST_RETRY * 2.0 ** min(failures - 1, 20)) * random.uniform(0.75, 1.0)  # noqa: S311 - spreads retries, no secret
+        seconds = min(LAST_RETRY, FIRST_RETRY * 2.0 ** min(failures - 1, 20)) * random.uniform(0.75, 1.0)  # noqa: S311 - jitter, not a secret
         self.add_after(key, seconds)
         return seconds
 
     def forget(self, key: Key) -> None:
-        """It went well: the next failure waits briefly again."""
+        """Reset the key's backoff after a successful reconcile."""
         self._failures.pop(key, None)
         self._failing.pop(key, None)
 
     def discard_later(self, key: Key) -> None:
-        """Drop a wish for later: the run that starts now says anew when to look again."""
+        """Cancel the key's delayed reconcile. The reconcile that is starting will schedule the next one."""
         self._due.pop(key, None)
 
     async def get(self) -> Key:
-        """The next key; `done` must follow."""
+        """Wait for the next key. The caller must call `done` when it has processed the key."""
         key = await self._ready.get()
         self._dirty.discard(key)
         self._busy[key] = time.monotonic()
         return key
 
     def done(self, key: Key) -> None:
-        """Its run ended."""
+        """Mark the key's reconcile as finished, and queue the key again if it was added meanwhile."""
         self._busy.pop(key, None)
         if key in self._dirty:
             self._ready.put_nowait(key)
 
     @property
     def waiting(self) -> int:
-        """Keys that are ready to run."""
+        """The number of keys that are ready to run."""
         return self._ready.qsize()
 
     def failing(self) -> dict[Key, float]:
-        """For how many seconds each run of a key has failed."""
+        """Return, for each failing key, the seconds since its reconciles began to fail."""
         now = time.monotonic()
         return {key: now - since for key, since in self._failing.items()}
 
     def oldest_run(self) -> float:
-        """For how many seconds the longest run has been going on."""
+        """Return the age in seconds of the oldest running reconcile."""
         return max((time.monotonic() - since for since in self._busy.values()), default=0.0)
 
     def _arm(self) -> None:
@@ -118,7 +118,7 @@ class WorkQueue:
         now = time.monotonic()
         while self._later and self._later[0][0] <= now:
             due, key = heapq.heappop(self._later)
-            if self._due.get(key) == due:  # else a newer wish replaced it
+            if self._due.get(key) == due:  # otherwise the entry was superseded or cancelled
                 del self._due[key]
                 self.add(key)
         self._arm()

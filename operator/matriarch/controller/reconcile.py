@@ -1,9 +1,11 @@
-"""From a key to its reconciler: the registry, the runs, and what happens when a run fails.
+"""The registry of reconcilers, the worker loop, and the handling of failed reconciles.
 
-A reconciler is `async fn(key, env) -> float | None`: it reads everything it needs, makes the world match, and says in
-how many seconds it wants to look again at the latest. It must be idempotent and must never wait for something long:
-it looks, acts, and returns. It may raise: `Unavailable` and conflicts are everyday events and retried quietly, anything
-else is logged with its trace; both come back with a growing pause.
+A reconciler is `async fn(key, env) -> float | None`. It reads what it needs, moves the actual state towards the desired
+state, and returns the maximum number of seconds until its next run. It must be idempotent and must never wait for a
+long operation.
+
+A reconciler may raise. `Unavailable` and conflicts are routine and are logged in one line, while unexpected errors are
+logged with a traceback. Both are retried with exponential backoff.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from matriarch.kube.kinds import KINDS
 
 Reconciler = Callable[[Key, Env], Awaitable[float | None]]
 
-DEADLINE = 60.0  # seconds that one run may take; every call inside it has a shorter limit of its own
+DEADLINE = 60.0  # seconds that one reconcile may take; every call inside it has its own, shorter timeout
 
 log = logging.getLogger(__name__)
 
@@ -45,7 +47,7 @@ def reconciles(kind: str) -> Callable[[Reconciler], Reconciler]:
 
 
 async def work(env: Env) -> None:
-    """Run what is due, for ever: as many at once as the settings say."""
+    """Reconcile queued keys forever, with at most `settings.workers` of them running at a time."""
     async with asyncio.TaskGroup() as runs:
         while True:
             await env.places.take(env.settings.workers)
@@ -60,19 +62,19 @@ async def _run(key: Key, env: Env) -> None:
 
 
 async def run_one(key: Key, env: Env) -> None:
-    """Run the reconciler of one key that was taken from the queue, and say when to look again."""
+    """Run the reconciler for a key that was taken from the queue, and schedule the next reconcile."""
     queue = env.queue
     queue.discard_later(key)
     try:
         async with asyncio.timeout(DEADLINE):
             again = await RECONCILERS[key.kind](key, env)
-    except Conflict as e:  # somebody was faster: read again, soon
+    except Conflict as e:  # a concurrent write won: retry soon with fresh objects
         METRICS.reconciles[key.kind, "conflict"] += 1
         log.info("%s: %s; looking again in %.1f s", key, e, queue.retry(key))
     except (Unavailable, ApiError, TimeoutError) as e:
         METRICS.reconciles[key.kind, "unavailable"] += 1
         log.warning("%s: %s; looking again in %.1f s", key, e or f"took over {DEADLINE:.0f} s", queue.retry(key))
-    except Exception:  # the outermost place that can still say which object it was about
+    except Exception:  # this is the outermost handler that can still log the key
         METRICS.reconciles[key.kind, "error"] += 1
         log.exception("%s: unexpected; looking again in %.1f s", key, queue.retry(key))
     else:
@@ -85,9 +87,9 @@ async def run_one(key: Key, env: Env) -> None:
 
 
 async def resync(env: Env) -> None:
-    """Look at every resource once in a while: it bounds what a lost event can cost."""
+    """Queue every resource periodically. This bounds the delay that a lost event can cause."""
     while True:
-        for kind in (k for k in RECONCILERS if k in KINDS):  # others are no resources
+        for kind in (k for k in RECONCILERS if k in KINDS):  # the other keys are not Kubernetes kinds
             seen = METRICS.seen.copy()
             keep = _open_place if kind == "Backup" else _place
             try:
@@ -97,10 +99,10 @@ async def resync(env: Env) -> None:
                 continue
             for obj in found:
                 key = Key(kind, obj["metadata"]["namespace"], obj["metadata"]["name"])
-                env.queue.add_after(key, random.uniform(0, env.settings.resync))  # noqa: S311 - spreads load, no secret
+                env.queue.add_after(key, random.uniform(0, env.settings.resync))  # noqa: S311 - jitter, not a secret
             if kind == "DatabaseCluster":
                 METRICS.forget_missing(seen, {(o["metadata"]["namespace"], o["metadata"]["name"]) for o in found})
-        try:  # of Restores that were deleted while nobody listened
+        try:  # restart the workloads of Restores that were deleted while no controller was watching
             await application.start_again(env, env.settings.watch_namespace or None)
         except (ApiError, Unavailable) as e:
             log.warning("applications that a Restore stopped: %s", e)
@@ -112,7 +114,10 @@ def _place(obj: Object) -> Object:
 
 
 def _open_place(backup: Object) -> Object | None:
-    """Nothing changes one that is over any more, and each would have all of its cluster looked at."""
+    """Return the Backup's identity for the resync, or None if it has finished and is not being deleted.
+
+    A finished Backup never changes, and each queued Backup triggers a reconcile of all Backups of its cluster.
+    """
     if backup_context.over(backup) and not backup["metadata"].get("deletionTimestamp"):
         return None
     return _place(backup)

@@ -1,4 +1,4 @@
-"""The operator's own settings, from its environment."""
+"""The controller's settings, read from environment variables."""
 
 from __future__ import annotations
 
@@ -15,38 +15,39 @@ _UPDATES_AT_ONCE = 5
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """What the Deployment tells the controller."""
+    """The configuration that the controller's Deployment provides."""
 
     postgres_images: Mapping[str, str]
-    """Major version of PostgreSQL → image."""
+    """The image for each major version of PostgreSQL."""
     watch_namespace: str = ""
-    """Empty: all namespaces."""
+    """The namespace to watch. Empty means all namespaces."""
     namespace: str = "matriarch-system"
-    """Where the operator itself runs."""
+    """The namespace in which the operator runs."""
     pod_name: str = field(default_factory=socket.gethostname)
     workers: int = 8
-    """How many objects are reconciled at once, without those that wait for a silent agent (`concurrency.py`). Each run
-    is mostly waiting for the API server.
+    """The number of concurrent reconciles, not counting those that wait for an unresponsive agent.
+
+    See `concurrency.py`. A reconcile spends most of its time waiting for the API server.
     """
     resync: float = 300.0
-    """Seconds after which every resource is looked at again even if nothing happened."""
+    """Seconds after which every resource is reconciled again, even without an event."""
     updates_at_once: int = _UPDATES_AT_ONCE
-    """Clusters whose Pods an upgrade of the operator replaces at the same time."""
+    """The number of clusters whose Pods are replaced at the same time after an operator upgrade."""
     probe_port: int = 8080
 
     @property
     def lock_namespace(self) -> str:
-        """Where the Lease of the active controller is: one controller acts per watched namespace."""
+        """The namespace of the leader Lease. Each watched namespace has one active controller."""
         return self.watch_namespace or self.namespace
 
     @property
     def slice_family(self) -> str:
-        """Address type of EndpointSlices: the family of the Kubernetes cluster's own Service addresses."""
+        """The address type of EndpointSlices, which is the IP family of the Kubernetes cluster's Services."""
         return "IPv6" if ":" in os.environ.get("KUBERNETES_SERVICE_HOST", "") else "IPv4"
 
 
 def from_environment(environ: Mapping[str, str] = os.environ) -> Settings:
-    """Raises Refused when something that is needed is missing or unreadable."""
+    """Read the settings. Raises Refused if a required variable is missing or a value is invalid."""
     text = environ.get("MATRIARCH_POSTGRES_IMAGES", "")
     try:
         images = json.loads(text)

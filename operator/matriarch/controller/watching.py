@@ -1,7 +1,8 @@
-"""Runs Kopf, which lists and watches; anew when a definition of ours went or came.
+"""Run Kopf's watches, and restart them when one of the operator's CRDs is removed or installed.
 
-Kopf looks only once which kinds there are: to be told of others it would need the right to watch all definitions of the
-Kubernetes cluster. A kind that is not there then is never watched, and one that goes later ends all of Kopf.
+Kopf discovers the available kinds only at startup, because learning of changes would need permission to watch all CRDs
+of the Kubernetes cluster. A kind that is missing at startup is never watched, and a kind that is removed later makes
+Kopf exit.
 """
 
 from __future__ import annotations
@@ -22,13 +23,14 @@ from matriarch.kube.config import lenient
 from matriarch.kube.errors import ApiError
 from matriarch.kube.kinds import GROUP, KINDS, VERSION
 
-_LOOK_AGAIN = 3.0  # seconds between looks for a definition that is missing, and for all API servers to know a new one
+# Seconds between polls for a missing CRD, and the time allowed for all API servers to learn of a new one.
+_LOOK_AGAIN = 3.0
 
 log = logging.getLogger(__name__)
 
 
 async def watch(feed: EventHandlers, env: Env) -> None:
-    """Watch until this task is cancelled. Raises what ended Kopf, unless a definition went."""
+    """Run Kopf until this task is cancelled. Raises the error that ended Kopf, unless a CRD was removed."""
     while True:
         missing = await _missing_at_first(feed, env)
         if missing:
@@ -42,20 +44,21 @@ async def watch(feed: EventHandlers, env: Env) -> None:
                 await asyncio.shield(watching)
                 raise RuntimeError("Kopf ended by itself")
         except Exception as e:
-            if getattr(e, "status", None) != 404:  # Kopf's own errors are not public
+            if getattr(e, "status", None) != 404:  # Kopf's exception classes are not public
                 raise
             log.warning("a definition is gone: watching what is left")
         finally:
-            with suppress(RuntimeError):  # it is closed: Kopf has ended
+            with suppress(RuntimeError):  # the loop is closed if Kopf has already exited
                 loop.call_soon_threadsafe(stop.set)
             await asyncio.wait({watching})
         await asyncio.sleep(_LOOK_AGAIN)
 
 
 async def _missing_at_first(feed: EventHandlers, env: Env) -> frozenset[str]:
-    """Asks until there is an answer: a kind that is missing without our knowledge would never be watched.
+    """Return the kinds whose CRDs are missing at startup, retrying until the API server responds.
 
-    Without one for long the process starts again: its Lease runs out, or is not seen on the watch (`health.py`).
+    A kind that is missing unnoticed would never be watched. If the API server stays unavailable, the process restarts,
+    because its Lease expires or does not appear on the watch (`health.py`).
     """
     pause = 0.1
     while True:
@@ -68,7 +71,7 @@ async def _missing_at_first(feed: EventHandlers, env: Env) -> frozenset[str]:
 
 
 async def _still(missing: frozenset[str], feed: EventHandlers, env: Env) -> bool:
-    """Whether none of them came; so it is taken to be while the API server does not answer."""
+    """Return whether all of `missing` are still missing. Assume so while the API server is unavailable."""
     try:
         return await _missing(feed, env) >= missing
     except (ApiError, Unavailable):
@@ -76,20 +79,26 @@ async def _still(missing: frozenset[str], feed: EventHandlers, env: Env) -> bool
 
 
 async def _missing(feed: EventHandlers, env: Env) -> frozenset[str]:
-    """Kinds of ours that the API server does not serve. Raises what `Kube.served` raises."""
+    """Return the operator's kinds that the API server does not serve. Raises the errors of `Kube.served`."""
     served = await env.kube.served(GROUP, VERSION)
     return frozenset(kind for kind in feed.roots if KINDS[kind].plural not in served)
 
 
 def _run(feed: EventHandlers, settings: Settings, loop: asyncio.AbstractEventLoop, stop: asyncio.Event) -> None:
-    """Kopf on a thread and a loop of its own: it wants the process's signals and reaps every task of its loop."""
+    """Run Kopf on this thread, in its own event loop.
+
+    Kopf needs this isolation because it claims the process's signals and cancels every task in its loop.
+    """
     with asyncio.Runner(loop_factory=lambda: loop) as runner:
         runner.run(_operate(feed, settings, stop))
 
 
 async def _operate(feed: EventHandlers, settings: Settings, stop: asyncio.Event) -> None:
-    """Returns after `stop`; raises what ended Kopf. With an event of threads Kopf would wait for it in a thread that
-    outlives a failure, and kill the process."""
+    """Run Kopf until `stop` is set, or raise the error that ended it.
+
+    `stop` must be an asyncio event. Kopf would wait for a threading event in a thread that outlives a failure, and
+    would then kill the process.
+    """
     registry, kopf_settings = kopf.OperatorRegistry(), _kopf_settings()
     kopf.on.login(registry=registry)(_login)
     feed.register(registry, kopf_settings)
@@ -98,15 +107,16 @@ async def _operate(feed: EventHandlers, settings: Settings, stop: asyncio.Event)
         registry=registry,
         settings=kopf_settings,
         standalone=True,
-        identity=settings.pod_name,  # type: ignore[arg-type]  # a NewType that Kopf keeps to itself; without it
-        # Kopf asks for the user's name, which a container's uid need not have
+        identity=settings.pod_name,  # type: ignore[arg-type]  # Kopf's NewType for this is private.
+        # Without an identity Kopf looks up the user name, which a container's UID may not have.
         clusterwide=not namespace,
         namespaces=[namespace] if namespace else (),
         stop_flag=stop,
     )
     await asyncio.wait(parts, return_when=asyncio.FIRST_COMPLETED)
     if not stop.is_set():
-        # One watch failed. Kopf would cancel the others together with what they need to end, and may hang by that.
+        # One watch failed. Stop the others first: Kopf would cancel them together with the tasks that they need in
+        # order to finish, and could hang.
         others = [t for t in asyncio.all_tasks() if t.get_name().startswith("watcher for ")]
         for watcher in others:
             watcher.cancel()
@@ -116,20 +126,20 @@ async def _operate(feed: EventHandlers, settings: Settings, stop: asyncio.Event)
     try:
         await kopf.run_tasks(parts)
     finally:
-        await asyncio.sleep(0.25)  # in which aiohttp closes its connections
+        await asyncio.sleep(0.25)  # gives aiohttp time to close its connections
 
 
 def _kopf_settings() -> kopf.OperatorSettings:
     s = kopf.OperatorSettings()
-    s.peering.standalone = True  # we hold our own Lease
-    s.scanning.disabled = True  # no rights to watch all namespaces and definitions are needed
+    s.peering.standalone = True  # the controller has its own leader election
+    s.scanning.disabled = True  # avoids the need for permission to watch all namespaces and CRDs
     s.posting.enabled = False  # events are recorded by kube/events.py
     s.watching.server_timeout, s.watching.client_timeout = 290, 300
     s.watching.connect_timeout, s.watching.chunk_size = 10, 500
-    s.watching.inactivity_timeout = 90.0  # bookmarks come every 60 s with up to a quarter of jitter
+    s.watching.inactivity_timeout = 90.0  # bookmarks arrive every 60 s, with up to 25% jitter
     s.networking.request_timeout = 30
     s.process.ultimate_exiting_timeout = 25  # below the Deployment's grace period
-    s.persistence.finalizer = "matriarch.dev/operator"  # never set; named so that Kopf's default never appears
+    s.persistence.finalizer = "matriarch.dev/operator"  # never set; overridden so that Kopf's default never appears
     return s
 
 

@@ -1,4 +1,7 @@
-"""The key of a cluster that archives before it has made its first backup: made now, by the rules of backups' keys."""
+"""Create the encryption key of a cluster that archives WAL before its first backup.
+
+The rules are the same as for the key of backups; see `encryption_key.py`.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +20,11 @@ from matriarch.resources.config import KEY
 
 
 async def ensure(view: ClusterView, env: Env) -> ApiError | None:
-    """Nothing for a cluster that does not archive, or whose key is the user's to make. Returns why a policy, a quota or
-    a webhook refuses it: a lost Pod comes back all the same."""
+    """Create the key if it is missing, unless the cluster does not archive WAL or the user supplies the key.
+
+    If a policy, a quota or a webhook rejects the Secret, the error is returned instead of raised, so that the reconcile
+    can still recreate a lost Pod.
+    """
     b = view.blueprint
     wanted = b.defaults.wal_archive
     key = b.defaults.backup_keys[wanted.name] if wanted is not None else None
@@ -37,7 +43,10 @@ async def ensure(view: ClusterView, env: Env) -> ApiError | None:
 
 
 def held_back(plan: Plan, view: ClusterView) -> Plan:
-    """While there is no key: all but the news by which a cluster begins to archive, for its WAL would only pile up."""
+    """Return the plan without the ConfigMap update that would start WAL archiving.
+
+    This applies while the key is missing, because WAL that cannot be archived would accumulate on the volume.
+    """
     config = Ref("ConfigMap", names.config(view.blueprint.name))
     told = view.existing.get(config)
     if told is not None and "archive" in json.loads(told["data"][KEY]):

@@ -1,8 +1,11 @@
-"""An archive that nobody asked for: noted in the cluster's status where its backups are looked at, and read from there
-by whoever tells agents, Jobs and people of it. The rules are in `decide/backup/auto_archive.py`.
+"""Track the WAL archive that starts automatically, without being requested in the spec.
 
-One that has worked stands on the Lease as well, which outlives the resource: WAL that is written after a resource is
-made again over its volumes must not be dropped until the next backup."""
+The backup reconciler records its state in the cluster's status. The code that configures agents and Jobs, or reports to
+users, reads it from there. The rules are in `decide/backup/auto_archive.py`.
+
+An archive that has stored WAL is also recorded on the Lease, which outlives the DatabaseCluster. If the resource is
+recreated over its old volumes, archiving must continue instead of discarding WAL until the next backup.
+"""
 
 from __future__ import annotations
 
@@ -27,16 +30,18 @@ from matriarch.kube.client import Object
 from matriarch.resources import names
 
 WITHIN = timedelta(seconds=60)
-"""A physical Backup waits so long for an archive that is to begin with it, which mostly takes some seconds."""
+"""How long a physical Backup waits for the archive that starts with it. This usually takes a few seconds."""
 PODS_WITHIN = timedelta(minutes=10)
-"""And so long for Pods that are yet to be replaced so that they can archive: those that run have no credentials."""
+"""How long it waits for Pods to be replaced, when the running Pods lack the credentials for the archive."""
 
 
 def settled(
     cluster: DatabaseCluster, defaults: ClusterDefaults, notes: Mapping[str, str] | None = None
 ) -> ClusterDefaults:
-    """With the archive that is in force, as the status says, or the Lease while there is no status. `notes`: the
-    Lease's annotations."""
+    """Return `defaults` with the effective WAL archive, from the status or, failing that, from the Lease.
+
+    `notes` are the Lease's annotations.
+    """
     return _in_force(cluster, defaults, _noted(cluster) or _on_lease(notes or {}))
 
 
@@ -53,11 +58,12 @@ def _in_force(cluster: DatabaseCluster, defaults: ClusterDefaults, begun: AutoAr
     named = spec is not None and spec.wal_archive is not None and spec.wal_archive.store is not None
     if named or not begun.proven:
         return defaults
-    return replace(defaults, wal_archive=replace(wal, store=store))  # whatever was put in front of it
+    # keep the store even if another is now listed first
+    return replace(defaults, wal_archive=replace(wal, store=store))
 
 
 def for_backups(cluster: DatabaseCluster, defaults: ClusterDefaults) -> ClusterDefaults:
-    """The same for who only wants to know whether there is an archive."""
+    """Return the same as `settled`, except that `wal_archive` is None until the archive has started."""
     found = settled(cluster, defaults)
     return replace(found, wal_archive=None) if found.wal_archive is not None and found.wal_archive.waits else found
 
@@ -65,7 +71,7 @@ def for_backups(cluster: DatabaseCluster, defaults: ClusterDefaults) -> ClusterD
 async def note(
     cluster: DatabaseCluster, defaults: ClusterDefaults, open_: tuple[Object, ...], env: Env
 ) -> Object | None:
-    """`status.backup.archive` as it should be now. `open_`: the cluster's Backups that are not over."""
+    """Return the new value of `status.backup.archive`. `open_` holds the cluster's unfinished Backups."""
     asked, begun = wal_archive(cluster.spec), _noted(cluster)
     if begun is None and _buckets(cluster):
         lease = await env.kube.get("Lease", cluster.metadata.namespace, cluster.metadata.name)
@@ -73,7 +79,7 @@ async def note(
     wal = _in_force(cluster, replace(defaults, wal_archive=asked), begun).wal_archive
     look = _look(cluster, wal, open_, env)
     if asked is not None and not asked.waits:
-        # The last that worked is remembered, for when the spec says nothing of it any more.
+        # Remember the last store that worked, in case the archive is later removed from the spec.
         found = AutoArchiveState(store=wal.name, proven=True) if look.stored and wal is not None else begun
         return _status(found) if found is not None and found.proven else None
     can = wants_to_begin(begun, look) and not _outdated(cluster) and await _can_begin(cluster, defaults, env)
@@ -89,7 +95,10 @@ async def note(
 async def awaited(
     backup: Object, cluster: DatabaseCluster, defaults: ClusterDefaults, open_: tuple[Object, ...], env: Env
 ) -> Verdict | None:
-    """Why this physical Backup does not begin yet: WAL from its end on would be missing."""
+    """Return why this physical Backup must wait for the archive to start, or None if it can begin.
+
+    If the backup began first, the WAL that follows its end would be missing from the archive.
+    """
     asked, made = wal_archive(cluster.spec), parse_time(backup["metadata"]["creationTimestamp"])
     if asked is None or not asked.waits or cluster.status.wal_archive is not None or not _into(backup, cluster, asked):
         return None
@@ -107,7 +116,7 @@ async def awaited(
 
 
 def trouble(cluster: DatabaseCluster) -> str:
-    """Why an archive that nobody asked for was given up; empty when none was."""
+    """Return why the automatic archive was abandoned, or an empty string if it was not."""
     begun, asked = _noted(cluster), wal_archive(cluster.spec)
     if begun is None or begun.works or asked is None or not asked.waits:
         return ""
@@ -117,7 +126,7 @@ def trouble(cluster: DatabaseCluster) -> str:
 def _look(
     cluster: DatabaseCluster, wal: WalArchiveDefaults | None, open_: tuple[Object, ...], env: Env
 ) -> AutoArchiveFacts:
-    """`wal`: the archive that is in force."""
+    """Collect the facts for the automatic archive's rules. `wal` is the effective archive."""
     default, told = wal_archive(cluster.spec), cluster.status.wal_archive
     made = [
         parse_time(b["metadata"]["creationTimestamp"])
@@ -140,7 +149,7 @@ def _look(
 
 
 def _outdated(cluster: DatabaseCluster) -> bool:
-    """Whether Pods of an earlier spec or version run, which may have no credentials for an archive."""
+    """Return whether Pods of an older spec or operator version are running. They may lack the archive's credentials."""
     rollout = cluster.status.rollout
     if rollout is None:
         return False
@@ -148,7 +157,7 @@ def _outdated(cluster: DatabaseCluster) -> bool:
 
 
 def _buckets(cluster: DatabaseCluster) -> dict[str, BackupStore]:
-    """Where an archive could go; nowhere when it was switched off."""
+    """Return the stores that could hold an archive, by name. There are none if archiving is disabled."""
     backup = cluster.spec.backup
     if backup is None or (backup.wal_archive is not None and backup.wal_archive.enabled is False):
         return {}
@@ -161,7 +170,7 @@ def _into(backup: Object, cluster: DatabaseCluster, wanted: WalArchiveDefaults) 
 
 
 async def _can_begin(cluster: DatabaseCluster, defaults: ClusterDefaults, env: Env) -> bool:
-    """Whether the archiver finds what it needs, as far as that can be seen from here."""
+    """Return whether the archiver's prerequisites exist, as far as the controller can check them."""
     wal = wal_archive(cluster.spec)
     if wal is None:
         return False
@@ -183,9 +192,8 @@ def _noted(cluster: DatabaseCluster) -> AutoArchiveState | None:
         told, buckets = cluster.status.wal_archive, tuple(_buckets(cluster))
         if told is None or told.last_stored_at is None or not buckets:
             return None
-        return AutoArchiveState(
-            store=told.store or buckets[0], proven=True
-        )  # asked for until now, by an earlier version
+        # The spec asked for this archive until now, under an operator version that did not record it.
+        return AutoArchiveState(store=told.store or buckets[0], proven=True)
     return AutoArchiveState(
         store=found.store,
         proven=bool(found.proven),
@@ -197,8 +205,8 @@ def _noted(cluster: DatabaseCluster) -> AutoArchiveState | None:
 
 
 def _on_lease(notes: Mapping[str, str]) -> AutoArchiveState | None:
-    """What is left of a resource that was deleted, or came back without its status."""
-    store = notes.get(names.ARCHIVES_TO) if ERASING not in notes else None  # its data goes, and another begins
+    """Return the archive state on the Lease, for a resource that was recreated or restored without its status."""
+    store = notes.get(names.ARCHIVES_TO) if ERASING not in notes else None  # erased data leaves no archive to continue
     return AutoArchiveState(store=store, proven=True) if store else None
 
 

@@ -1,4 +1,4 @@
-"""One cluster and everything that its backups and restores touch, read at one time."""
+"""A snapshot of one cluster together with its Backups, Restores and BackupSchedules."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ from matriarch.resources.job import labels
 
 PINNED_LABEL = "matriarch.dev/pinned"
 CHOOSES_WITHIN = timedelta(days=7)
-"""As long as the slowest check may take. Retention waits for it, and not for ever for one that hangs."""
+"""The longest that a Restore's check can take. Retention waits this long for a check, and no longer if it hangs."""
 OF_CLUSTER = "ClusterBackups"
-"""Kind of the queue's keys for all Backups of one cluster."""
+"""The kind of the queue key that stands for all Backups of one cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupContext:
-    """One cluster and everything that its backups touch, read at one time."""
+    """One cluster and the resources related to its backups, read together."""
 
     namespace: str
     name: str
@@ -43,26 +43,29 @@ class BackupContext:
     cluster: DatabaseCluster | None
     defaults: ClusterDefaults | None
     backups: tuple[Object, ...]
-    """Of this cluster, oldest first."""
+    """The cluster's Backups, oldest first."""
     restores: tuple[Object, ...]
-    """Into this cluster."""
+    """The Restores that target this cluster."""
     schedules: tuple[Object, ...]
     proven: tuple[str, ...]
-    """ids of backups of this cluster that a Restore or a drill has brought back whole."""
+    """The ids of this cluster's backups that a Restore or a drill has restored successfully."""
     read: tuple[str, ...] = ()
-    """ids of backups that Restores which are not over read, into whatever cluster; or names of their Backups."""
+    """The ids, or Backup names, of the backups that unfinished Restores read, whatever their target cluster."""
     choosing: str = ""
-    """A Restore of which nobody knows yet which backup it reads."""
+    """The name of a Restore that has not yet determined which backup it reads."""
 
     @property
     def open(self) -> tuple[Object, ...]:
-        """Backups that are not over, oldest first."""
+        """The unfinished Backups, oldest first."""
         return tuple(b for b in self.backups if not over(b) and not b["metadata"].get("deletionTimestamp"))
 
     @property
     def own(self) -> tuple[Object, ...]:
-        """Without those of a deleted cluster that had its name, unless it has gone on with that one's data, and without
-        those of data that a physical Restore in place replaced."""
+        """The Backups of the cluster's current data.
+
+        This excludes the Backups of a deleted cluster of the same name, unless this cluster adopted its data, and the
+        Backups of data that a physical in-place Restore replaced.
+        """
         identifier = self.cluster.status.system_identifier if self.cluster is not None else None
         made = parse_time(self.cluster.metadata.creation_timestamp) if self.cluster is not None else None
         folder = backup_store.folder(self.namespace, self.name, identifier) if identifier else None
@@ -75,13 +78,15 @@ class BackupContext:
 
     @property
     def next_restore(self) -> Object | None:
-        """The Restore that a new backup waits for: that one, or else the one that itself waits for a backup that is at
-        work. It would wait for ever behind those that follow each other."""
+        """The Restore that a new backup must wait for: the running one, or else one that waits for a running backup.
+
+        Without the second case, back-to-back backups could block a Restore forever.
+        """
         return self.restoring or next((r for r in self.restores if _waits_for_backup(r)), None)
 
 
 async def gather(namespace: str, name: str, env: Env) -> BackupContext:
-    """Read what one run needs; Jobs and Secrets are read for each Backup that asks for them."""
+    """Read the context for one reconcile. Jobs and Secrets are read later, for each Backup that needs them."""
     now = env.now()
     found = await env.kube.get("DatabaseCluster", namespace, name)
     cluster = DatabaseCluster.model_validate(found) if found is not None else None
@@ -105,8 +110,11 @@ async def gather(namespace: str, name: str, env: Env) -> BackupContext:
 
 
 def _of_others(status: Mapping[str, Any], made: datetime | None, folder: str | None) -> bool:
-    """Whether a Backup lies in the folder of other data, and ended before the cluster was made, or says itself that it
-    is of another database system."""
+    """Return whether a Backup belongs to data other than the cluster's current data.
+
+    It does if it is in another folder, and either finished before the cluster was created or records a different system
+    identifier.
+    """
     ended, system = parse_time(status.get("finishedAt")), status.get("systemIdentifier")
     if status.get("folder") == folder:
         return False
@@ -115,13 +123,16 @@ def _of_others(status: Mapping[str, Any], made: datetime | None, folder: str | N
 
 
 def is_pinned(backup: Object) -> bool:
-    """Somebody wants it to stay: its data in the store, and so its record."""
+    """Return whether a user pinned the Backup, which keeps both its data in the store and the resource."""
     return (backup["metadata"].get("labels") or {}).get(PINNED_LABEL) == "true"
 
 
 def being_read(backups: Iterable[Object], restores: Iterable[Object]) -> tuple[str, ...]:
-    """ids of the backups that unfinished Restores need. One that has not looked at its backup yet only names a record,
-    and may wait for long before it does."""
+    """Return the ids of the backups that unfinished Restores need.
+
+    A Restore that has not checked its backup yet only names a Backup resource, and may stay in that state for a long
+    time.
+    """
     by_record = {b["metadata"]["name"]: (b.get("status") or {}).get("id") for b in backups}
     found = set()
     for restore in restores:
@@ -143,13 +154,16 @@ def _waits_for_backup(restore: Object) -> bool:
 
 
 def is_choosing(restore: Object, now: datetime) -> bool:
-    """Whether it reads a backup that only its check can name, and may be at that."""
+    """Return whether only the Restore's check can determine its backup, and that check may still be running."""
     known = (restore.get("status") or {}).get("backupName") or restore["spec"]["source"].get("backup")
     return not over(restore) and not known and not _named(restore) and now - created(restore) < CHOOSES_WITHIN
 
 
 def _named(restore: Object) -> str:
-    """The id that a person gave, or a Backup's name; empty for what may mean another one tomorrow."""
+    """Return the backup id or Backup name in `source.store.backupId`.
+
+    Return an empty string for `latest` or an abbreviation, which could refer to a different backup later.
+    """
     wanted = (restore["spec"]["source"].get("store") or {}).get("backupId") or ""
     if exact := names.parse(wanted):
         return exact.id
@@ -157,7 +171,7 @@ def _named(restore: Object) -> str:
 
 
 def cluster_place(around: BackupContext, wanted: str | None) -> StoreLocation | None:
-    """The store of this name, or the first, as the cluster's spec has it now."""
+    """Return the location of the named store in the cluster's current spec. The default is the first store."""
     cluster, defaults = around.cluster, around.defaults
     if cluster is None or defaults is None or cluster.spec.backup is None:
         return None
@@ -175,8 +189,11 @@ def cluster_place(around: BackupContext, wanted: str | None) -> StoreLocation | 
 
 
 def beside_archive(around: BackupContext, place: StoreLocation | None) -> bool:
-    """Whether this is where the cluster archives WAL now: a restore reads one store, and a cluster whose files were
-    replaced goes on in another folder."""
+    """Return whether the cluster currently archives WAL to this location.
+
+    A restore reads only one store. The folder must match too, because a cluster whose files were replaced continues in
+    a new folder.
+    """
     wanted = around.defaults.wal_archive if around.defaults is not None else None
     archive = cluster_place(around, wanted.name) if wanted is not None else None
     if place is None or archive is None or not archive.folder:
@@ -185,13 +202,13 @@ def beside_archive(around: BackupContext, place: StoreLocation | None) -> bool:
 
 
 def is_base(around: BackupContext, backup: Object) -> bool:
-    """Whether the WAL that the cluster archives now can be replayed onto this complete Backup."""
+    """Return whether the cluster's current WAL archive can be replayed onto this complete Backup."""
     place = backup_store.place_of(Backup.model_validate(backup))
     return backup["spec"].get("method") == "physical" and beside_archive(around, place)
 
 
 async def prepare(env: Env, around: BackupContext, place: StoreLocation) -> None:
-    """Make what is the operator's to make: the key, and the claim of a local store, which also grows."""
+    """Create the operator-managed encryption key, and create or expand the claim of a local store."""
     await encryption_key.ensure(env.kube, around.namespace, around.name, place, around.backups)
     wanted = backup_store.wanted_claim(place, around.namespace, labels(around.name, "store"))
     if wanted is None:
@@ -206,14 +223,14 @@ async def prepare(env: Env, around: BackupContext, place: StoreLocation) -> None
     except Conflict as e:
         if not e.exists:
             raise
-    except (Forbidden, Invalid) as e:  # a quota or a policy: whoever needs it says that it is missing
+    except (Forbidden, Invalid) as e:  # a quota or a policy; whatever needs the claim reports it as missing
         if around.cluster_object is not None:
             told = f"The volume {wanted['metadata']['name']} of a store for backups can't be made: {e}"
             await env.recorder.record(around.cluster_object, "StoreNotMade", told, kind="Warning")
 
 
 async def _grow(env: Env, around: BackupContext, there: Object, wanted: Object) -> None:
-    """Ask for a larger volume when the spec does. Kubernetes makes none smaller, and resizes only those in use."""
+    """Expand the claim if the spec asks for more. Kubernetes cannot shrink a claim, and resizes only bound ones."""
     name, size = wanted["metadata"]["name"], wanted["spec"]["resources"]["requests"]["storage"]
     ours = there["metadata"].get("labels", {}).items() >= wanted["metadata"]["labels"].items()
     bound = (there.get("status") or {}).get("phase") == "Bound"
@@ -222,25 +239,25 @@ async def _grow(env: Env, around: BackupContext, there: Object, wanted: Object) 
     merge = {"spec": {"resources": {"requests": {"storage": size}}}}
     try:
         await env.kube.patch("PersistentVolumeClaim", around.namespace, name, merge)
-    except (Forbidden, Invalid) as e:  # its class can't: backups go on with the room there is
+    except (Forbidden, Invalid) as e:  # the storage class cannot expand; backups continue with the current size
         if around.cluster_object is not None:
             told = f"The volume {name} of a store for backups can't grow to {size}: {e}"
             await env.recorder.record(around.cluster_object, "StoreNotGrown", told, kind="Warning")
 
 
 def over(backup: Object) -> bool:
-    """A Backup or Restore that never changes again."""
+    """Return whether a Backup or Restore has finished. A finished one never changes again."""
     phase = (backup.get("status") or {}).get("phase")
     return phase in (Phase.COMPLETE, Phase.FAILED)
 
 
 def created(backup: Object) -> datetime:
-    """When the object was made."""
+    """Return the object's creation time."""
     time = parse_time(backup["metadata"]["creationTimestamp"])
     assert time is not None
     return time
 
 
 def order(backup: Object) -> tuple[datetime, str]:
-    """The queue's order: by creation."""
+    """Return the sort key that orders Backups and Restores by creation time."""
     return created(backup), backup["metadata"]["name"]

@@ -1,7 +1,8 @@
-"""The encryption key that the operator makes for a cluster: once, and never again without being asked.
+"""Manage the backup encryption key that the operator generates for a cluster.
 
-It is kept when the cluster is deleted. When it is gone although backups were made with it, no second one is made in its
-place: backups that nobody can read any more are a loss that a person must see, not a detail to paper over.
+The key is generated once, and is kept when the cluster is deleted. If it disappears while backups depend on it, the
+operator does not generate a replacement. Unreadable backups are data loss that an administrator must see, and a new key
+would hide it.
 """
 
 from __future__ import annotations
@@ -27,12 +28,12 @@ log = logging.getLogger(__name__)
 
 
 def made_for(cluster: str) -> str:
-    """Name of the Secret that the operator makes."""
+    """Return the name of the Secret that holds the cluster's generated key."""
     return f"{cluster}-backup-key"
 
 
 def depends(secret: str, backups: Iterable[Object]) -> str | None:
-    """A Backup that was begun with the key of this Secret."""
+    """Return the name of a Backup that was started with the key in this Secret, if there is one."""
     for backup in backups:
         status = backup.get("status") or {}
         if (status.get("keySecret") or {}).get("name") == secret and status.get("backupName"):
@@ -41,7 +42,7 @@ def depends(secret: str, backups: Iterable[Object]) -> str | None:
 
 
 def needs(backups: Iterable[Object]) -> list[KeyDependency]:
-    """Which Secret each complete, encrypted Backup needs."""
+    """Return the Secret that each complete, encrypted Backup depends on."""
     found = []
     for backup in backups:
         status = backup.get("status") or {}
@@ -52,7 +53,7 @@ def needs(backups: Iterable[Object]) -> list[KeyDependency]:
 
 
 async def present(kube: Kube, namespace: str, needed: Iterable[KeyDependency]) -> frozenset[str]:
-    """Those of the Secrets that are there and not on their way out, with something in them."""
+    """Return the names of the needed Secrets that exist, are not empty and are not being deleted."""
     found = set()
     for name in {need.secret for need in needed}:
         secret = await kube.get("Secret", namespace, name)
@@ -62,7 +63,7 @@ async def present(kube: Kube, namespace: str, needed: Iterable[KeyDependency]) -
 
 
 async def ids(kube: Kube, namespace: str, backups: Iterable[Object]) -> frozenset[str]:
-    """Of the keys in the Secrets that Backups were made with, as far as they are still there."""
+    """Return the ids of the keys in those Secrets that the Backups refer to and that still exist."""
     refs = [(b.get("status") or {}).get("keySecret") or {} for b in backups]
     places = {(ref["name"], ref.get("key") or KEY) for ref in refs if ref.get("name")}
     found = [key_id(await kube.get("Secret", namespace, name), entry) for name, entry in sorted(places)]
@@ -70,7 +71,10 @@ async def ids(kube: Kube, namespace: str, backups: Iterable[Object]) -> frozense
 
 
 async def ensure(kube: Kube, namespace: str, cluster: str, place: StoreLocation, backups: Iterable[Object]) -> None:
-    """Make the key if it is ours to make and was never made. A name that the user chose is the user's to fill."""
+    """Generate the key if the operator manages it and no Backup depends on an earlier one.
+
+    A Secret with a user-chosen name must be created by the user.
+    """
     if place.key is None or place.key.name != made_for(cluster) or (place.key.key or KEY) != KEY:
         return
     there = await kube.get("Secret", namespace, place.key.name)
@@ -96,14 +100,15 @@ async def ensure(kube: Kube, namespace: str, cluster: str, place: StoreLocation,
             }
         )
     except Conflict:
-        return  # another replica of the operator was faster: its key is the key
+        return  # another controller replica created the key first
     log.info("made encryption key %s for the backups of %s/%s", key.id, namespace, cluster)
 
 
 async def keep(kube: Kube, there: Object, ours: Mapping[str, str]) -> ApiError | None:
-    """Of an earlier version, which did not say that nobody may tidy it away. `ours`: the labels of what we made.
+    """Add the annotations that prevent pruning to an object that an earlier operator version created without them.
 
-    Returns why a policy or a webhook refuses it: nothing waits for that.
+    `ours` holds the labels that identify the object as the operator's. If a policy or a webhook rejects the patch, the
+    error is returned instead of raised, because nothing depends on the patch.
     """
     metadata = there["metadata"]
     annotations = (metadata.get("annotations") or {}).items()
@@ -119,7 +124,7 @@ async def keep(kube: Kube, there: Object, ours: Mapping[str, str]) -> ApiError |
 def say_lost(
     needs: tuple[Need, ...], place: StoreLocation, cluster: str, backups: Iterable[Object]
 ) -> tuple[Need, ...]:
-    """A key that is gone although backups need it is more than a missing Secret: say what is at stake."""
+    """Report a missing generated key as `KeyLost` if backups depend on it, with a message that explains the risk."""
     if place.key is None or place.key.name != made_for(cluster):
         return needs
     holder = depends(place.key.name, backups)
@@ -139,11 +144,11 @@ def say_lost(
 
 
 def fingerprint(secret: Object | None, entry: str | None) -> str | None:
-    """The key's public name, from the key itself."""
+    """Return the key's public id, which is derived from the key itself."""
     return key_id(secret, entry or KEY)
 
 
 def saved(secret: Object | None) -> bool:
-    """A person says that a copy is kept elsewhere."""
+    """Return whether a user has annotated the Secret to confirm that a copy of the key is kept elsewhere."""
     annotations = ((secret or {}).get("metadata") or {}).get("annotations") or {}
     return str(annotations.get(SAVED, "")).lower() in ("true", "yes")

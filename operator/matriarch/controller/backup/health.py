@@ -1,6 +1,6 @@
-"""How a cluster's backups stand as a whole: `status.backup` and some conditions of the DatabaseCluster.
+"""Report the overall health of a cluster's backups in `status.backup` and in DatabaseCluster conditions.
 
-Written under a field manager of its own, so that it never meets what the cluster's reconciler writes.
+These fields have their own field manager, so they never conflict with the fields that the cluster reconciler writes.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from matriarch.kube.errors import NotFound
 
 MANAGER = "matriarch-backup"
 LOOK_EVERY = 60.0
-"""Seconds: what is overdue is not told by any event."""
+"""Seconds between two health checks. Polling is needed because no event signals an overdue backup."""
 TYPES = (
     "BackupHealthy",
     "BackupsEncrypted",
@@ -43,7 +43,7 @@ TYPES = (
 
 
 def wake(env: Env, cluster: Object) -> None:
-    """Have a cluster's backups looked at: now if its conditions are of another spec, else within a minute."""
+    """Queue a backup health check: at once if the conditions are for an older spec, otherwise within a minute."""
     metadata = cluster["metadata"]
     key = Key(OF_CLUSTER, metadata["namespace"], metadata["name"])
     conditions = (cluster.get("status") or {}).get("conditions") or ()
@@ -55,7 +55,7 @@ def wake(env: Env, cluster: Object) -> None:
 
 
 async def report(env: Env, around: BackupContext) -> None:
-    """Write it if it is not what the cluster says already. Makes the encryption key, too, when the spec needs one."""
+    """Write the cluster's backup status if it changed. Also create the encryption key if the spec needs one."""
     cluster = around.cluster_object
     if cluster is None or around.cluster is None or cluster["metadata"].get("deletionTimestamp"):
         METRICS.clusters.pop((around.namespace, around.name), None)
@@ -108,9 +108,10 @@ async def report(env: Env, around: BackupContext) -> None:
             {"kind": "DatabaseCluster", "metadata": metadata, "status": status}, manager=MANAGER
         )
     except NotFound:
-        return  # deleted meanwhile: nothing is left to be healthy
+        return  # the cluster was deleted meanwhile
     if status["backup"].get("archive") != (there.get("backup") or {}).get("archive"):
-        env.queue.add(Key("DatabaseCluster", around.namespace, around.name))  # a first backup waits for the instances
+        # Reconfigure the instances now, because the first backup waits for them to start archiving.
+        env.queue.add(Key("DatabaseCluster", around.namespace, around.name))
 
 
 def _healthy(around: BackupContext) -> Condition:
@@ -145,12 +146,12 @@ def _archives(around: BackupContext) -> bool | None:
         return None
     settings = around.cluster.spec.backup if around.cluster is not None else None
     if settings is not None and settings.wal_archive is not None and settings.wal_archive.enabled is False:
-        return None  # somebody knows, and wants it so
+        return None  # the user disabled archiving on purpose
     return around.defaults.wal_archive is not None
 
 
 def _replaced(around: BackupContext) -> bool:
-    """Whether this very cluster had other data, of which there are backups."""
+    """Return whether this cluster's data has been replaced, and backups of the earlier data exist."""
     made = parse_time(around.cluster.metadata.creation_timestamp) if around.cluster is not None else None
     own = {b["metadata"]["name"] for b in around.own}
     ended = (_finished(b) for b in around.backups if b["metadata"]["name"] not in own)
@@ -158,7 +159,10 @@ def _replaced(around: BackupContext) -> bool:
 
 
 def _restoring(around: BackupContext) -> list[Condition]:
-    """The doors of a new cluster open before its data is there: whoever waits for it waits for this to go."""
+    """Return the Restoring condition while a Restore runs.
+
+    A new cluster accepts connections before its data is loaded, so clients must wait for this condition to disappear.
+    """
     if around.restoring is None:
         return []
     name = around.restoring["metadata"]["name"]
@@ -183,7 +187,10 @@ def _summary(around: BackupContext, keys: store_keys.Keys) -> dict[str, Any]:
 
 
 def _newest(around: BackupContext, phase: Phase, *, suspect: bool = False) -> Object | None:
-    """By its end; records that came back without their status say nothing of how backups go."""
+    """Return the Backup in this phase that finished last.
+
+    Backups that were recreated without their status are ignored, because they do not reflect the health of backups.
+    """
     ended = [
         b
         for b in around.own
@@ -200,8 +207,10 @@ def _finished(backup: Object | None) -> datetime | None:
 
 
 def _due(around: BackupContext) -> tuple[dict[str, datetime | None], dict[str, str]]:
-    """The newest time at which each schedule should have made a backup that would be complete by now, and why others
-    have no such time and never will."""
+    """Return when each schedule was last due, and why any broken schedule will never run.
+
+    A run counts as due only if its backup should have completed by now.
+    """
     found: dict[str, datetime | None] = {}
     broken: dict[str, str] = {}
     for schedule in around.schedules:
@@ -219,7 +228,10 @@ def _due(around: BackupContext) -> tuple[dict[str, datetime | None], dict[str, s
 
 
 def _succeeded(schedule: Object, around: BackupContext) -> datetime | None:
-    """When its newest good backup ended. One made by hand, by the same method and into the same store, does as well."""
+    """Return when the schedule's newest good backup finished.
+
+    A manual backup also counts if it used the same method and the same store.
+    """
     name, method = schedule["metadata"]["name"], schedule["spec"].get("method") or "logical"
     place = cluster_place(around, schedule["spec"].get("store"))
     store = place.store.name if place is not None else None

@@ -19,16 +19,19 @@ from matriarch.resources.job import PGDATA, JobTemplate, logical_memory
 SCHEDULE_LABEL = "matriarch.dev/schedule"
 SCHEDULED_FOR = "matriarch.dev/scheduled-for"
 RESTORE = "matriarch.dev/restore"
-"""Annotation on the safety Backup of a Restore: its name."""
+"""The annotation on a safety Backup that holds the name of its Restore."""
 
 
 def backup_job(
     env: Env, backup: Object, around: BackupContext, place: StoreLocation, name: str, member: str | None = None
 ) -> JobTemplate:
-    """The Job that makes the backup whose name the status holds. `member`: a physical one, of this instance's files."""
+    """Return the template of the Job that takes the backup named in the status.
+
+    For a physical backup, `member` is the instance whose files are read.
+    """
     metadata, status = backup["metadata"], backup["status"]
     primary = backup["spec"].get("target") == "primary"
-    # Before data is replaced: a standby may not have replayed all that was acknowledged.
+    # A safety backup must read the primary, because a standby may not have replayed every acknowledged commit.
     all_of_it = primary and RESTORE in (metadata.get("annotations") or {})
     write, read = f"{around.name}-rw", f"{around.name}-ro"
     prefer: job_spec.Prefer = "primary-only" if all_of_it else "primary" if primary else "standby"
@@ -59,7 +62,7 @@ def backup_job(
 
 
 def increments(spec: Object) -> int | None:
-    """The most that a chain may have; None where a full backup is asked for."""
+    """Return the maximum number of incremental backups in a chain, or None if the spec asks for a full backup."""
     if (wanted := spec.get("incremental")) is None:
         return None
     return int(wanted.get("maxIncrements") or MAX_INCREMENTS)

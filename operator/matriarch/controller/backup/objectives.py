@@ -1,4 +1,4 @@
-"""A cluster's recovery objectives beside what is known of its backups, its archive and its drills."""
+"""Compare a cluster's recovery objectives (RPO and RTO) with the state of its backups, WAL archive and drills."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from matriarch.kube.client import Object
 
 @dataclass(frozen=True, slots=True)
 class ObjectivesStatus:
-    """Conditions, `status.objectives`, and gauges by full name."""
+    """The conditions, the value of `status.objectives`, and the gauges by metric name."""
 
     conditions: tuple[Condition, ...]
     status: dict[str, Any] | None
@@ -27,7 +27,7 @@ class ObjectivesStatus:
 
 
 def look(around: BackupContext) -> ObjectivesStatus:
-    """Pure. Without objectives only the exposure is told, as a figure."""
+    """Evaluate the objectives. Pure. A cluster without objectives gets only the RPO exposure metric."""
     asked = around.cluster.spec.objectives if around.cluster is not None else None
     rpo = seconds(asked.rpo) if asked is not None and asked.rpo else None
     rto = seconds(asked.rto) if asked is not None and asked.rto else None
@@ -86,7 +86,10 @@ def _facts(around: BackupContext, rpo: int | None, rto: int | None) -> Objective
 
 
 def _lost(around: BackupContext) -> set[str]:
-    """Stores that lack what they had. Which backups are gone is not known of each, and what is left may be altered."""
+    """Return the names of the stores that have lost data.
+
+    None of their backups count, because it is not always known which are missing, and the rest may have been altered.
+    """
     status = (around.cluster_object or {}).get("status") or {}
     return {s["name"] for s in (status.get("backup") or {}).get("stores") or () if s.get("lost")}
 

@@ -1,7 +1,7 @@
-"""Backups of a cluster: gathered together, decided one by one in order, carried out.
+"""Reconcile the Backups of a cluster, one at a time in order of creation.
 
-All open Backups of one cluster are looked at in one run, under one key of the queue: so two of them can never both find
-that it is their turn.
+All unfinished Backups of a cluster are handled in one reconcile, under one queue key. Two of them can therefore never
+both conclude that they are next.
 """
 
 from __future__ import annotations
@@ -34,17 +34,17 @@ from matriarch.resources.job import job_name
 
 @reconciles("Backup")
 async def reconcile_backup(key: Key, env: Env) -> float | None:
-    """A Backup is looked at together with the others of its cluster."""
+    """Queue the reconcile that handles this Backup together with the other Backups of its cluster."""
     backup = await env.kube.get("Backup", key.namespace, key.name)
     if backup is not None:
-        await run_once.mark(env, backup)  # also one that an earlier version finished
+        await run_once.mark(env, backup)  # also marks Backups that an earlier operator version finished
         env.enqueue(OF_CLUSTER, key.namespace, backup["spec"]["cluster"])
     return None
 
 
 @reconciles(OF_CLUSTER)
 async def reconcile_cluster_backups(key: Key, env: Env) -> float | None:
-    """All Backups of the cluster `key.name`, and how its backups stand as a whole."""
+    """Reconcile all Backups of the cluster `key.name`, and report their overall health."""
     around = await gather(key.namespace, key.name, env)
     again: list[float | None] = []
     failed: ApiError | None = None
@@ -53,9 +53,9 @@ async def reconcile_cluster_backups(key: Key, env: Env) -> float | None:
         if backup is not None:
             try:
                 again.append(await _one(backup, around, env))
-            except ApiError as e:  # whatever is wrong with this one: others are backed up, and it is tried again
+            except ApiError as e:  # one failing Backup must not block the others; it is retried later
                 failed = failed or e
-            around = await gather(key.namespace, key.name, env)  # the next one has to see what this one became
+            around = await gather(key.namespace, key.name, env)  # the next Backup must see this one's new status
     await health.report(env, around)
     if failed is not None:
         raise failed
@@ -63,7 +63,7 @@ async def reconcile_cluster_backups(key: Key, env: Env) -> float | None:
 
 
 async def _one(backup: Object, around: BackupContext, env: Env) -> float | None:
-    """Look at one Backup, decide, write its status, act."""
+    """Reconcile one Backup, and return the seconds until it needs another reconcile."""
     backup = await run_once.mark(env, backup)
     metadata, status = backup["metadata"], backup.get("status") or {}
     place = await _place(backup, around, env)
@@ -82,7 +82,7 @@ async def _one(backup: Object, around: BackupContext, env: Env) -> float | None:
         member = await source_members.choose_for(backup, around, env)
     facts = _facts(backup, around, place, needs, await _why_it_waits(looked, place, env, around.namespace), member)
     plan = plan_backup(facts)
-    if plan.make_job and place is not None:  # what it is for was written down in an earlier round
+    if plan.make_job and place is not None:  # an earlier reconcile has recorded the backup's name and store
         plan = await _make(env, backup, around, place, plan, facts, member if isinstance(member, str) else None)
     await clean_up(env, looked, delete=plan.drop_job)
     begun = _begin(backup, around, place) if plan.begin and place is not None else {}
@@ -103,7 +103,7 @@ async def _make(
     facts: BackupFacts,
     member: str | None,
 ) -> BackupPlan:
-    """Make the Job; the plan says otherwise if it is refused."""
+    """Create the Job and return the plan, or a revised plan if the Job is rejected."""
     name = job_name(around.name, "backup", backup["metadata"]["uid"], plan.jobs_made)
     try:
         await create_job(env, backup_job(env, backup, around, place, name, member))
@@ -114,7 +114,10 @@ async def _make(
 
 
 async def _why_it_waits(looked: JobStatus, place: StoreLocation | None, env: Env, namespace: str) -> JobStatus:
-    """Its Pod does not name a Secret that was deleted after the backup had begun."""
+    """Report a missing prerequisite as the reason why the Job waits.
+
+    The Pod's status does not name a Secret that was deleted after the backup began.
+    """
     if looked.job is None or not looked.job.waiting or place is None:
         return looked
     lacks = await backup_store.unmet(env.kube, namespace, place, deleting=False)
@@ -161,7 +164,7 @@ def _cluster_facts(
     return ClusterFacts(
         uid=around.cluster.metadata.uid,
         deleting=around.cluster.metadata.deletion_timestamp is not None,
-        # without the identity of its data there is no folder to put a backup into
+        # The backup's folder is named after the system identifier, so a backup cannot start without one.
         ready_instances=(status.ready_instances or 0) if status.system_identifier else 0,
         refusal=None if place is not None else _no_place(backup, around),
         restoring=restoring["metadata"]["name"] if restoring else None,
@@ -197,7 +200,7 @@ def _other(backup: Object) -> OtherBackup:
 
 
 async def _place(backup: Object, around: BackupContext, env: Env) -> StoreLocation | None:
-    """Where this Backup goes: what was noted when it began, else what the cluster's spec says now."""
+    """Return the Backup's store location: the one recorded when it began, otherwise the one in the cluster's spec."""
     parsed = Backup.model_validate(backup)
     if parsed.status.backup_name and parsed.status.store is not None:
         return StoreLocation(
@@ -213,7 +216,10 @@ async def _place(backup: Object, around: BackupContext, env: Env) -> StoreLocati
 
 
 def _begin(backup: Object, around: BackupContext, place: StoreLocation) -> Mapping[str, Any]:
-    """What is chosen once. It is written against the version that was read, before any Job exists."""
+    """Return the status fields that are chosen once, when the backup begins.
+
+    They are written with a resourceVersion precondition, before any Job exists.
+    """
     name = BackupName(around.now, new_id())
     physical = backup["spec"].get("method") == "physical"
     folder = physical or backup["spec"].get("format") == "directory"
@@ -222,7 +228,7 @@ def _begin(backup: Object, around: BackupContext, place: StoreLocation) -> Mappi
         "id": name.id,
         "backupName": str(name) if folder else name.file(compressed=compressed, encrypted=place.key is not None),
         "startedAt": rfc3339(around.now),
-        # Its key is written down below, whether the store had one of its own or the cluster's.
+        # The key is recorded below as `keySecret`, whether it is the store's own or the cluster's.
         "store": place.store.model_dump(by_alias=True, exclude_none=True, exclude={"encryption"}),
         "folder": place.folder,
         "encrypted": place.key is not None,
@@ -238,13 +244,13 @@ async def _write(env: Env, backup: Object, status: Mapping[str, Any], *, exclusi
         return
     metadata = {"name": backup["metadata"]["name"], "namespace": backup["metadata"]["namespace"]}
     if exclusive or status.get("phase") != (backup.get("status") or {}).get("phase"):
-        # By its version: one that was deleted and made again meanwhile has done none of this.
+        # The precondition keeps this status off a Backup that was deleted and recreated meanwhile.
         metadata["resourceVersion"] = backup["metadata"]["resourceVersion"]
     await env.kube.apply_status({"kind": "Backup", "metadata": metadata, "status": dict(status)}, manager=MANAGER)
 
 
 async def _tell(env: Env, backup: Object, plan: BackupPlan) -> None:
-    """An Event where the story turns."""
+    """Record an Event when the backup starts, completes, fails or is blocked."""
     if plan.begin:
         await env.recorder.record(backup, "BackupStarted", "The backup has begun.", kind="Normal")
     elif plan.phase is Phase.COMPLETE:
@@ -256,7 +262,7 @@ async def _tell(env: Env, backup: Object, plan: BackupPlan) -> None:
 
 
 def _wake(env: Env, backup: Object) -> None:
-    """Its end concerns the schedule or the Restore that made it, and the Backups behind it."""
+    """Queue the schedule or Restore that created this finished Backup, and the Backups that wait for it."""
     namespace, labels = backup["metadata"]["namespace"], backup["metadata"].get("labels") or {}
     if labels.get(SCHEDULE_LABEL):
         env.enqueue("BackupSchedule", namespace, labels[SCHEDULE_LABEL])

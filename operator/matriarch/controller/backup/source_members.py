@@ -1,4 +1,4 @@
-"""The members of a cluster as a physical backup may read them: from the cluster's status, and their volumes."""
+"""Choose the instance whose files a physical backup reads, using the cluster's status and its claims."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 
 _NODE = "volume.kubernetes.io/selected-node"
-"""On a claim: the node that its volume was made for (Kubernetes, well-known annotations)."""
+"""The well-known Kubernetes annotation on a claim that names the node for which its volume was provisioned."""
 
 
 async def choose_for(backup: Object, around: BackupContext, env: Env) -> str | Verdict | None:
-    """The instance that this Backup reads, or why there is none; None while there is no cluster."""
+    """Return the instance that this Backup reads, or the reason why it must wait. Return None without a cluster."""
     cluster, defaults = around.cluster, around.defaults
     if cluster is None or defaults is None:
         return None
@@ -47,7 +47,7 @@ def _node(claim: Object | None) -> str | None:
 def candidate(
     status: InstanceStatus, claim: Object | None, *, delayed: bool, store: Object | None = None
 ) -> SourceCandidate:
-    """Pure. `store`: the claim of a store that is a volume."""
+    """Describe an instance as a possible backup source. Pure. `store` is the claim of a local store."""
     modes = ((claim or {}).get("spec") or {}).get("accessModes") or ()
     return SourceCandidate(
         name=status.name,

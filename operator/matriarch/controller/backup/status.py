@@ -1,4 +1,4 @@
-"""The status of a Backup as it is written: what stays, what the plan adds, what the Job reported."""
+"""Build the status of a Backup from its previous status, the plan and the Job's result."""
 
 from __future__ import annotations
 
@@ -15,23 +15,27 @@ from matriarch.jobs import result
 from matriarch.kube.client import Object
 
 JOBS_OWN = ("progress",)
-"""Written by the Job under a field manager of its own: never part of what we apply."""
+"""Status fields that the Job writes under its own field manager. The controller never applies them."""
 
 
 def rfc3339(time: datetime) -> str:
-    """`2026-03-01T02:00:00Z`."""
+    """Format a time like `2026-03-01T02:00:00Z`."""
     return f"{time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 def parse_time(text: object) -> datetime | None:
-    """The time in a status or in metadata; None for an absent one."""
+    """Parse a time from a status or from metadata. Return None if it is absent."""
     return datetime.fromisoformat(text) if isinstance(text, str) and text else None
 
 
 def one_shot_conditions(
     previous: Mapping[str, Any], phase: Phase, verdict: Verdict, generation: int, now: str
 ) -> list[dict[str, Any]]:
-    """Ready and its kin, and Complete or Failed, which `kubectl wait --for=condition=Complete` looks for."""
+    """Return the conditions of a Backup or Restore.
+
+    Besides Ready, Reconciling and Stalled, a finished one gets Complete or Failed, so that `kubectl wait
+    --for=condition=Complete` works.
+    """
     wanted = standing(verdict)
     if phase is Phase.COMPLETE:
         wanted.append(Condition("Complete", "True", verdict.reason, verdict.message))
@@ -51,7 +55,7 @@ def backup_status(
     begun: Mapping[str, Any],
     report: result.Result | None,
 ) -> dict[str, Any]:
-    """The whole status that the controller applies. `begun` is what is chosen when the backup begins."""
+    """Return the whole status that the controller applies. `begun` holds the fields chosen when the backup begins."""
     previous = backup.get("status") or {}
     generation = backup["metadata"].get("generation", 0)
     status = {key: value for key, value in previous.items() if key not in JOBS_OWN}
@@ -66,7 +70,7 @@ def backup_status(
     if plan.job_seen and job is not None:
         status["job"] = job
     elif not plan.finished:
-        status.pop("job", None)  # the next Job was not seen yet
+        status.pop("job", None)  # the next Job has not been observed yet
     status.pop("lacksSince", None)
     if plan.lacks_since is not None:
         status["lacksSince"] = rfc3339(plan.lacks_since)
@@ -82,18 +86,21 @@ def backup_status(
 
 
 def is_suspect(backup: Object) -> bool:
-    """Complete, and pages failed their checksum: it never counts as a good backup."""
+    """Return whether the Backup completed with page checksum failures. Such a backup never counts as good."""
     return ((backup.get("status") or {}).get("physical") or {}).get("pages") == "suspect"
 
 
 def restored_size(status: BackupStatus) -> int:
-    """Bytes that a restore needs room for, where that is known: of an incremental backup also what it inherits."""
+    """Return the bytes that a restore needs, or 0 if unknown.
+
+    For an incremental backup, this includes the data inherited from its parents.
+    """
     whole = status.physical.whole_bytes if status.physical is not None else None
     return whole or status.size_bytes or 0
 
 
 def reported(backup: result.BackupResult) -> dict[str, Any]:
-    """What the engine says of a complete backup, in the words of the resource."""
+    """Convert the engine's result for a complete backup into status fields."""
     found = {
         "id": backup.id,
         "backupName": backup.name,

@@ -1,4 +1,8 @@
-"""A store and its key as four things: what must exist, what a Job is told, what it mounts, what a status remembers."""
+"""Work with a backup store and its encryption key.
+
+This module derives the objects that must exist before a Job can use the store, the store's part of the Job's payload,
+the Job's mounts, and the address that a status records.
+"""
 
 from __future__ import annotations
 
@@ -26,28 +30,29 @@ class StoreLocation:
 
     store: BackupStore
     folder: str
-    """Below the store's own prefix: `prod/orders-7412345678901234567`; empty only while it is not known."""
+    """The path below the store's prefix, such as `prod/orders-7412345678901234567`. Empty only until it is known."""
     key: EncryptionKeyRef | None
-    """None: not encrypted."""
+    """None if the backups are not encrypted."""
     cluster: str
-    """Whose store it is; names the claim that is made for it."""
+    """The cluster that the store belongs to. It is part of the name of an operator-created claim."""
     as_of: str | None = None
-    """Read what the bucket held then."""
+    """If set, read the bucket's contents as they were at this time."""
     earlier: tuple[EncryptionKeyRef, ...] = ()
-    """Other keys that open what lies there, as far as their Secrets are still there."""
+    """Other keys that can decrypt objects in this location, if their Secrets still exist."""
 
 
 def folder(namespace: str, cluster: str, system_identifier: str) -> str:
-    """Where a cluster's backups lie below a store's prefix.
+    """Return the folder of a cluster's backups, relative to the store's prefix.
 
-    By the identity of its data: a cluster that is deleted and adopted again goes on in its folder, another one of the
-    same name gets its own, and a person who has nothing but the store can still read whose it is.
+    The system identifier lets a cluster that is recreated over its old volumes continue in the same folder, while a
+    different cluster of the same name gets its own. The namespace and name let an administrator who has only the store
+    identify the cluster.
     """
     return f"{namespace}/{cluster}-{system_identifier}"
 
 
 def place_of(backup: Backup) -> StoreLocation | None:
-    """Where a complete Backup lies: the store as it was then."""
+    """Return the location of a complete Backup, using the store settings recorded in its status."""
     status = backup.status
     if status.store is None:
         return None
@@ -57,17 +62,19 @@ def place_of(backup: Backup) -> StoreLocation | None:
 
 
 def with_archive(place: StoreLocation, cluster: DatabaseCluster | None) -> StoreLocation:
-    """For who reads the archive that lies beside the backups: WAL from before and after a change of its key."""
+    """Add the cluster's other archive keys to a location, so that a Job can read WAL across a key change."""
     if cluster is None or place.key is None or cluster.spec.backup is None:
         return place
     asked = cluster.spec.backup.wal_archive
     if asked is not None and asked.enabled is not False and asked.store not in (None, place.store.name):
-        return place  # one that was switched off, or that keeps the store which it began in, may be here
+        # The archive is configured for another store. A disabled archive, or one that stays in the store where it
+        # began, could still be here.
+        return place
     return replace(place, earlier=tuple(key for key in cluster.status.archive_keys or () if key != place.key))
 
 
 def claim_name(place: StoreLocation) -> str:
-    """The PersistentVolumeClaim of a local store: the user's, or the one that is made for the cluster."""
+    """Return the name of a local store's PersistentVolumeClaim, whether user-supplied or operator-created."""
     local = place.store.local
     if local is None:
         raise ValueError(f"store {place.store.name} is not local")
@@ -75,12 +82,12 @@ def claim_name(place: StoreLocation) -> str:
 
 
 def spec(place: StoreLocation) -> repository_spec.StoreSpec:
-    """What a Job is told."""
+    """Return the store settings for a Job's payload."""
     return _whole(place).below(place.folder)
 
 
 def _whole(place: StoreLocation) -> repository_spec.StoreSpec:
-    """The store with the folders of all its clusters."""
+    """Return the settings for the store's root, which contains the folders of all clusters."""
     if place.store.s3 is not None:
         s3 = place.store.s3
         return repository_spec.StoreSpec(
@@ -111,7 +118,7 @@ def _prefix(of_store: str | None, folder: str) -> str:
 
 
 def address(place: StoreLocation) -> str:
-    """One line that is another one for another place: bucket or claim, and folder."""
+    """Return a string that uniquely identifies the location by its bucket or claim and its folder."""
     for scheme, bucket in (("s3", place.store.s3), ("gs", place.store.gcs)):
         if bucket is not None:
             where = f"{scheme}://{_prefix(bucket.bucket, _prefix(bucket.prefix, place.folder))}"
@@ -120,7 +127,7 @@ def address(place: StoreLocation) -> str:
 
 
 def key_names(place: StoreLocation) -> tuple[str, ...]:
-    """The files in a Job's key folder."""
+    """Return the names of the files in a Job's key folder."""
     return (KEY_FILE,) if place.key is not None else ()
 
 
@@ -134,7 +141,7 @@ def _lock(s3: S3Store) -> repository_spec.ObjectLock | None:
 
 
 def lock_advice(store: BackupStore, days: int, what: str) -> str:
-    """Said of an object lock that ends before `what` does; empty when there is nothing to say."""
+    """Return a warning if the store's object lock expires before `what` ends, otherwise an empty string."""
     lock = store.s3.object_lock if store.s3 is not None else None
     if lock is None or lock.days >= days:
         return ""
@@ -145,23 +152,25 @@ def lock_advice(store: BackupStore, days: int, what: str) -> str:
 
 
 def store_files(place: StoreLocation, *, deleting: bool = False) -> tuple[SecretFiles, ...]:
-    """The store's credentials as a Job mounts them; `deleting`: as one that deletes does."""
+    """Return the store's credential files for a Job to mount. `deleting` selects those for a Job that deletes."""
     return files_of(place.store, deleting=deleting)
 
 
 def deletes_apart(place: StoreLocation) -> bool:
-    """Another identity deletes than the one that writes."""
+    """Return whether the store has separate credentials for deletion."""
     return place.store.s3 is not None and place.store.s3.delete_credentials is not None
 
 
 def claim(place: StoreLocation) -> str | None:
-    """The claim that a Job mounts."""
+    """Return the name of the claim that a Job mounts, or None if the store is not local."""
     return claim_name(place) if place.store.local is not None else None
 
 
 async def needs(kube: Kube, namespace: str, place: StoreLocation, *, deleting: bool = False) -> tuple[Need, ...]:
-    """Everything that a Job would wait for in vain if it were not there, with what is there now. `deleting`: one that
-    deletes."""
+    """Return the Secrets and the claim that a Job needs in order to start, each with its current state.
+
+    `deleting` selects the credentials for a Job that deletes.
+    """
     found: list[Need] = []
     name = place.store.name
     for files in store_files(place, deleting=deleting):
@@ -191,7 +200,10 @@ async def needs(kube: Kube, namespace: str, place: StoreLocation, *, deleting: b
 
 
 async def is_read_here(kube: Kube, namespace: str, place: StoreLocation) -> bool:
-    """Whether what is written there can be read here: not with a public key. One that is missing or no key is none."""
+    """Return whether the location's key can decrypt what it encrypts, which is false only for a public key.
+
+    A missing or invalid key does not count as a public key.
+    """
     if place.key is None:
         return True
     secret = await kube.get("Secret", namespace, place.key.name)
@@ -202,14 +214,16 @@ async def is_read_here(kube: Kube, namespace: str, place: StoreLocation) -> bool
 
 
 async def unmet(kube: Kube, namespace: str, place: StoreLocation, *, deleting: bool = True) -> str:
-    """What a Job waits for, as a sentence; empty when all is there. Its Pod says only that a container is being
-    created."""
+    """Return a sentence that names a Job's missing prerequisite, or an empty string if none is missing.
+
+    The Pod's own status only reports that its container is being created.
+    """
     found = (lacking(need) for need in await needs(kube, namespace, place, deleting=deleting))
     return next((verdict.message for verdict in found if verdict is not None), "")
 
 
 def key_id(secret: Object | None, entry: str) -> str | None:
-    """The fingerprint of the encryption key in a Secret; None when there is none that can be read."""
+    """Return the fingerprint of the encryption key in a Secret, or None if the key is missing or invalid."""
     try:
         return Kek.parse(_value(secret, entry), origin="").id
     except (MatriarchError, KeyError, binascii.Error):
@@ -217,7 +231,10 @@ def key_id(secret: Object | None, entry: str) -> str | None:
 
 
 def wanted_claim(place: StoreLocation, namespace: str, labels: dict[str, str]) -> Object | None:
-    """The claim of a local store that the operator makes. It has no owner: backups outlive the cluster."""
+    """Return the manifest of a local store's claim, if the operator creates it.
+
+    The claim has no owner reference, because backups outlive the cluster.
+    """
     local: LocalStore | None = place.store.local
     if local is None or local.size is None:
         return None
@@ -238,8 +255,10 @@ def wanted_claim(place: StoreLocation, namespace: str, labels: dict[str, str]) -
 
 
 def _is_a_clusters(secret: Object | None) -> bool:
-    """It has a password, a private key or the key of backups, and credentials are sent to the store's address, whosever
-    that is."""
+    """Return whether the Secret is a cluster's own, and so holds a password, a private key or the backup key.
+
+    Such a Secret must not serve as store credentials, which are sent to the store's endpoint regardless of who runs it.
+    """
     labels = (secret or {}).get("metadata", {}).get("labels") or {}
     return bool(labels.get(names.CLUSTER_LABEL) or labels.get(names.BACKUP_OF_LABEL))
 

@@ -1,4 +1,4 @@
-"""The keys of a cluster's stores as they are now: made where they are the operator's to make, named, and missed."""
+"""Create and identify the encryption keys of a cluster's stores, and detect keys that backups need but are missing."""
 
 from __future__ import annotations
 
@@ -19,12 +19,16 @@ from matriarch.kube.client import Object
 @dataclass(frozen=True, slots=True)
 class Keys:
     ids: Mapping[str, str]
-    """Store → id of the key that new backups there get; not of one that is in the clear, or whose key is not there."""
+    """The id of the key for new backups, by store name. Omits stores that are unencrypted or whose key is missing."""
     conditions: tuple[Condition, ...]
 
 
 async def look(env: Env, around: BackupContext) -> Keys:
-    """Makes the operator's key as soon as any store is to have it: a copy can be kept before there is a backup."""
+    """Return the key ids of the cluster's stores and the related conditions.
+
+    The operator's key is generated as soon as any store refers to it, so that the user can save a copy before the first
+    backup.
+    """
     stores = around.cluster.spec.backup.stores if around.cluster and around.cluster.spec.backup else ()
     places = [place for store in stores if (place := cluster_place(around, store.name)) is not None]
     secrets: dict[str, Object | None] = {}
@@ -41,7 +45,10 @@ async def look(env: Env, around: BackupContext) -> Keys:
 
 
 async def missed(env: Env, around: BackupContext, keys: Keys, stores: Iterable[Mapping[str, Any]]) -> Condition | None:
-    """Whether backups need a key that is gone. `stores`: as their Jobs saw them, for `status.backup.stores`."""
+    """Return the condition that reports whether backups need a missing key.
+
+    `stores` holds the entries for `status.backup.stores`, as the maintenance Jobs reported them.
+    """
     needed = encryption_key.needs(around.backups)
     gone = encryption.keys_present(needed, await encryption_key.present(env.kube, around.namespace, needed))
     others = Counter[str]()
@@ -54,6 +61,6 @@ async def missed(env: Env, around: BackupContext, keys: Keys, stores: Iterable[M
 
 
 def noted(stores: Iterable[Mapping[str, Any]], keys: Keys) -> list[dict[str, Any]]:
-    """`status.backup.stores`, each with the id of its present key."""
+    """Return the entries for `status.backup.stores`, each with the id of the store's current key."""
     plain = ({k: v for k, v in entry.items() if k != "keyId"} for entry in stores)
     return [entry | ({"keyId": keys.ids[entry["name"]]} if entry["name"] in keys.ids else {}) for entry in plain]

@@ -1,8 +1,8 @@
-"""Stores of a cluster are tended to by Jobs: looked at after each backup and once a day, and freed of WAL that goes.
+"""Run the maintenance Jobs (task `tend`), which check a cluster's stores and delete expired WAL.
 
-What a store had is remembered in the cluster's status (`store_status.py`), outside of the store: so that one that was
-emptied or set back is seen. The decisions are in decide.backup.store_maintenance, decide.backup.integrity and
-decide.backup.wal_retention.
+A store is checked after each backup and once a day. Its known contents are recorded outside the store, in the cluster's
+status (`store_status.py`), so that a store that was emptied or rolled back is detected. The decisions are in
+`decide.backup.store_maintenance`, `decide.backup.integrity` and `decide.backup.wal_retention`.
 """
 
 from __future__ import annotations
@@ -33,18 +33,18 @@ from matriarch.repository import spec as repository_spec
 from matriarch.resources.job import job_name
 
 AT_MOST = 500
-"""Backups that a Job is told to look for, the newest: its task is one variable of its environment."""
+"""The maximum number of backups that a Job checks for, taking the newest. Its payload is one environment variable."""
 
 
 @dataclass(frozen=True, slots=True)
 class MaintenanceState:
     stores: tuple[dict[str, Any], ...] = ()
-    """`status.backup.stores`."""
+    """The entries for `status.backup.stores`."""
     conditions: tuple[Condition, ...] = ()
 
 
 async def tend(env: Env, around: BackupContext) -> MaintenanceState:
-    """Look at the Jobs of all stores, and make those that are due."""
+    """Read the maintenance Job of each store, and start the Jobs that are due."""
     cluster = around.cluster
     if cluster is None or cluster.spec.backup is None or cluster.metadata.deletion_timestamp is not None:
         return MaintenanceState()
@@ -66,7 +66,7 @@ async def _one(
     env: Env, around: BackupContext, store: BackupStore, place: StoreLocation, entry: dict[str, Any]
 ) -> dict[str, Any]:
     where = backup_store.address(place)
-    if entry.get("place") != where and entry:  # another bucket: what is remembered is of the old one
+    if entry.get("place") != where and entry:  # the store has moved, and the entry describes the old location
         entry = {"run": entry.get("run", 0), "finishedAt": rfc3339(around.now)}
     entry |= {"name": store.name, "place": where}
     if entry.get("startedAt") and not entry.get("finishedAt"):
@@ -121,7 +121,7 @@ def _newest_stored(around: BackupContext) -> str | None:
 
 
 def _accepts(around: BackupContext, entry: Mapping[str, Any]) -> bool:
-    """Somebody looked at this very loss."""
+    """Return whether a user has acknowledged this particular loss with an annotation that is not yet processed."""
     annotations = around.cluster.metadata.annotations if around.cluster is not None else {}
     since = entry.get("lostSince")
     return bool(since) and annotations.get(ACCEPT) == f"{entry['name']}@{since}" and entry.get("accepted") != since
@@ -143,7 +143,10 @@ def _where(backup: Backup) -> str:
 async def _start(
     env: Env, around: BackupContext, store: BackupStore, place: StoreLocation, entry: dict[str, Any], here: list[Backup]
 ) -> dict[str, Any]:
-    """The Job first, then the status that names it: after a crash in between it is made again under its name."""
+    """Create a maintenance Job, and return the store's updated status entry.
+
+    The Job is created before the status names it. After a crash in between, it is created again under the same name.
+    """
     if _accepts(around, entry):
         forgotten = ("sequence", "newestBackup", "manifestSha256", "newestSegment")
         accepted = {"accepted": entry["lostSince"], "acceptedSequence": entry.get("sequence") or 0}
@@ -152,7 +155,7 @@ async def _start(
     wanted = around.defaults.wal_archive if around.defaults is not None else None
     archives = _archives_to(around, store) and wanted is not None
     task = job_spec.MaintenanceTask(
-        # The first look at a place: what the status names may lie in the one of before.
+        # On the first check of a location, the last archived segment may be in the previous location.
         expected=expected(entry, here, _newest_stored(around) if archives and entry.get("lookedAt") else None),
         wal=archives,
         window_days=wanted.window_days if archives and wanted else 0,
@@ -172,21 +175,23 @@ async def _start(
 
 
 def remembered(around: BackupContext, place: StoreLocation) -> repository_spec.ExpectedStore:
-    """What a store is to have, for another Job that deletes from it."""
+    """Return the store's expected contents, for another kind of Job that deletes from it."""
     entry, where = _entry(around, place), backup_store.address(place)
     here = [b for b in _complete(around) if _where(b) == where]
     return expected(entry.model_dump(by_alias=True, exclude_none=True) if entry is not None else {}, here, None)
 
 
 def _entry(around: BackupContext, place: StoreLocation) -> StoreStatus | None:
-    """What the status remembers of it."""
+    """Return the entry for this location in `status.backup.stores`."""
     stores = around.cluster.status.backup.stores if around.cluster and around.cluster.status.backup else None
     return next((e for e in stores or () if e.place == backup_store.address(place)), None)
 
 
 def window_of(around: BackupContext, place: StoreLocation) -> int | None:
-    """Days of the recovery window where this place has the cluster's archive, or had it: what leads to moments in the
-    window stays where it is when the archive moves."""
+    """Return the recovery window in days if this location holds, or once held, the cluster's WAL archive.
+
+    When the archive moves, the data needed for recovery targets within the window stays in the old location.
+    """
     wanted = around.defaults.wal_archive if around.defaults is not None else None
     entry = _entry(around, place)
     had = entry is not None and entry.wal is not None
@@ -194,7 +199,7 @@ def window_of(around: BackupContext, place: StoreLocation) -> int | None:
 
 
 def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | None) -> repository_spec.ExpectedStore:
-    """What the store is to have: the newest that was seen of it, and every backup whose record says so."""
+    """Return the store's expected contents: the newest manifest and WAL seen, and each Backup resource's backup."""
     head = None
     if entry.get("manifestSha256"):
         head = repository_spec.KnownManifest(
@@ -208,7 +213,7 @@ def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | Non
         and b.status.manifest_sha256
         and (accepted is None or (done := parse_time(b.status.finished_at)) is None or done > accepted)
     ]
-    # The archiver's word counts where it is newer than the last look: names sort by timeline, then by LSN.
+    # Use the archiver's last segment if it is newer than the last check's. Names sort by timeline, then by LSN.
     segments = [s for s in (entry.get("newestSegment"), stored if accepted is None else None) if s and len(s) == 24]
     return repository_spec.ExpectedStore(
         head=head,
@@ -219,9 +224,9 @@ def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | Non
 
 
 def _elsewhere(around: BackupContext, place: StoreLocation) -> tuple[str, ...]:
-    """Where physical backups in other stores begin: whoever restores one may go on with this archive's WAL.
+    """Return the start LSNs of physical backups in other stores, whose restores may need WAL from this archive.
 
-    Those from before an in-place restore go on with the archive of the system that they are of.
+    Backups from before an in-place restore are excluded. They use the archive of their own database system.
     """
     where, system = backup_store.address(place), identity(around).system_identifier
     starts = (
@@ -233,7 +238,7 @@ def _elsewhere(around: BackupContext, place: StoreLocation) -> tuple[str, ...]:
 
 
 def _name(around: BackupContext, store: str, run: int) -> str:
-    """One for each run of each store."""
+    """Return a Job name that is unique to this store and run."""
     digest = hashlib.sha256(f"{_uid(around)}/{store}".encode()).hexdigest()
     return job_name(around.name, "tend", digest, run)
 

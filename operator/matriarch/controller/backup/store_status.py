@@ -1,4 +1,4 @@
-"""What a cluster's status says of its stores: what the Jobs that tend to them found, and the conditions. Pure."""
+"""Build `status.backup.stores` and the store conditions from the results of maintenance Jobs. Pure."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from matriarch.decide.restore.wal_gaps import WalGap
 from matriarch.jobs import result
 
 ACCEPT = "matriarch.dev/accept-store"
-"""Annotation of the cluster: `<store>@<lostSince>` says that somebody looked at what this store lost."""
+"""The cluster annotation with which a user acknowledges a store's data loss. Its value is `<store>@<lostSince>`."""
 
 
 def heard(entry: dict[str, Any], looked: JobStatus, now: datetime) -> dict[str, Any]:
-    """The entry after a look at the Job it names."""
+    """Return the store's status entry, updated with the state of its maintenance Job."""
     found = looked.job
     if found is None:
         return failed(entry, "The Job vanished before its word was heard.", now)
@@ -49,12 +49,12 @@ def _succeeded(entry: dict[str, Any], found: result.MaintenanceResult, now: date
     new |= {"finishedAt": at, "lookedAt": at, "backups": found.backups}
     if found.other_keys:
         new["otherKeys"] = [{"keyId": key, "backups": count} for key, count in found.other_keys.items()]
-    if found.lost:  # what was remembered stays what is looked for
+    if found.lost:  # keep the recorded contents, so that the next check still expects them
         since = entry.get("lostSince")
-        if since is None or since == entry.get("accepted"):  # more than what was accepted: to be accepted by itself
+        if since is None or since == entry.get("accepted"):  # a loss after an accepted one must be accepted separately
             since = at
         new |= {"lost": [text[:1024] for text in found.lost[:20]], "lostSince": since}
-        if found.head is not None:  # whoever accepts the loss accepts every gap up to here
+        if found.head is not None:  # accepting the loss accepts every gap up to this sequence number
             new["sequence"] = max(entry.get("sequence") or 0, found.head.sequence)
     else:
         new.pop("lostSince", None)
@@ -68,7 +68,7 @@ def _succeeded(entry: dict[str, Any], found: result.MaintenanceResult, now: date
             new["newestSegment"] = found.wal.newest
     if found.wal is not None:
         new["wal"] = _wal(entry.get("wal") or {}, found.wal, at)
-    elif "wal" in new:  # nothing is there any more to look at
+    elif "wal" in new:  # the Job found no archive to check
         new["wal"] = {k: v for k, v in new["wal"].items() if k not in ("gaps", "gapsUnknown")}
     return new
 
@@ -126,7 +126,7 @@ def conditions(around: BackupContext, stores: list[dict[str, Any]]) -> list[Cond
 
 
 def _holes(wal: Mapping[str, Any]) -> list[WalGap] | str | None:
-    """None: nobody has looked yet."""
+    """Return the gaps in the archive, the reason why they are unknown, or None before the first check."""
     if wal.get("gaps") is None:
         return wal.get("gapsUnknown")
     return [

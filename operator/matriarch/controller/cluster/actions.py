@@ -1,7 +1,7 @@
-"""The actions of a plan, each as it is carried out: small, and repeatable.
+"""Execute the individual actions of a cluster plan. Each action is small and idempotent.
 
-Every deletion names the uid that was looked at, every change of the Lease the version it was read at. Their order, and
-what holds up nothing else when it fails, is in `execute.py`.
+Every deletion has the observed uid as a precondition, and every change to the Lease's state has the observed
+resourceVersion. `execute.py` orders the actions and decides which failures do not block the rest.
 """
 
 from __future__ import annotations
@@ -108,7 +108,7 @@ async def step(action: Action, view: ClusterView, env: Env, memory: SavedState) 
         case FinishErasure():
             await _finish_erasure(view, env)
         case CreateClaim(instance, size):
-            # created, not applied: the apply that later keeps its annotations would drop the spec with it
+            # Create the claim instead of applying it. Otherwise the later apply of its annotations would drop the spec.
             made = await env.kube.create(claim(view.blueprint, instance, size_text(size)))
             view.existing[Ref("PersistentVolumeClaim", instance)] = made
         case GrowClaim(instance):
@@ -116,23 +116,24 @@ async def step(action: Action, view: ClusterView, env: Env, memory: SavedState) 
             merge = {"spec": {"resources": {"requests": {"storage": wanted}}}}
             await env.kube.patch("PersistentVolumeClaim", namespace, instance, merge)
         case CreatePod(instance):
-            with suppress(Conflict):  # made by an earlier round whose answer was lost; the next look tells
+            # an earlier create succeeded but its response was lost; the next reconcile sees it
+            with suppress(Conflict):
                 uid = view.existing[Ref("PersistentVolumeClaim", instance)]["metadata"]["uid"]
                 await env.kube.create(pod(view.blueprint, instance, uid))
         case DeletePod(instance, uid, why, replaced, upgrade):
             if replaced:
                 if not _could_begin(instance, view):
-                    return memory  # that it was refused is told already, and the next Pod could not begin
+                    return memory  # the new Pod could not start, and the cause is already reported
                 await _would_be_taken(instance, view, env)
                 if upgrade:
                     await env.upgrades.recall(env.kube, env.settings.watch_namespace)
                 if not await _begins(view, env, upgrade=upgrade):
-                    if upgrade:  # others began since the look: the next one finds that it waits, and is Ready
+                    if upgrade:  # other clusters took the slots; the retry sees that this one waits and reports Ready
                         raise Unavailable(f"others are updated first: Pod {instance} stays until it is its turn")
                     return memory
                 if upgrade:
                     memory = replace(memory, updating_since=memory.updating_since or view.now)
-            with suppress(Conflict):  # it is another one by now
+            with suppress(Conflict):  # the Pod has already been replaced
                 await env.kube.delete("Pod", namespace, instance, uid=uid)
             await env.recorder.record(view.resource, "PodDeleted", f"Pod {instance}: {why}.", kind="Normal")
         case DeleteClaim(instance, uid):
@@ -149,9 +150,10 @@ async def step(action: Action, view: ClusterView, env: Env, memory: SavedState) 
 
 
 def _could_begin(instance: str, view: ClusterView) -> bool:
-    """Whether what its next Pod needs is there. The volume may have been deleted under the one that runs.
+    """Return whether the objects that the instance's next Pod needs exist.
 
-    A stranger's Secret in the place of the application's will do: the Pod that runs has that one, too.
+    The claim may have been deleted while the current Pod runs. A foreign Secret with the name of the application Secret
+    is sufficient, because the current Pod uses it too.
     """
     app = Ref("Secret", names.app_secret(view.blueprint.name))
     own = (Ref("PersistentVolumeClaim", instance), Ref("Secret", names.instance_tls(instance)))
@@ -159,8 +161,12 @@ def _could_begin(instance: str, view: ClusterView) -> bool:
 
 
 async def _begins(view: ClusterView, env: Env, *, upgrade: bool) -> bool:
-    """Looked at once more, for others look at the same time: no place may be left, or the image be tried by another."""
-    if len(view.blueprint.instances) == 1 and view.facts.serving:  # one that is down has nothing to lose
+    """Return whether this cluster may replace a Pod now, and register the start if so.
+
+    This repeats the plan's check because clusters are reconciled concurrently. Another cluster may have taken the last
+    upgrade slot, or become the canary for the image.
+    """
+    if len(view.blueprint.instances) == 1 and view.facts.serving:  # an instance that is down risks nothing
         await env.trials.pass_on(view.blueprint.image, view.now, env.kube, env.settings)
     key = Key("DatabaseCluster", view.blueprint.namespace, view.blueprint.name)
     if upgrade and env.upgrades.crowded(key, view.now, env.settings.updates_at_once):
@@ -173,27 +179,34 @@ async def _begins(view: ClusterView, env: Env, *, upgrade: bool) -> bool:
 
 
 async def _would_be_taken(instance: str, view: ClusterView, env: Env) -> None:
-    """Ask before the Pod that is there goes: a priority class that does not exist, or a rule of the namespace, would
-    leave the cluster with one instance less. Raises Forbidden, Invalid or WebhookAway."""
+    """Check with a dry run that the API server would admit the new Pod, before the old one is deleted.
+
+    Otherwise a missing priority class or a namespace policy would leave the cluster one instance short. Raises
+    Forbidden, Invalid or WebhookUnavailable.
+    """
     uid = view.existing[Ref("PersistentVolumeClaim", instance)]["metadata"]["uid"]
     try:
         await env.kube.create(pod(view.blueprint, instance, uid), dry_run=True)
     except Conflict:
-        return  # that it exists is found last
+        return  # the name conflict is checked last, so admission has passed
     except Forbidden as e:
-        # the one that is there still counts
+        # The old Pod still counts against the quota.
         if not quota.fits_instead(str(e), view.existing[Ref("Pod", instance)]):
             raise
     except Invalid as e:
-        if "dry run" not in str(e):  # said of a webhook that can't be asked like this
+        if "dry run" not in str(e):  # this text marks a webhook that does not support dry runs
             raise
 
 
 async def _apply(obj: Object, ref: Ref, view: ClusterView, env: Env) -> None:
-    """What was not there is only made: somebody else's may have come since, and the next look says so."""
+    """Apply an object. One that did not exist is only created, never overwritten.
+
+    A foreign object of the same name may have appeared since the read. The next reconcile reports it.
+    """
     write = env.kube.apply if ref in view.existing else env.kube.apply_new
     view.existing[ref] = await write(obj, manager=MANAGER)
-    if leads_nowhere(obj, view.existing[ref]):  # keys that somebody else owns too, who put the Secret back from a copy
+    # Apply leaves keys that another field manager co-owns, as after the Secret was restored from a copy.
+    if leads_nowhere(obj, view.existing[ref]):
         stale = {k: None for k in view.existing[ref]["data"] if k.startswith("pooler") and k not in obj["data"]}
         view.existing[ref] = await env.kube.patch(ref.kind, view.blueprint.namespace, ref.name, {"data": stale})
     env.rewritten.applied(obj, view.existing[ref], view.now)
@@ -211,7 +224,7 @@ async def _note_policy(uid: str, view: ClusterView, env: Env) -> None:
 
 
 async def _restore_lease(state: LeaseState, view: ClusterView, env: Env) -> None:
-    """In place of the very object that was looked at, or of none: what was written meanwhile makes this a conflict."""
+    """Replace the observed Lease, or create one if there was none. A concurrent write causes a conflict."""
     made = _lease(state, view)
     if (old := view.lease_object) is None:
         view.lease = lease_codec.from_manifest(await env.kube.create(made))
@@ -237,7 +250,7 @@ def _lease(state: LeaseState, view: ClusterView) -> Object:
 
 
 async def _swap(derive: Callable[[LeaseState], LeaseState], view: ClusterView, env: Env) -> None:
-    """Once: on a conflict the next round decides again, by what the Lease says then."""
+    """Update the Lease's state with a single compare-and-swap. After a conflict, the next reconcile plans again."""
     read = view.lease
     assert read is not None
     state = lease_changes.revised(read.state, derive(read.state))
@@ -253,14 +266,17 @@ async def _mark_lease(view: ClusterView, env: Env, value: str | None) -> None:
 
 
 async def _finish_erasure(view: ClusterView, env: Env) -> None:
-    """The data is gone, as was asked: what belonged to it follows. The backup key stays, for the backups do."""
+    """Delete the Secrets and the Lease once the data has been erased. The backup key stays, because the backups do."""
     namespace, cluster = view.blueprint.namespace, view.blueprint.name
     await delete_kept_secrets(namespace, cluster, env)
     await env.kube.delete("Lease", namespace, cluster)
 
 
 async def delete_kept_secrets(namespace: str, cluster: str, env: Env) -> None:
-    """Those that outlive the resource, but not its data. One that lost our label may be somebody else's by now."""
+    """Delete the Secrets that outlive the DatabaseCluster but not its data.
+
+    A Secret without the cluster's label is skipped, because it may have another owner by now.
+    """
     for secret in (names.app_secret(cluster), names.superuser_secret(cluster), names.authority(cluster)):
         there = await env.kube.get("Secret", namespace, secret)
         if there is not None and (there["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL) == cluster:
@@ -268,7 +284,7 @@ async def delete_kept_secrets(namespace: str, cluster: str, env: Env) -> None:
 
 
 async def _delete_claim(instance: str, uid: str, view: ClusterView, env: Env) -> None:
-    """Data: so the Lease is read once more, at the last moment."""
+    """Delete an instance's claim. This destroys data, so the Lease is checked again immediately before."""
     namespace, cluster = view.blueprint.namespace, view.blueprint.name
     lease = await env.kube.get("Lease", namespace, cluster)
     state = lease_codec.from_manifest(lease).state if lease is not None else None
@@ -282,7 +298,10 @@ async def _delete_claim(instance: str, uid: str, view: ClusterView, env: Env) ->
 
 
 async def _own(instance: str, view: ClusterView, env: Env) -> None:
-    """Nothing but a drain needs it, and the next Pod has it from the start: so whatever refuses it holds up nothing."""
+    """Add the owner reference to a Pod.
+
+    A rejection is only logged, because only a node drain needs the reference and the next Pod is created with it.
+    """
     uid = view.existing[Ref("Pod", instance)]["metadata"]["uid"]
     merge = {"metadata": {"uid": uid, "ownerReferences": view.blueprint.owners}}
     try:

@@ -1,6 +1,4 @@
-"""What there is and should be of keys and certificates; those that `decide/cluster/certificates.py` says are due, made
-and written into their Secrets.
-"""
+"""Read a cluster's keys and certificates, and issue those that `decide/cluster/certificates.py` finds due."""
 
 from __future__ import annotations
 
@@ -23,10 +21,10 @@ _PARTS = ("tls.crt", "tls.key", "ca.crt", "heartbeat.key", "next.crt", "next.key
 
 
 async def carry_out(plan: CertificatePlan, view: ClusterView, env: Env) -> None:
-    """The authority first, then the leaves of the plan. Updates `view.existing`.
+    """Update the CA, then write the leaf certificates in the plan. Updates `view.existing`.
 
-    Raises what went wrong first, when every leaf had its try: one that is refused holds up no other, and for a webhook
-    that is silent all wait at once.
+    The leaves are written concurrently, so a rejected one does not block the others and an unresponsive webhook costs
+    only one timeout. The first error is raised after all have been tried.
     """
     b = view.blueprint
     if plan.authority is not None:
@@ -41,7 +39,7 @@ async def carry_out(plan: CertificatePlan, view: ClusterView, env: Env) -> None:
 
 
 def authority_after(step: Step, view: ClusterView, now: datetime) -> dict[str, str]:
-    """The content of the authority's Secret after one step."""
+    """Return the contents of the CA Secret after one step of its creation or rotation."""
     b, secret = view.blueprint, view.authority
     data = {part: text for part in _PARTS if (text := pki.text(secret, part))}
     match step:
@@ -65,9 +63,9 @@ def authority_after(step: Step, view: ClusterView, now: datetime) -> dict[str, s
 
 
 def _from_leaves(view: ClusterView) -> dict[str, str]:
-    """What a lost authority left with its instances: the heartbeat key, and the certificate that theirs rest on.
+    """Recover the heartbeat key and the CA certificate from the instances' Secrets after the CA Secret was lost.
 
-    With both, a new authority is a change like any other, and heartbeats go on.
+    With both, creating a new CA is an ordinary rotation and heartbeats are not interrupted.
     """
     for name in view.blueprint.instances:
         leaf = view.existing.get(Ref("Secret", names.instance_tls(name)))
@@ -102,22 +100,24 @@ async def _leaf(secret: str, view: ClusterView, env: Env, *, renew: bool) -> Non
 
 
 async def _write(secret: Object, view: ClusterView, env: Env) -> Object:
-    """Create, or change exactly what was read: two controllers must never mix two pairs of keys."""
+    """Create the Secret, or replace exactly the version that was read, so two controllers never mix key pairs."""
     found = view.existing.get(Ref("Secret", secret["metadata"]["name"]))
     if found is None:
         return await env.kube.create(secret)
     old, new = found["metadata"], secret["metadata"]
-    kept = {key: {**(old.get(key) or {}), **(new.get(key) or {})} for key in ("labels", "annotations")}  # of others too
+    # Preserve labels and annotations that other clients added.
+    kept = {key: {**(old.get(key) or {}), **(new.get(key) or {})} for key in ("labels", "annotations")}
     metadata = {**new, **kept, "resourceVersion": old["resourceVersion"]}
-    return await env.kube.replace({**secret, "type": found["type"], "metadata": metadata})  # a type can't change
+    return await env.kube.replace({**secret, "type": found["type"], "metadata": metadata})  # the type is immutable
 
 
 def leaf_secrets(view: ClusterView) -> list[str]:
-    """Of every certificate that is wanted."""
+    """Return the Secret names of all leaf certificates that the cluster needs."""
     b = view.blueprint
     found = [names.instance_tls(i) for i in sorted({*b.instances, *view.there})]
     found.append(names.backup_tls(b.name))
-    # The copy of a source of the same name has the name of our own: the spec says whose it is.
+    # If a replica cluster has its source's name, the copy of the source's Secret has the same name as this cluster's
+    # own. The spec decides which of the two it is.
     if b.defaults.replica is None or b.defaults.replica.secret != names.replica_tls(b.name):
         found.append(names.replica_tls(b.name))
     if b.defaults.pooler is not None:
@@ -126,7 +126,7 @@ def leaf_secrets(view: ClusterView) -> list[str]:
 
 
 def certificates_of(view: ClusterView, now: datetime) -> tuple[CertificateAuthority | None, list[Leaf]]:
-    """What there is of the authority, and every certificate that is wanted."""
+    """Return the state of the CA and of every leaf certificate that the cluster needs."""
     b, secret = view.blueprint, view.authority
     heartbeat = pki.text(secret, "heartbeat.key")
     authority = None

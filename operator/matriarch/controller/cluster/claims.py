@@ -1,7 +1,7 @@
-"""How an instance's volume is deleted, so that nothing holds it longer than it must.
+"""Delete an instance's claim, and keep finished Jobs from delaying the deletion.
 
-No claim goes while a Pod names it, also one that has ended, and the Pod of a finished backup stays for minutes. Who
-deletes a cluster and makes it again would wait for that.
+Kubernetes keeps a claim while any Pod refers to it, even a terminated one, and the Pod of a finished backup stays for
+minutes. A user who deletes and recreates a cluster would have to wait for that.
 """
 
 from __future__ import annotations
@@ -14,13 +14,16 @@ from matriarch.kube.client import Object
 from matriarch.resources import names
 
 _READ_WITHIN = 10
-"""Seconds for the result of a Job to get into a status. What nobody read is told again by the next one."""
+"""Seconds allowed for copying a Job's result into a status. If the result is missed, the next Job reports it again."""
 
 
 async def delete_claim(namespace: str, cluster: str, name: str, uid: str, env: Env) -> None:
-    """Raises Conflict when it is another one by now, Unavailable."""
+    """Delete the claim, and shorten the TTL of the Jobs that mount it.
+
+    Raises Conflict if the claim has been replaced, or Unavailable.
+    """
     await env.kube.delete("PersistentVolumeClaim", namespace, name, uid=uid)
-    with suppress(MatriarchError):  # then it takes as long as the Jobs are kept
+    with suppress(MatriarchError):  # on failure, the claim stays until the Jobs expire as usual
         for job in await env.kube.list("Job", namespace, {names.BACKUP_OF_LABEL: cluster}):
             if _mounts(job, name) and (job["spec"].get("ttlSecondsAfterFinished") or 0) > _READ_WITHIN:
                 shorter = {"spec": {"ttlSecondsAfterFinished": _READ_WITHIN}}

@@ -1,8 +1,8 @@
-"""What follows when a DatabaseCluster is gone: its Pods stop, its data stays unless the spec had said otherwise.
+"""Clean up after a deleted DatabaseCluster: stop its Pods, and keep its data unless the deletion policy is `Delete`.
 
-There is no finalizer: a resource can be deleted while the operator is away, and the sweep then happens when it is back.
-So everything that it needs to know stands on what is left: the deletion policy on volumes and Lease. With `Delete` the
-Lease is marked first and deleted last; a resource of the same name that comes in between knows what had begun.
+There is no finalizer. A resource can be deleted while the operator is down, and the clean-up runs when it returns. The
+deletion policy is therefore recorded on the objects that remain, the claims and the Lease. With `Delete`, the Lease is
+marked first and deleted last, so that a new resource of the same name can detect an unfinished erasure.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from matriarch.resources import names
 log = logging.getLogger(__name__)
 
 _AGAIN = 2.0  # seconds
-_LONGEST = 63  # characters of a label's value: nothing can belong to a cluster of a longer name
+_LONGEST = 63  # maximum length of a label value; no object can belong to a cluster with a longer name
 
 
 async def sweep(key: Key, env: Env) -> float | None:
-    """One step; None when nothing is left to do."""
+    """Run one clean-up step. Return the seconds until the next step, or None when the clean-up is complete."""
     if len(key.name) > _LONGEST:
         return None
     labels = {names.CLUSTER_LABEL: key.name}
@@ -37,7 +37,7 @@ async def sweep(key: Key, env: Env) -> float | None:
         env.kube.get("Lease", key.namespace, key.name),
     )
     if lease is not None and (lease["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL) != key.name:
-        lease = None  # a Lease of somebody else that happens to have this name
+        lease = None  # a foreign Lease that happens to have this name
     erase = _is_to_be_erased(claims, lease)
     for pod in pods:
         if "deletionTimestamp" not in pod["metadata"]:
@@ -56,15 +56,21 @@ async def sweep(key: Key, env: Env) -> float | None:
 
 
 def _is_to_be_erased(claims: list[Object], lease: Object | None) -> bool:
-    """Every witness says Delete; one that says otherwise, or nothing, keeps everything. So does a Lease that is gone or
-    came back from a copy: then the volumes did too, before the resource that they belong to."""
+    """Return whether the Lease and every claim record the policy `Delete`. Any other or missing value keeps all data.
+
+    The data is also kept if the Lease is missing or was restored from a copy. In that case the claims were restored
+    too, ahead of the resource that they belong to.
+    """
     if lease is None or _notes(lease).get(names.POLICY_OF) != lease["metadata"]["uid"]:
         return False
     return _policies([*claims, lease]) == {"Delete"}
 
 
 def _never_began(lease: Object | None) -> bool:
-    """Whether the cluster of this very Lease never had data: after a restore from a copy claims may come first."""
+    """Return whether the cluster never held data, according to its original Lease.
+
+    A copied Lease proves nothing, because claims may be restored from a copy ahead of their resource.
+    """
     if lease is None or _notes(lease).get(names.POLICY_OF) != lease["metadata"]["uid"]:
         return False
     try:
@@ -75,8 +81,10 @@ def _never_began(lease: Object | None) -> bool:
 
 
 def _never_was(claim: Object) -> bool:
-    """Whether no volume was ever made for it, for want of a class or of room: the next resource of this name may ask
-    for another one."""
+    """Return whether no volume was ever provisioned for the claim, for lack of a storage class or of capacity.
+
+    Such a claim is deleted so that the next resource of this name can request different storage.
+    """
     spec = claim["spec"]
     brings = spec.get("volumeName") or spec.get("dataSource") or spec.get("dataSourceRef")
     pending = (claim.get("status") or {}).get("phase") == "Pending"

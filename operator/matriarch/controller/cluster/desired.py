@@ -1,4 +1,4 @@
-"""The objects that a cluster should have, and those that it has and should not."""
+"""Compute the objects that a cluster should have, and the existing objects that should be removed."""
 
 from __future__ import annotations
 
@@ -24,8 +24,10 @@ from matriarch.resources.services import services, slices
 
 
 def wanted_of(view: ClusterView, instances: tuple[Instance, ...], *, valid: bool) -> dict[Ref, Object]:
-    """Everything that is written by apply, in the order to write it. Certificates are planned apart. `valid`: the spec
-    is; only then its parameters can be compared."""
+    """Return all objects that are written by server-side apply, in write order. Certificates are planned separately.
+
+    `valid` is whether the spec is valid. Only then can its parameters be compared with the published ones.
+    """
     b = view.blueprint
     every = tuple(i.name for i in instances)
     objects = [
@@ -39,7 +41,7 @@ def wanted_of(view: ClusterView, instances: tuple[Instance, ...], *, valid: bool
         *services(b),
         *slices(b, every),
     ]
-    # One that leaves and does not run anyhow must not keep a drain waiting.
+    # An instance that is being removed and is not ready must not block a node drain.
     there = sum(i.name in b.instances or (i.pod is not None and i.pod.ready) for i in instances)
     if (budget := disruption_budget(b, there)) is not None:
         objects.append(budget)
@@ -58,12 +60,12 @@ def credential_secrets(b: Blueprint) -> list[str]:
 
 
 def password_of(secret: Object | None) -> str:
-    """Without the end of a line that a file brought along: agents read it so, too."""
+    """Return the Secret's password. Like the agents, strip the newline that a password from a file may have."""
     return pki.text(secret, "password").strip()
 
 
 def credentials(view: ClusterView, secret: str, password: str) -> Object:
-    """The Secret with its password in all forms."""
+    """Return the credentials Secret, with the password in all its formats."""
     b = view.blueprint
     superuser = secret == names.superuser_secret(b.name)
     made = secrets.credentials(
@@ -75,7 +77,7 @@ def credentials(view: ClusterView, secret: str, password: str) -> Object:
         authority=pki.text(view.authority, "ca.crt"),
     )
     found = view.existing.get(Ref("Secret", secret))
-    return {**made, "type": found["type"]} if found is not None else made  # one that a user made may have another
+    return {**made, "type": found["type"]} if found is not None else made  # a user's Secret may have another type
 
 
 def _config_bootstrap(view: ClusterView) -> str:
@@ -92,7 +94,7 @@ def _published(view: ClusterView) -> Mapping[str, Any] | None:
 
 
 def _ready_to_archive(b: Blueprint, view: ClusterView, instances: tuple[Instance, ...]) -> Blueprint:
-    """An archive that nobody asked for begins when every Pod can: one of an earlier version has no credentials."""
+    """Postpone the automatic WAL archive until every Pod is up to date. Older Pods lack the archive's credentials."""
     wal, spec, document = b.defaults.wal_archive, b.cluster.spec.backup, _published(view)
     asked = spec is not None and spec.wal_archive is not None
     if wal is None or wal.waits or asked or document is None or "archive" in document:
@@ -103,9 +105,10 @@ def _ready_to_archive(b: Blueprint, view: ClusterView, instances: tuple[Instance
 
 
 def _staged(view: ClusterView, instances: tuple[Instance, ...]) -> Blueprint:
-    """Raised and lowered parameters of which standbys need the primary's value are published one after the other.
+    """Publish raised parameters before lowered ones, among those that a standby needs at the primary's value or above.
 
-    Raised ones go to the replicas first, lowered ones to the primary first, so both cannot be in one restart.
+    Raised values go to the replicas first and lowered values to the primary first, so one rolling restart cannot apply
+    both.
     """
     b = view.blueprint
     document = _published(view)
@@ -124,7 +127,7 @@ def _staged(view: ClusterView, instances: tuple[Instance, ...]) -> Blueprint:
 
 
 def _is_raising(pending: Mapping[str, tuple[str, str]], generation: int, published: Mapping[str, Any]) -> bool:
-    """This agent has yet to see what is published, or to restart for a raised value."""
+    """Return whether the agent has yet to read the published configuration, or to restart for a raised value."""
     if generation < int(published.get("generation") or 0):
         return True
     return any(
@@ -152,13 +155,16 @@ def surplus_of(view: ClusterView) -> list[Ref]:
 
 
 def _is_poolers(ref: Ref, obj: Object) -> bool:
-    """Made by the controller for a pooler; its slices are Kubernetes' own, and carry the Service's labels."""
+    """Return whether the controller created this object for a pooler.
+
+    The pooler's EndpointSlices inherit the Service's labels, but Kubernetes manages them.
+    """
     component = (obj["metadata"].get("labels") or {}).get("app.kubernetes.io/component")
     return component == "pooler" and ref.kind not in {"EndpointSlice", "Pod"}
 
 
 def _is_left_over(ref: Ref, obj: Object, view: ClusterView) -> bool:
-    """Slice and certificate of an instance of which neither Pod nor volume is left."""
+    """Return whether this is the EndpointSlice or certificate of a removed instance that has no Pod or claim left."""
     instance = (obj["metadata"].get("labels") or {}).get(names.INSTANCE_LABEL)
     if ref.kind not in {"EndpointSlice", "Secret"} or instance is None or instance in view.blueprint.instances:
         return False

@@ -1,4 +1,4 @@
-"""Whether what was found is as it is wanted: what decides that an object is applied again. Pure."""
+"""Compare an existing object with the desired one, to decide whether it must be applied again. Pure."""
 
 from __future__ import annotations
 
@@ -10,14 +10,17 @@ from matriarch.resources import names
 
 
 def leads_nowhere(wanted: Object, found: Object | None) -> bool:
-    """Credentials that still name a pooler which is not wanted any more."""
+    """Return whether a credentials Secret still has entries for a pooler that has been removed."""
     if wanted["kind"] != "Secret" or found is None:
         return False
     return any(key.startswith("pooler") and key not in wanted["data"] for key in found.get("data") or {})
 
 
 def gives_more(wanted: Object, found: Object | None) -> bool:
-    """An account that still has annotations which the spec gave and gives no more: with them it would keep a role."""
+    """Return whether a ServiceAccount still has annotations that were removed from the spec.
+
+    Such annotations would let the account keep a role.
+    """
     if wanted["kind"] != "ServiceAccount" or found is None:
         return False
     before, now = ((obj["metadata"].get("annotations") or {}).get(names.GIVEN, "") for obj in (found, wanted))
@@ -25,7 +28,11 @@ def gives_more(wanted: Object, found: Object | None) -> bool:
 
 
 def comparable(wanted: Object) -> Object:
-    """Amounts come back in another spelling; the hash among a Deployment's annotations tells of their change."""
+    """Return the desired object without the fields that cannot be compared directly.
+
+    The API server normalizes the spelling of resource quantities. A change to them shows in the hash annotation of the
+    Deployment instead.
+    """
     if wanted["kind"] != "Deployment":
         return wanted
     made = copy.deepcopy(wanted)
@@ -35,7 +42,7 @@ def comparable(wanted: Object) -> Object:
 
 
 def is_there(wanted: Any, found: Any) -> bool:
-    """Whether everything that is wanted is so; what others or the API server added does not matter."""
+    """Return whether `found` contains everything in `wanted`. Fields added by the API server or others are ignored."""
     if isinstance(wanted, dict):
         return isinstance(found, dict) and all(
             _some(v, found.get(k)) if k == "ownerReferences" else is_there(v, found.get(k)) for k, v in wanted.items()

@@ -1,7 +1,8 @@
-"""Tells the replicas when Kubernetes shows first that their primary is gone.
+"""Notify the replicas when Kubernetes is the first to detect that their primary has failed.
 
-A Pod event puts this key into the queue beside the cluster's own, so that a look that waits for a silent agent never
-holds it up. The agents look for themselves and elect only on evidence: asking once too often is harmless.
+A Pod event queues an Election key in addition to the cluster's own key, so a cluster reconcile that waits for an
+unresponsive agent never delays the notification. The agents verify the failure themselves and hold an election only on
+evidence, so a needless notification is harmless.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _AGAIN = 1.0  # seconds
 
 @reconciles("Election")
 async def ask_for_election(key: Key, env: Env) -> float | None:
-    """Ask every replica when the holder's Pod is gone or not ready; again until there is a holder that is."""
+    """Ask every replica for an election while the primary's Pod is missing or not ready, until a primary is ready."""
     labels = {names.CLUSTER_LABEL: key.name, names.INSTANCE_LABEL: ""}
     manifest, found = await asyncio.gather(
         env.kube.get("Lease", key.namespace, key.name), env.kube.list("Pod", key.namespace, labels)
@@ -34,11 +35,11 @@ async def ask_for_election(key: Key, env: Env) -> float | None:
     try:
         lease = from_manifest(manifest).state if manifest is not None else None
     except ValueError:
-        return None  # the cluster's own reconcile says so
+        return None  # the cluster reconciler reports the unreadable Lease
     if lease is None or lease.holder is None or lease.mode in ("alone", "follow"):
         return None
     if lease.filling is not None:
-        return None  # a Restore stopped it, and nobody is elected meanwhile
+        return None  # a Restore stopped the primary, and elections are suspended meanwhile
     pods = {p["metadata"]["name"]: facts.pod(p) for p in found}
     why = _gone(pods.get(lease.holder.instance))
     others = {n: p for n, p in pods.items() if n != lease.holder.instance and p.running and p.ip and not p.terminating}
@@ -59,7 +60,7 @@ async def ask_for_election(key: Key, env: Env) -> float | None:
 
 
 def _gone(pod: Pod | None) -> str | None:
-    """What Kubernetes shows of the holder's Pod that speaks against it."""
+    """Return the sign of failure that Kubernetes shows for the primary's Pod, or None if the Pod is ready."""
     if pod is None:
         return "its Pod is gone"
     if pod.finished:

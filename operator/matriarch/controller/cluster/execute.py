@@ -1,6 +1,7 @@
-"""Carries out a plan: one small, repeatable step after the other, stopping at the first that fails.
+"""Execute a cluster plan as a sequence of small, idempotent steps, stopping at the first failure.
 
-Whatever was done stays done; the next round sees it and derives the rest. What each action does is in `actions.py`.
+Completed steps are not rolled back. The next reconcile observes their effects and plans the rest. The actions
+themselves are in `actions.py`.
 """
 
 from __future__ import annotations
@@ -30,8 +31,8 @@ from matriarch.kube.errors import ApiError, Forbidden, Invalid, WebhookUnavailab
 from matriarch.resources import names
 
 
-class NotGrown(ApiError):  # noqa: N818 - reads as the outcome it is
-    """The volume of `instance` may not grow."""
+class NotGrown(ApiError):  # noqa: N818 - named after the outcome
+    """The API server rejected the expansion of the volume of `instance`."""
 
     def __init__(self, instance: str, error: ApiError) -> None:
         super().__init__(str(error), status=error.status, reason=error.reason, said=error.said)
@@ -39,10 +40,11 @@ class NotGrown(ApiError):  # noqa: N818 - reads as the outcome it is
 
 
 async def execute(plan: Plan, view: ClusterView, env: Env) -> tuple[SavedState, ApiError | None]:
-    """Carry out all actions; returns the plan's memory, corrected by what the agents said, and why an object is not
-    taken, volumes may not grow, or a Pod is not replaced: that holds up nothing else.
+    """Execute all actions, and return the state to save and any non-blocking error.
 
-    Raises whatever stopped it; what was done before stands.
+    The state is the plan's, corrected by the agents' responses. An error is non-blocking if it rejects an object that
+    later actions can do without, a volume expansion or a Pod replacement. Any other error is raised, and the completed
+    actions stay in effect.
     """
     memory, refused = plan.memory, None
     for independent, group in groupby(plan.actions, key=lambda a: _is_independent(a, view)):
@@ -62,16 +64,18 @@ async def execute(plan: Plan, view: ClusterView, env: Env) -> tuple[SavedState, 
 async def _side_by_side(
     actions: list[Action], view: ClusterView, env: Env, refused: ApiError | None
 ) -> ApiError | None:
-    """Objects that do not need each other are written at once; a binding needs its Role, a Pod all before it. A webhook
-    that is silent costs its time once, not once for each object: the run has to come to the lost Pods.
+    """Execute independent actions concurrently, in stages.
 
-    Returns what a policy or a quota refused, if the others can do without, or what was `refused` before: a Pod that was
-    lost comes back although the pooler may not be changed.
+    A RoleBinding needs its Role, and a Pod needs all earlier stages. Within a stage, an unresponsive webhook costs one
+    timeout instead of one per object, which leaves the reconcile time to recreate lost Pods.
+
+    Return a rejection by a policy or a quota if the other actions can do without the object, or else the earlier error
+    in `refused`. For example, a lost Pod is recreated even if a change to the pooler is rejected.
     """
 
     def rank(action: Action) -> int:
         match action:
-            case Label() | KeepPasswords():  # first: certificates are written over what was read
+            case Label() | KeepPasswords():  # first, because certificates replace the version that was read
                 return 0
             case Apply(Ref("RoleBinding", _)):
                 return 2
@@ -89,7 +93,7 @@ async def _side_by_side(
         for action, result in zip(together, results, strict=True):
             if isinstance(result, Forbidden | Invalid | WebhookUnavailable) and not _is_needed(action, view):
                 if isinstance(action, GrowClaim) and not isinstance(result, WebhookUnavailable):
-                    refused = refused or NotGrown(action.instance, result)  # what else there is to say goes first
+                    refused = refused or NotGrown(action.instance, result)  # any other error takes precedence
                 else:
                     refused = result
             elif isinstance(result, BaseException):
@@ -98,12 +102,15 @@ async def _side_by_side(
 
 
 def _is_independent(action: Action, view: ClusterView) -> bool:
-    """Whether it is one of those that are carried out side by side."""
+    """Return whether the action can run concurrently with others."""
     return isinstance(action, Apply | CreateClaim | CreatePod | GrowClaim) or _is_for_some(action, view)
 
 
 def _is_for_some(action: Action, view: ClusterView) -> bool:
-    """What nobody has to wait for, or only some Pod or some client: the others go on. A new cluster has no others."""
+    """Return whether at most some Pods or clients depend on the action, so that the rest can continue without it.
+
+    This is never true for a new cluster, where nothing is running yet.
+    """
     match action:
         case Label() | Remove():
             return view.lease is not None
@@ -113,7 +120,7 @@ def _is_for_some(action: Action, view: ClusterView) -> bool:
 
 
 def _lacks_volume(action: Action, view: ClusterView) -> bool:
-    """Its claim was refused a moment ago."""
+    """Return whether the action creates a Pod whose claim was just rejected."""
     return isinstance(action, CreatePod) and Ref("PersistentVolumeClaim", action.instance) not in view.existing
 
 
@@ -121,12 +128,12 @@ _OF_PODS = ("ServiceAccount", "Role", "RoleBinding", "ConfigMap", "Secret")
 
 
 def _is_needed(action: Action, view: ClusterView) -> bool:
-    """Whether what is carried out after this one would come to nothing without it."""
+    """Return whether the later actions would be pointless if this one failed."""
     match action:
         case Apply(ref):
             if ref.kind not in _OF_PODS or ref.name.startswith(names.pooler(view.blueprint.name)):
                 return False
             before = view.existing.get(ref)
-            # A binding to another Role can't be corrected, and gives the agents nothing.
+            # A roleRef is immutable, and a binding to the wrong Role gives the agents no permissions.
             return before is None or before.get("roleRef") != view.wanted[ref].get("roleRef")
     return False

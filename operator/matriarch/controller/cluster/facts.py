@@ -1,4 +1,4 @@
-"""Kubernetes objects and agents' answers, turned into the facts that decisions are made from. Pure."""
+"""Convert Kubernetes objects and agent responses into the facts that the decision functions use. Pure."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ from matriarch.resources.pod import CONTAINER
 Object = Mapping[str, Any]
 
 LONG_BACK_OFF = 40
-"""Seconds that the kubelet waits before it starts a container again. A new Pod is there sooner."""
+"""The container restart back-off, in seconds, from which recreating the Pod is faster than waiting for the kubelet."""
 TOKEN_RENEWED = timedelta(hours=1)
-"""The kubelet brings a Pod another token when four fifths of that hour are over, whatever became of the old one."""
+"""The lifetime of a Pod's token. The kubelet renews it after 80% of this time, even if it became invalid earlier."""
 
 _ROLES: dict[str, Literal["primary", "replica", "none"]] = {"primary": "primary", "replica": "replica"}
 _PROMOTIONS: dict[str, Literal["wait", "refuse"]] = {"wait": "wait", "refuse": "refuse"}
@@ -41,10 +41,11 @@ _STATES: dict[str, Literal["running", "done", "aborted"]] = {"running": "running
 
 
 def pod(obj: Object, agent: Agent | None = None) -> Pod:
-    """Of one Pod. `agent`: what its agent says, where it was asked.
+    """Return the facts of a Pod. `agent` is the status of its agent, if that was queried.
 
-    Its probe fails also while a replica that serves has yet to catch up, for the sake of drains (`agent/status.py`):
-    that replica is as ready as it was. Since when is not known then: the condition changed when its copy began.
+    To hold back node drains, the readiness probe also fails while a replica serves queries but is still catching up
+    (`agent/status.py`). Such a replica counts as ready here. Since when is unknown, because the Pod's condition changed
+    when cloning began.
     """
     metadata, status = obj["metadata"], obj.get("status") or {}
     annotations = metadata.get("annotations") or {}
@@ -62,7 +63,8 @@ def pod(obj: Object, agent: Agent | None = None) -> Pod:
         finished=status.get("phase") in {"Failed", "Succeeded"},
         running="running" in state,
         ready=is_ready(status) or serves,
-        # The time is of the whole Pod and of its probe: nothing of another container, or of what its agent alone says.
+        # The transition time describes the whole Pod and its probe. It is meaningless if another container is not
+        # ready, or if only the agent reports readiness.
         ready_changed=None
         if serves or others_unready
         else instant((conditions.get("Ready") or {}).get("lastTransitionTime")),
@@ -76,8 +78,11 @@ def pod(obj: Object, agent: Agent | None = None) -> Pod:
 
 
 def locked_out(pod: Object, account: Object | None, answer: Object | None, now: datetime) -> bool:
-    """Whether its token may still be of a ServiceAccount that was deleted; `account` is the present one. `answer`: what
-    its agent says, who knows whether the API server answers him."""
+    """Return whether the Pod's token may still belong to a deleted ServiceAccount.
+
+    `account` is the current ServiceAccount. `answer` is the agent's status, which reports whether the agent can reach
+    the API server.
+    """
     if answer is not None and answer.get("api_away") is False:
         return False
     made = instant(account["metadata"].get("creationTimestamp")) if account is not None else None
@@ -86,14 +91,15 @@ def locked_out(pod: Object, account: Object | None, answer: Object | None, now: 
 
 
 def own_container(status: Object) -> Object:
-    """What a Pod's status says of PostgreSQL's container. Others may have been injected, and are listed by name."""
+    """Return the status of the PostgreSQL container. It is found by name, because sidecars may be injected."""
     return next((c for c in status.get("containerStatuses") or () if c["name"] == CONTAINER), {})
 
 
 def is_ready(status: Object) -> bool:
-    """Whether the Pod is ready, or would be without a container that was injected.
+    """Return whether the Pod is ready, ignoring injected sidecars.
 
-    On a lost node the kubelet's last word of each container stays, so the Pod's own conditions come first.
+    The Pod's conditions are checked first, because on a lost node each container keeps the last status that the kubelet
+    reported.
     """
     conditions = {c["type"]: c.get("status") for c in status.get("conditions") or ()}
     if conditions.get("ContainersReady") == "False":
@@ -102,8 +108,10 @@ def is_ready(status: Object) -> bool:
 
 
 def _waits_after_a_kill(container: Object) -> bool:
-    """Whether somebody ended it by SIGKILL and the kubelet waits before it starts it again. One that ended by itself,
-    or for want of memory, is not meant: it would do so again."""
+    """Return whether the container was killed with SIGKILL and is now in a long restart back-off.
+
+    A container that exited by itself or ran out of memory does not count, because it would fail again in a new Pod.
+    """
     waiting = (container.get("state") or {}).get("waiting") or {}
     last = (container.get("lastState") or {}).get("terminated") or {}
     if last.get("exitCode") != 128 + signal.SIGKILL or last.get("reason") == "OOMKilled":
@@ -121,7 +129,7 @@ def _waiting(state: Object, scheduled: Object) -> str:
 
 
 def claim(obj: Object) -> Claim:
-    """Of one PersistentVolumeClaim."""
+    """Return the facts of a PersistentVolumeClaim."""
     metadata, status = obj["metadata"], obj.get("status") or {}
     capacity = (status.get("capacity") or {}).get("storage")
     return Claim(
@@ -140,7 +148,7 @@ def claim(obj: Object) -> Claim:
 
 
 def pooler(obj: Object) -> Pooler:
-    """Of one Deployment."""
+    """Return the facts of a pooler's Deployment."""
     status = obj.get("status") or {}
     seen = status.get("observedGeneration") == obj["metadata"].get("generation")
     return Pooler(
@@ -152,7 +160,7 @@ def pooler(obj: Object) -> Pooler:
 
 
 def agent(answer: Object) -> Agent:
-    """Of an InstanceStatus (docs/architecture.md). What an older agent leaves out has its quiet value."""
+    """Parse an agent's InstanceStatus (docs/architecture.md). Fields that an older agent omits get neutral defaults."""
     told = answer.get("switchover") or {}
     pending = answer.get("pending_restart") or {}
     ill, disk = answer.get("illness") or {}, answer.get("disk") or {}
@@ -236,7 +244,7 @@ def _known_lease(text: Any) -> LeaseState | None:
 
 
 def memory(status: Object) -> SavedState:
-    """What the last status remembers."""
+    """Return the state that the previous reconcile saved in the status."""
     handled, last = status.get("handled") or {}, status.get("switchover") or {}
     rollout = status.get("rollout") or {}
     said = {c.get("type"): c for c in status.get("conditions") or ()}
@@ -262,7 +270,7 @@ def memory(status: Object) -> SavedState:
         failed_over=instant(status.get("lastFailoverAt")),
         not_ready_since=instant(ready.get("lastTransitionTime")) if ready.get("status") == "False" else None,
         down_since=instant(available.get("lastTransitionTime")) if available.get("status") == "False" else None,
-        # Versions before did not say it: what they had seen is taken for carried out.
+        # Older operator versions did not write this field. Treat the generation that they observed as rolled out.
         current_generation=rollout.get("currentGeneration", status.get("observedGeneration")),
         updating_since=instant(rollout.get("beganAt")),
         placed=frozenset(i["name"] for i in status.get("instanceStatuses") or () if i.get("node")),
@@ -270,10 +278,10 @@ def memory(status: Object) -> SavedState:
 
 
 def instant(text: str | None) -> datetime | None:
-    """RFC 3339, as Kubernetes writes it."""
+    """Parse an RFC 3339 time as Kubernetes writes it."""
     return datetime.fromisoformat(text) if text else None
 
 
 def timestamp(at: datetime | None) -> str | None:
-    """The reverse, to the second."""
+    """Format a time as RFC 3339, in whole seconds."""
     return f"{at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}" if at is not None else None

@@ -1,7 +1,7 @@
-"""Reads everything that a decision about one DatabaseCluster needs, once, and puts it side by side with what is wanted.
+"""Read the actual state of one DatabaseCluster and compare it with the desired state.
 
-All lists are consistent reads: a decision to delete or to initialise must not rest on something old. The agents are
-asked at the same time, each with the time limit that the spec gives.
+All lists are consistent reads, because a decision to delete or to initialize must not rest on stale data. The agents
+are queried concurrently, each with the timeout from the spec.
 """
 
 from __future__ import annotations
@@ -54,9 +54,10 @@ LISTED = (
 
 
 async def resource_of(key: Key, env: Env) -> Object | None:
-    """The DatabaseCluster, or None when it is certain that there is none.
+    """Return the DatabaseCluster, or None if it certainly does not exist.
 
-    While the definition itself is missing or not served every single one seems to be gone: then nothing is known.
+    While the CRD is missing or not served, every DatabaseCluster appears to be deleted. Raises Unavailable in that
+    case.
     """
     found = await env.kube.get("DatabaseCluster", key.namespace, key.name)
     if found is not None:
@@ -69,18 +70,17 @@ async def resource_of(key: Key, env: Env) -> Object | None:
 
 
 async def owned(key: Key, env: Env) -> dict[Ref, Object]:
-    """Every labelled object of the cluster."""
+    """Return every object that carries the cluster's label."""
     labels = {names.CLUSTER_LABEL: key.name}
     lists = await asyncio.gather(*(env.kube.list(kind, key.namespace, labels) for kind in LISTED))
     return {Ref(o["kind"], o["metadata"]["name"]): o for objects in lists for o in objects}
 
 
 async def gather(resource: Object, env: Env, *, closed_by: tuple[str, str] = ("", "")) -> ClusterView:
-    """The view of one cluster. `closed_by`: uid and name of the Restore for which clients are refused.
+    """Return the view of one cluster. `closed_by` is the uid and name of the Restore that blocks client connections.
 
-    Where the spec is refused, by the last one that was not: a lost Pod can't wait for people.
-
-    Raises as `_gather`.
+    If the spec is invalid, the view uses the last accepted spec, because recreating a lost Pod cannot wait for the
+    user's correction. Raises the errors of `_gather`.
     """
     view = await _gather(resource, env, closed_by)
     refused = view.facts.refusals
@@ -93,7 +93,7 @@ async def gather(resource: Object, env: Env, *, closed_by: tuple[str, str] = (""
 
 
 def _accepted(view: ClusterView) -> Object | None:
-    """The last spec of this very resource that was carried out."""
+    """Return the last accepted spec of this resource. A spec of an earlier resource with the same name is ignored."""
     found = view.existing.get(Ref("ConfigMap", names.config(view.blueprint.name))) or {}
     data = found.get("data") or {}
     try:
@@ -104,17 +104,19 @@ def _accepted(view: ClusterView) -> Object | None:
     if not same or not isinstance(spec, dict):
         return None
     if spec.get("deletionPolicy") == "Delete" and view.blueprint.defaults.deletion_policy == "Retain":
-        spec["deletionPolicy"] = "Retain"  # whoever deletes the resource next must not lose the data
+        spec["deletionPolicy"] = "Retain"  # deleting the resource now must keep the data, as the new spec asks
     return spec
 
 
 async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, accepted: bool = False) -> ClusterView:
-    """The view by the spec in `resource`. `accepted`: it was carried out already, so no rule that came since may leave
-    its cluster without care.
+    """Return the view for the spec in `resource`.
+
+    `accepted` means that the spec was applied before. Validation rules that were added since are then skipped, so that
+    they cannot leave the cluster unmanaged.
 
     Raises:
-        Refused: the resource cannot even be read as one.
-        Unavailable: the API server did not answer.
+        Unreadable: The resource cannot be parsed.
+        Unavailable: The API server did not respond.
     """
     metadata = resource["metadata"]
     key = Key("DatabaseCluster", metadata["namespace"], metadata["name"])
@@ -122,7 +124,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     existing, lease = await asyncio.gather(owned(key, env), env.kube.get("Lease", key.namespace, key.name))
     cluster = parse(resource)
     refused = [] if accepted else refusals(cluster)
-    if cluster.status.system_identifier is not None:  # born before the rule, and nobody can change it any more
+    if cluster.status.system_identifier is not None:  # the cluster predates the rule, and bootstrap is immutable
         refused = [r for r in refused if not r.startswith("spec.bootstrap.")]
     defaults = auto_archive.settled(cluster, fill(key.name, cluster.spec), _notes(lease))
     image = cluster.spec.image or env.settings.postgres_images.get(defaults.version, "")
@@ -149,7 +151,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     pods = (obj for ref, obj in view.existing.items() if ref.kind == "Pod")
     env.trials.seen(pods, {i.name for i in instances if i.pod is not None and i.pod.ready})
     if is_behind(view.lease.state if view.lease is not None else None, instances):
-        # Mostly it moved on while the agents were asked.
+        # Usually the Lease just changed while the agents were being queried.
         lease = await env.kube.get("Lease", key.namespace, key.name)
         problem = _take_in(lease, view)
     refused += against_volumes(blueprint, instances)
@@ -200,7 +202,7 @@ def _notes(lease: Object | None) -> Mapping[str, str]:
 
 
 def _take_in(lease: Object | None, view: ClusterView) -> str:
-    """The Lease into the view; why its state can't be read, empty when it can."""
+    """Store the Lease in the view. Return why its state cannot be parsed, or an empty string if it can."""
     view.lease, view.lease_object = None, lease
     if lease is None:
         return ""
@@ -212,7 +214,7 @@ def _take_in(lease: Object | None, view: ClusterView) -> str:
 
 
 async def _ask(view: ClusterView, env: Env) -> dict[str, Mapping[str, Any]]:
-    """The answers of the agents that can be expected to answer."""
+    """Query the agents of all running Pods, and return their responses by instance name."""
     door = view.door
     if door is None:
         return {}
@@ -227,7 +229,7 @@ async def _ask(view: ClusterView, env: Env) -> dict[str, Mapping[str, Any]]:
         try:
             return await env.agents.status(door, instance, ip, limit=limit)
         except MatriarchError:
-            return None  # not answering is a fact, too
+            return None  # the missing response is itself a fact for the plan
 
     with env.places.waiting():
         answers = await asyncio.gather(*(one(i, ip) for i, ip in targets.items()))
@@ -235,7 +237,7 @@ async def _ask(view: ClusterView, env: Env) -> dict[str, Mapping[str, Any]]:
 
 
 def _instances(view: ClusterView, taken: tuple[Ref, ...]) -> tuple[Instance, ...]:
-    """The wanted instances and those that are there."""
+    """Return the facts of all desired and all existing instances."""
     b = view.blueprint
     account = view.existing.get(Ref("ServiceAccount", b.name))
     found = []

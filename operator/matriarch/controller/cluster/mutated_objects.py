@@ -1,9 +1,10 @@
-"""What the API server made of objects that were applied, where that is not what was wanted.
+"""Remember the applied objects that the API server mutated, to avoid applying them in an endless loop.
 
-A webhook may send images to a mirror, or a rule of the house change a Service: applied again it would be the same
-again, for ever. So the object stays until something else is wanted, or somebody changes it. It is applied once more
-every few minutes: the webhook may be gone, and what it changed goes only by that. What is known here is the process's
-own: whoever takes over applies such an object once more, too.
+A webhook may redirect images to a mirror, or a site policy may change a Service. Applying the object again would give
+the same result. It is therefore left alone until the desired object or the stored one changes.
+
+It is still applied every few minutes, because only an apply undoes the changes of a webhook that has been removed. This
+state is in memory only, so a new leader also applies each such object once more.
 """
 
 from __future__ import annotations
@@ -16,25 +17,25 @@ from matriarch.controller.cluster.drift import comparable, is_there
 from matriarch.kube.client import Object
 
 LASTS = timedelta(minutes=5)
-"""For so long an answer says what another apply would come to."""
+"""How long the result of an apply is assumed to predict the result of the next one."""
 
 
 @dataclass(slots=True)
 class MutatedObjects:
-    """Of one process."""
+    """The mutated objects that this process has seen."""
 
     _made: dict[tuple[str, str, str], tuple[Object, Any, datetime]] = field(default_factory=dict)
-    """What was wanted, what came, and when."""
+    """For each object: the desired manifest, the API server's result, and the time of the apply."""
 
     def applied(self, wanted: Object, made: Object, now: datetime) -> None:
-        """`made` is the answer to an apply of `wanted`."""
+        """Record `made`, the API server's response to an apply of `wanted`."""
         if is_there(comparable(wanted), made):
             self._made.pop(_key(wanted), None)
         else:
             self._made[_key(wanted)] = (wanted, _common(wanted, made), now)
 
     def expected(self, wanted: Object, found: Object | None, now: datetime) -> bool:
-        """Whether it is still as it came when the same was wanted, not long ago."""
+        """Return whether `found` still matches the result of a recent apply of the same manifest."""
         if (before := self._made.get(_key(wanted))) is None:
             return False
         asked, came, at = before
@@ -46,7 +47,7 @@ def _key(obj: Object) -> tuple[str, str, str]:
 
 
 def _common(wanted: Any, made: Any) -> Any:
-    """The part of `made` that `wanted` speaks of: the rest belongs to others."""
+    """Return the fields of `made` that also appear in `wanted`. The rest belong to other field managers."""
     if isinstance(wanted, dict) and isinstance(made, dict):
         return {k: _common(v, made[k]) for k, v in wanted.items() if k in made}
     if isinstance(wanted, list) and isinstance(made, list) and len(wanted) == len(made):

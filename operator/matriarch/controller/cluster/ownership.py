@@ -1,7 +1,7 @@
-"""Whose an object is that has a name which a cluster wants.
+"""Determine whether an object with a name that the cluster needs belongs to the cluster.
 
-Lists by label find what is a cluster's own. What they miss is asked for by name: it is not there, or somebody took our
-label away, or it is a stranger's, which is never written to and never deleted.
+Listing by label finds the cluster's own objects. Any that the lists miss are fetched by name. Such an object either
+does not exist, has lost its label, or is foreign. A foreign object is never modified or deleted.
 """
 
 from __future__ import annotations
@@ -25,7 +25,11 @@ _WITHOUT_OWNER = frozenset({"Pod", "PersistentVolumeClaim", "Secret"})
 
 
 def belongs(obj: Object, cluster: str, uid: str) -> bool:
-    """By its label or its owner. What outlives the resource has no owner: there it counts that we wrote it."""
+    """Return whether the object belongs to the cluster, by its owner reference or its label.
+
+    Objects that outlive the resource have no owner reference. For those, the controller's entry in `managedFields` also
+    counts.
+    """
     metadata = obj["metadata"]
     if any(o.get("uid") == uid for o in metadata.get("ownerReferences") or ()):
         return True
@@ -37,7 +41,7 @@ def belongs(obj: Object, cluster: str, uid: str) -> bool:
 
 
 def names_of(view: ClusterView) -> list[Ref]:
-    """Every object that the cluster has or is to have, but its Lease."""
+    """Return a reference to every object that the cluster has or should have, except its Lease."""
     b = view.blueprint
     instances = tuple(sorted({*b.instances, *view.there}))
     drawn = [*access(b, ()), *services(b), *slices(b, instances), *pooler(b)]
@@ -52,7 +56,7 @@ def names_of(view: ClusterView) -> list[Ref]:
 
 
 async def look(view: ClusterView, env: Env) -> tuple[Ref, ...]:
-    """Takes into the view what is ours without its label, and returns the names that strangers' objects have."""
+    """Add the cluster's unlabelled objects to the view, and return the references that foreign objects occupy."""
     b = view.blueprint
     unseen = [ref for ref in names_of(view) if ref not in view.existing]
     found = await asyncio.gather(*(env.kube.get(kind, b.namespace, name) for kind, name in unseen))
@@ -75,7 +79,7 @@ def _is_strange(lease: Object, cluster: str) -> bool:
 
 
 def needs(cluster: str, instance: str) -> tuple[Ref, ...]:
-    """What must be the cluster's own before a Pod of this instance is made."""
+    """Return the objects that must belong to the cluster before a Pod is created for this instance."""
     return (
         Ref("ServiceAccount", cluster),
         Ref("Secret", names.instance_tls(instance)),
@@ -85,7 +89,7 @@ def needs(cluster: str, instance: str) -> tuple[Ref, ...]:
 
 
 def unlabelled(view: ClusterView) -> tuple[Ref, ...]:
-    """What is ours and lacks the label by which everybody finds it; what is applied gets it back by that."""
+    """Return the cluster's objects that have lost the cluster label, except those that the next apply relabels."""
     return tuple(
         ref
         for ref, obj in view.existing.items()
@@ -95,7 +99,7 @@ def unlabelled(view: ClusterView) -> tuple[Ref, ...]:
 
 
 def unowned(view: ClusterView) -> tuple[str, ...]:
-    """Instances whose Pods do not have this resource for their controller, nor anything but one of its kind."""
+    """Return the instances whose Pods have no owner, or are owned only by another DatabaseCluster."""
     b = view.blueprint
     return tuple(
         ref.name
@@ -110,7 +114,7 @@ def _lacks_owner(pod: Object, uid: str) -> bool:
 
 
 def labels(view: ClusterView, ref: Ref) -> dict[str, str]:
-    """Those that an object of the cluster has."""
+    """Return the labels that this object of the cluster should have."""
     cluster = view.blueprint.name
     instance = next((i for i in names.instances(cluster, 9) if ref.name in (i, names.instance_tls(i))), None)
     return names.labels(cluster, instance)

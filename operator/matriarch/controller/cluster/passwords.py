@@ -1,8 +1,7 @@
-"""The passwords of a cluster's credentials, kept a second time in the Secret of its authority, which the controller
-alone reads.
+"""Keep a copy of the cluster's passwords in its CA Secret, which only the controller reads.
 
-So a Secret that somebody deletes comes back with the password that it had. With a new one every client would be
-refused, and nobody would see it before the next connects.
+A deleted credentials Secret can then be recreated with the same password. A new password would lock out every client,
+and the problem would go unnoticed until the next connection attempt.
 """
 
 from __future__ import annotations
@@ -21,15 +20,15 @@ ENTRIES = ("app.password", "superuser.password")
 
 
 def kept(view: ClusterView, secret: str) -> str:
-    """The password that this Secret had when it was seen last; empty where none is known."""
+    """Return the last password seen in this Secret, or an empty string if none is known."""
     return pki.text(view.authority, _entries(view)[secret])
 
 
 def due(view: ClusterView, taken: Collection[Ref]) -> dict[str, str | None]:
-    """What has to be written: entry → content, None for one that goes.
+    """Return the pending changes to the saved passwords, by entry name. None removes an entry.
 
-    A Secret that is gone, or lost its password, takes nothing along. One that the spec wants no more does, and one that
-    somebody else made anew: Pods have the password of that one by now.
+    A saved password stays if its Secret is deleted or loses its password. It is removed if the spec no longer needs the
+    Secret, or if a foreign Secret has replaced it, because the Pods use that Secret's password by now.
     """
     if view.authority is None:
         return {}
@@ -44,7 +43,7 @@ def due(view: ClusterView, taken: Collection[Ref]) -> dict[str, str | None]:
 
 
 async def keep(view: ClusterView, env: Env) -> None:
-    """Write it."""
+    """Write the pending password changes to the CA Secret."""
     if view.authority is None:
         return
     ref = Ref("Secret", names.authority(view.blueprint.name))

@@ -1,6 +1,6 @@
-"""Whether a namespace's quota has room for a Pod in place of the one that is there.
+"""Check whether a namespace's ResourceQuota admits a new Pod once the Pod that it replaces is deleted.
 
-Asked by a dry run, the API server counts both. Its answer has all that is needed:
+In a dry run the API server counts both Pods. Its error message has all the numbers needed to subtract the old one:
 `exceeded quota: q, requested: requests.memory=5Gi, used: requests.memory=2Gi, limited: requests.memory=4Gi`.
 """
 
@@ -16,11 +16,11 @@ _SAID = re.compile(r"exceeded quota: [^,]+, requested: (\S+), used: (\S+), limit
 
 
 def fits_instead(refusal: str, pod: Object) -> bool:
-    """Of the words with which a Pod more was refused. False also where they are not a quota's."""
+    """Return whether the rejected Pod would fit the quota in place of `pod`. False for any other kind of error."""
     if "exceeded quota" not in refusal:
         return False
     said = _SAID.search(refusal)
-    if said is None:  # in words that are not known: nothing speaks for the worse
+    if said is None:  # unknown message format: there is no evidence that the Pod would not fit
         return True
     try:
         requested, used, limited = (_amounts(part) for part in said.groups())
@@ -35,7 +35,7 @@ def _amounts(text: str) -> dict[str, Decimal]:
 
 
 def _share(name: str, pod: Object) -> Decimal:
-    """What the Pod that is there takes of a quota's entry: `pods`, `memory`, `requests.cpu`, `limits.memory`."""
+    """Return the Pod's use of a quota resource, such as `pods`, `memory`, `requests.cpu` or `limits.memory`."""
     if name in ("pods", "count/pods"):
         return Decimal(1)
     kind, _, resource = name.rpartition(".")

@@ -1,4 +1,4 @@
-"""Reconciles a DatabaseCluster: gather → decide → execute → report."""
+"""Reconcile a DatabaseCluster: gather the facts, compute a plan, execute it, and report the status."""
 
 from __future__ import annotations
 
@@ -28,16 +28,16 @@ from matriarch.resources.names import labels
 log = logging.getLogger(__name__)
 
 
-REFUSED_AGAIN = 30.0  # seconds; whatever else changes is looked at when it does
+REFUSED_AGAIN = 30.0  # seconds until a rejected write is retried; other changes trigger their own reconcile
 MEANWHILE = 5.0
 
 
 @reconciles("DatabaseCluster")
 async def reconcile_cluster(key: Key, env: Env) -> float | None:
-    """Look at one cluster and do what it needs next."""
+    """Reconcile one cluster, and return the seconds until its next reconcile."""
     resource = await resource_of(key, env)
     if resource is None or "deletionTimestamp" in resource["metadata"]:
-        env.enqueue(OF_CLUSTER, key.namespace, key.name)  # the figures of its backups go with it
+        env.enqueue(OF_CLUSTER, key.namespace, key.name)  # removes the cluster's backup metrics
         env.upgrades.seen(key, None)
         return await sweep(key, env)
     closed_by = await client_access.settle(key.namespace, key.name, env)
@@ -55,7 +55,7 @@ async def reconcile_cluster(key: Key, env: Env) -> float | None:
         memory, refused = await execute(plan, view, env)
         refused = refused or without or unkept
     except Conflict:
-        raise  # somebody was faster; nothing to tell anybody about
+        raise  # a concurrent write won; this is retried and not reported
     except (ApiError, Corrupt, Refused) as e:
         await report(view, plan, view.facts.memory, env, failed=_failure(e))
         raise
@@ -63,11 +63,11 @@ async def reconcile_cluster(key: Key, env: Env) -> float | None:
     if refused is not None:
         failed = _not_grown(refused, plan, view) if isinstance(refused, NotGrown) else _failure(refused)
     if await report(view, plan, memory, env, failed=failed):
-        env.enqueue(OF_CLUSTER, key.namespace, key.name)  # how its backups stand is told beside it
+        env.enqueue(OF_CLUSTER, key.namespace, key.name)  # update the backup conditions as well
     if isinstance(refused, NotGrown) and plan.verdict.standing is Readiness.WORKING:
-        return MEANWHILE  # a volume may never grow, and something else is under way
+        return MEANWHILE  # the volume may never grow, and other work is in progress
     if isinstance(refused, WebhookUnavailable):
-        return MEANWHILE  # mostly it only restarts
+        return MEANWHILE  # the webhook is usually just restarting
     return plan.requeue if refused is None else REFUSED_AGAIN
 
 
@@ -77,7 +77,7 @@ def _not_grown(error: NotGrown, plan: Plan, view: ClusterView) -> Verdict:
 
 
 def _failure(error: MatriarchError) -> Verdict:
-    """A step that the API server or a check refused: it is tried again, and people can read why."""
+    """Return the verdict that explains a step rejected by the API server or by a check. The step is retried."""
     if isinstance(error, Forbidden):
         reason = "Forbidden"
     elif isinstance(error, Invalid | WebhookUnavailable):

@@ -1,4 +1,4 @@
-"""What a DatabaseCluster asks for: read, refused, and put into the words that decisions use."""
+"""Parse and check a DatabaseCluster's spec, and convert it into the input of the decision functions."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from matriarch.postgres.config.settings import SHARED_DEFAULTS
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint
 
-_RESERVED = 10  # connections that the superuser and the agent take
+_RESERVED = 10  # connections reserved for the superuser and the agent
 
 
 def parse(resource: Object) -> DatabaseCluster:
@@ -33,19 +33,19 @@ def parse(resource: Object) -> DatabaseCluster:
         raise Unreadable(f"the resource cannot be read ({said}); correct it") from e
 
 
-class Unreadable(MatriarchError):  # noqa: N818 - reads as the outcome it is
-    """A stored resource that today's schema would not let in."""
+class Unreadable(MatriarchError):  # noqa: N818 - named after the outcome
+    """A stored resource does not match the current schema."""
 
 
 def findings(defaults: ClusterDefaults, *, own_image: bool) -> list[parameters.Finding]:
     try:
         return parameters.validate(defaults.parameters, defaults.version, own_image=own_image)
     except MatriarchError:
-        return []  # an unknown version, which the rules have refused already
+        return []  # an unknown version, which validation has already rejected
 
 
 def _noted(annotation: str | None) -> str | None:
-    """As much of it as the status has room for, which remembers that it was looked at."""
+    """Truncate an annotation to the length of the status field that records it as handled."""
     return annotation if annotation is None else annotation[:256]
 
 
@@ -62,7 +62,7 @@ def wish_of(b: Blueprint) -> DesiredCluster:
         primary=spec.primary,
         request=_noted(annotations.get(names.SWITCHOVER)),
         takeover=_noted(annotations.get(names.TAKEOVER)),
-        restart=annotations.get(names.RESTART) or None,  # a Pod can't tell an empty one from none
+        restart=annotations.get(names.RESTART) or None,  # on a Pod, an empty value is the same as none
         priorities=d.priorities,
         nonvoting=tuple(sorted((*d.delays, *d.cascading))),
         storage=int(quantity(spec.storage.size)),
@@ -80,7 +80,10 @@ def wish_of(b: Blueprint) -> DesiredCluster:
 
 
 def against_source(b: Blueprint) -> list[str]:
-    """A copy has its source's system identifier, so with its name too it would write among the source's own files."""
+    """Return an error for each store in which a replica cluster would write into its source's folder.
+
+    A replica cluster has its source's system identifier. If its name and namespace also match, so does its folder.
+    """
     archive = b.defaults.replica.archive if b.defaults.replica is not None else None
     system = re.search(r"-(\d+)$", archive.folder) if archive is not None else None
     if archive is None or system is None:
@@ -100,10 +103,10 @@ def _address(store: BackupStore, folder: str) -> str:
 
 
 def _buffers(defaults: ClusterDefaults) -> Decimal:
-    """shared_buffers in bytes; 0 where it is no amount, which is said elsewhere."""
+    """Return shared_buffers in bytes, or 0 for an invalid value, which validation reports separately."""
     try:
         known = parameters.catalogue(defaults.version)["shared_buffers"]
-        return known.number(defaults.parameters.get("shared_buffers", "0")) * 8192  # its unit is a block
+        return known.number(defaults.parameters.get("shared_buffers", "0")) * 8192  # the unit is 8 KiB blocks
     except (MatriarchError, ValueError):
         return Decimal(0)
 
@@ -139,7 +142,10 @@ def _advice(b: Blueprint) -> list[str]:
 
 
 def _apart(b: Blueprint, archive: str) -> str:
-    """Said while nobody has said that WAL is to go elsewhere than backups: another store was put in front."""
+    """Return a warning if WAL and backups go to different stores although the spec does not ask for that.
+
+    This happens when another store is inserted at the front of the list after archiving began.
+    """
     settings = b.cluster.spec.backup
     if settings is None or (settings.wal_archive is not None and settings.wal_archive.store is not None):
         return ""
@@ -154,7 +160,10 @@ def _apart(b: Blueprint, archive: str) -> str:
 
 
 def larger_volumes(b: Blueprint, instances: tuple[Instance, ...]) -> str:
-    """Of a resource that was made again: its volumes had grown meanwhile. They serve as well."""
+    """Return a warning if volumes are larger than the spec asks for. They remain usable.
+
+    This happens when a resource is recreated over volumes that had been expanded.
+    """
     size = int(quantity(b.cluster.spec.storage.size))
     larger = [i.name for i in instances if i.claim is not None and i.claim.bound and i.claim.requested > size]
     if not larger:
@@ -166,7 +175,10 @@ def larger_volumes(b: Blueprint, instances: tuple[Instance, ...]) -> str:
 
 
 def against_volumes(b: Blueprint, instances: tuple[Instance, ...]) -> list[str]:
-    """What a spec may not ask of volumes that are there already (the schema guards only changes of one resource)."""
+    """Return the errors of a spec that conflicts with the existing volumes.
+
+    The CRD schema only validates updates of one resource, so it misses a resource that is recreated over old volumes.
+    """
     found = []
     other = {i.claim.version for i in instances if i.claim is not None and i.claim.version} - {b.defaults.version}
     if other:

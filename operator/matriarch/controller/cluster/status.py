@@ -1,6 +1,7 @@
-"""The status of a DatabaseCluster: one server-side apply, and only when something is new.
+"""Write the status of a DatabaseCluster with one server-side apply, and only when it has changed.
 
-The figures that move all the time (LSN, lag) are reported every `syncIntervalMilliseconds`; anything else at once.
+Values that change constantly, such as LSN and lag, are reported every `syncIntervalMilliseconds`. Any other change is
+reported immediately.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from matriarch.kube.errors import NotFound
 from matriarch.resources import names
 from matriarch.resources.archive import keys as archive_keys
 
-_OTHERS = frozenset({"backup", "objectives"})  # parts of the status that have another writer
+_OTHERS = frozenset({"backup", "objectives"})  # status fields that another field manager writes
 _VOLATILE = ("lsn", "lagBytes", "lagSeconds", "summariesBehindBytes")
 OWN_CONDITIONS = frozenset(
     {
@@ -51,7 +52,7 @@ OWN_CONDITIONS = frozenset(
 
 
 async def report(view: ClusterView, plan: Plan, memory: SavedState, env: Env, *, failed: Verdict | None = None) -> bool:
-    """Write the status if it says anything new, and say whether. `failed` is said in place of the plan's verdict."""
+    """Write the status if it changed, and return whether it was written. `failed` overrides the plan's verdict."""
     resource = view.resource
     before = _mine(resource.get("status") or {})
     wanted = status_of(view, failed or plan.verdict, memory)
@@ -65,7 +66,7 @@ async def report(view: ClusterView, plan: Plan, memory: SavedState, env: Env, *,
 
 
 async def refuse(resource: Object, verdict: Verdict, env: Env) -> None:
-    """Say why nothing is done about a resource of which no view could be made."""
+    """Report in the status why a resource cannot be reconciled, when no view of it could be built."""
     before = resource.get("status") or {}
     wanted = _mine(before)
     wanted.pop("observedGeneration", None)
@@ -80,7 +81,7 @@ async def refuse(resource: Object, verdict: Verdict, env: Env) -> None:
 
 
 async def write(resource: Object, status: Object, env: Env) -> None:
-    """Apply the whole of our part; a resource that is gone needs none."""
+    """Apply all status fields that this reconciler owns. Do nothing if the resource has been deleted."""
     metadata = {"name": resource["metadata"]["name"], "namespace": resource["metadata"]["namespace"]}
     made = {"kind": resource["kind"], "apiVersion": resource["apiVersion"], "metadata": metadata, "status": status}
     try:
@@ -90,7 +91,7 @@ async def write(resource: Object, status: Object, env: Env) -> None:
 
 
 def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object:
-    """The status as it should be."""
+    """Return the desired status."""
     b, facts = view.blueprint, view.facts
     metadata, before = view.resource["metadata"], view.resource.get("status") or {}
     lease = facts.lease
@@ -316,7 +317,7 @@ def _present(values: Object) -> Object:
 
 
 def _mine(status: Object) -> Object:
-    """Our part of a status as it was read."""
+    """Return the fields and conditions of a status that this reconciler owns."""
     found: Object = copy.deepcopy({k: v for k, v in status.items() if k not in _OTHERS})
     if "conditions" in found:
         found["conditions"] = [c for c in found["conditions"] if c.get("type") in OWN_CONDITIONS]
@@ -324,7 +325,7 @@ def _mine(status: Object) -> Object:
 
 
 def _still(status: Object) -> Object:
-    """Without what moves all the time, and with lists that are maps in one order."""
+    """Return the status without its volatile values and with its keyed lists sorted, for comparison."""
     found = {k: v for k, v in status.items() if k not in ("reportedAt", "walArchive")}
     instances = [{k: v for k, v in i.items() if k not in _VOLATILE} for i in status.get("instanceStatuses") or ()]
     found["instanceStatuses"] = sorted(instances, key=lambda i: str(i["name"]))

@@ -23,7 +23,7 @@ from matriarch.resources.names import IMAGE
 from matriarch.resources.pod import CONTAINER
 
 LONGEST = timedelta(minutes=30)
-"""A cluster that has trouble of its own holds up the others for no longer."""
+"""The longest that one cluster can hold up the others. After this time its update continues, but occupies no slot."""
 
 
 @dataclass(slots=True)
@@ -32,17 +32,19 @@ class ImageCanary:
     _first: dict[str, tuple[Key, datetime]] = field(default_factory=dict)
 
     def seen(self, pods: Iterable[Object], serving: Collection[str] = ()) -> None:
-        """Their images are proven where they are ready. `serving`: names of instances that are, also while their probe
-        fails because they catch up."""
+        """Mark the images of ready Pods as proven.
+
+        `serving` names the instances that count as ready even if their probe fails while they catch up.
+        """
         for pod in pods:
             if is_ready(pod.get("status") or {}) or pod["metadata"]["name"] in serving:
                 asked = (pod["metadata"].get("annotations") or {}).get(IMAGE)
                 self._proven.add(asked or next(c["image"] for c in pod["spec"]["containers"] if c["name"] == CONTAINER))
 
     async def pass_on(self, image: str, now: datetime, kube: Kube, settings: Settings) -> None:
-        """A single instance is to begin: have a cluster with a replica do it, if one that is well wants the image.
+        """Make a Ready cluster with replicas the canary for this image, if one uses it.
 
-        Raises what `Kube.list` raises.
+        This is called before a single-instance cluster would try the image. Raises the errors of `Kube.list`.
         """
         if image in self._proven or image in self._first:
             return
@@ -58,14 +60,14 @@ class ImageCanary:
             self._first.setdefault(image, (first, now))
 
     def tried_by(self, key: Key, image: str, now: datetime) -> str:
-        """The other cluster that tries it, as `namespace/name`; empty when `key` may use it."""
+        """Return the other cluster that is trying the image, as `namespace/name`, or "" if `key` may use the image."""
         first = self._first.get(image)
         if image in self._proven or first is None or first[0] == key or now - first[1] >= LONGEST:
             return ""
         return f"{first[0].namespace}/{first[0].name}"
 
     def begin(self, key: Key, image: str, now: datetime) -> bool:
-        """Whether `key` may replace a Pod by one of this image; it is the one that tries it then."""
+        """Return whether `key` may start a Pod of this image. If it is unproven, `key` becomes the canary."""
         if self.tried_by(key, image, now):
             return False
         if image not in self._proven and self._first.get(image, (None,))[0] != key:
@@ -73,25 +75,22 @@ class ImageCanary:
         return True
 
 
-"""A cluster that comes to no end goes on, and takes no place away from the others any more."""
-
-
 @dataclass(slots=True)
 class Upgrades:
-    """Of one process."""
+    """The clusters that are being upgraded, as known to this process."""
 
     _since: dict[Key, datetime] = field(default_factory=dict)
     _recalled: bool = False
 
     def seen(self, key: Key, since: datetime | None) -> None:
-        """What the status of a cluster says; None: it is not being updated, or is gone."""
+        """Record the update's start time from a cluster's status. None means that it is not updating, or is deleted."""
         if since is None:
             self._since.pop(key, None)
         else:
             self._since[key] = since
 
     async def recall(self, kube: Kube, namespace: str) -> None:
-        """Ask once who had begun. Raises what `Kube.list` raises."""
+        """Load the running updates from all cluster statuses, once per process. Raises the errors of `Kube.list`."""
         if self._recalled:
             return
         for found in await kube.list("DatabaseCluster", namespace or None):
@@ -101,11 +100,11 @@ class Upgrades:
         self._recalled = True
 
     def crowded(self, key: Key, now: datetime, at_once: int) -> bool:
-        """Whether `key` has to wait for others; never once it has begun."""
+        """Return whether `key` must wait for an upgrade slot. A cluster that has started never waits."""
         if key in self._since:
             return False
         return sum(now - since < LONGEST for since in self._since.values()) >= at_once
 
     def begin(self, key: Key, now: datetime) -> None:
-        """It is updated from now on, until its status says otherwise."""
+        """Count the cluster as updating until its status shows otherwise."""
         self._since.setdefault(key, now)

@@ -1,4 +1,4 @@
-"""One DatabaseCluster as it was gathered: the facts that decisions are made of, and the objects behind them."""
+"""The gathered state of one DatabaseCluster: the facts for the decision functions, and the underlying objects."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint
 
-ERASING = "matriarch.dev/erasing"  # on the Lease: a deletion with its data has begun
+ERASING = "matriarch.dev/erasing"  # annotation on the Lease: deletion of the cluster's data has begun
 
 
 @dataclass(slots=True)
 class ClusterView:
-    """The facts, and the objects behind them for those who act. `existing` grows while actions are carried out."""
+    """The facts for the plan and the objects for its actions. `existing` is updated as the actions run."""
 
     resource: Object
     now: datetime
@@ -29,31 +29,31 @@ class ClusterView:
     wanted: dict[Ref, Object]
     existing: dict[Ref, Object]
     lease: LeaseRead | None = None
-    lease_object: Object | None = None  # as read, also where its state can't be
+    lease_object: Object | None = None  # the raw Lease, even if its state cannot be parsed
     answers: dict[str, Mapping[str, Any]] = field(default_factory=dict)
-    restore_name: str = ""  # of the Restore that holds this cluster up
-    closed_by: str = ""  # uid of the Restore for which clients are refused
+    restore_name: str = ""  # name of the Restore that has suspended this cluster
+    closed_by: str = ""  # uid of the Restore that blocks client connections
 
     @property
     def there(self) -> set[str]:
-        """Names of the instances of which a Pod or a volume is there, wanted or not."""
+        """The names of all instances that have a Pod or a claim, whether or not the spec asks for them."""
         of_instances = {"Pod", "PersistentVolumeClaim"}
         cluster = self.blueprint.name
         return {n for kind, n in self.existing if kind in of_instances and names.is_instance(cluster, n)}
 
     @property
     def authority(self) -> Object | None:
-        """The Secret of the certificate authority, if there is one."""
+        """The CA Secret, if it exists."""
         return self.existing.get(Ref("Secret", names.authority(self.blueprint.name)))
 
     @property
     def door(self) -> AgentCredentials | None:
-        """How to reach the agents, if the cluster has an authority yet."""
+        """The credentials for calling the agents, or None if the cluster has no CA yet."""
         return door_of(self.blueprint.namespace, self.blueprint.name, self.authority)
 
 
 def door_of(namespace: str, cluster: str, authority: Object | None) -> AgentCredentials | None:
-    """How to reach the agents of a cluster, given its authority's Secret."""
+    """Return the credentials for calling a cluster's agents, or None if its CA Secret has no key pair."""
     certificate, key = pki.text(authority, "tls.crt"), pki.text(authority, "tls.key")
     if not certificate or not key:
         return None

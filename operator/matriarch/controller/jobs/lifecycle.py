@@ -1,6 +1,6 @@
 """Create, read, resume and delete Jobs of every kind.
 
-A reconciler calls `read_job`, decides, and then calls `clean_up` and, if its plan says so, `create_job`. Job names are
+A reconciler calls `read_job`, decides, and then calls `clean_up` and, if needed, `create_job`. Job names are
 derived from the owner's status, so a restarted or upgraded controller adopts the Jobs that are already running.
 
 Kubernetes retries a Job's failed Pods (`resources/job.py`). Whether a failed or missing Job gets a successor is the
@@ -88,7 +88,7 @@ async def resume_job(env: Env, namespace: str, name: str) -> None:
 
 
 async def expire_soon(env: Env, manifest: Object) -> None:
-    """Shorten the time that a finished Job is kept to the usual one, once its result is in a status."""
+    """Shorten a finished Job's TTL to the usual value, once its result is recorded in a status."""
     metadata, change = manifest["metadata"], {"spec": {"ttlSecondsAfterFinished": FINISHED_KEPT}}
     with contextlib.suppress(NotFound):
         await env.kube.patch("Job", metadata["namespace"], metadata["name"], change)

@@ -1,7 +1,7 @@
-"""A Backup or a Restore is done once, also where it was saved with its namespace and comes back without its status.
+"""Run each Backup and Restore only once, even if it is restored from a copy of its namespace.
 
-Whether one is over stands in its status, which tools that save and bring back resources leave out: every Restore in
-place of the past would then replace the database again. So the object is marked before anything is done for it.
+Only the status records that the work has finished, and tools that save and restore Kubernetes resources omit it. Every
+past in-place Restore would then replace the database again. The object is therefore annotated before any work starts.
 """
 
 from __future__ import annotations
@@ -11,11 +11,14 @@ from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 
 BEGUN = "matriarch.dev/begun"
-"""Annotation: name and uid of the object for which the work began. Another name stands for a copy, which is done."""
+"""The annotation with the name and uid of the object for which work began.
+
+An object with a different name is a deliberate copy, and is run.
+"""
 
 
 def again(found: Object) -> Verdict | None:
-    """Why nothing is done for this object: it was, under an earlier one of its name."""
+    """Return a `Recreated` verdict if the work already began for an earlier object of the same name."""
     metadata = found["metadata"]
     before, _, earlier = _begun(found).partition("/")
     if before != metadata["name"] or earlier == metadata["uid"]:
@@ -28,7 +31,7 @@ def again(found: Object) -> Verdict | None:
 
 
 async def mark(env: Env, found: Object) -> Object:
-    """Note on the object that its work begins, and return it as it is then."""
+    """Annotate the object to record that its work begins, and return the updated object."""
     metadata = found["metadata"]
     if _begun(found).partition("/")[0] == metadata["name"]:
         return found

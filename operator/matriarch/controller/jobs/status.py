@@ -15,16 +15,16 @@ from matriarch.resources.job import CONTAINER
 log = logging.getLogger(__name__)
 
 STUCK_AFTER = timedelta(seconds=60)
-"""A pod that is there so long after its grace time is on a node that is gone: nobody will ever end it."""
+"""A Pod that still exists this long after its grace period is on a lost node, and will never terminate."""
 
 UNBORN_AFTER = timedelta(seconds=30)
-"""Kubernetes makes a Job's first Pod within a second or so."""
+"""How long a Job may have no Pod before that is reported. Kubernetes normally creates one within about a second."""
 
 _EVERY_START = {"ContainerCreating", "PodInitializing"}
-"""Reasons of waiting that are part of every start, and stay when a Secret or a volume never comes."""
+"""Waiting reasons that occur in every normal start, and that persist if a Secret or a volume is missing."""
 
 _STARTS_WITHIN = timedelta(minutes=2)
-"""Longer than an image usually takes to come."""
+"""How long those reasons may persist before they are reported. This is longer than a typical image pull."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,7 +35,7 @@ class JobStatus:
     manifest: Object | None = None
     suspended: bool = False
     stuck: tuple[Object, ...] = ()
-    """Pods that wait for a kubelet to end them, and none does."""
+    """Terminating Pods that no kubelet is stopping."""
     report: job_result.Result | None = None
 
     @property
@@ -44,7 +44,7 @@ class JobStatus:
 
     @property
     def result(self) -> Result | None:
-        """The report as decisions take it."""
+        """The report in the form that the decision functions use."""
         if self.report is None:
             return None
         made = self.report.backup
@@ -61,9 +61,12 @@ ABSENT = JobStatus(job=None)
 
 
 def _least(made: job_result.BackupResult) -> int:
-    """Of a physical backup its files. Of a logical one a quarter of what is known: restored databases have no bloat,
-    long rows are compressed and the text is not, and a file system may compress too. Only what is hopeless is refused
-    by it; the Job notices the rest."""
+    """Return a lower bound, in bytes, for the space that a restore of this backup needs.
+
+    For a physical backup this is the size of its files. For a logical one it is a quarter of the known size: restored
+    databases have no bloat, PostgreSQL compresses long rows that the SQL text holds in full, and the file system may
+    compress too. The bound only rejects hopeless restores; the Job detects the rest.
+    """
     if made.physical is not None:
         return made.size
     return min(made.size, sum(d.size for d in made.databases)) // 4
@@ -100,7 +103,7 @@ def job_status(job: Object, pods: Iterable[Object], now: datetime) -> JobStatus:
 
 
 def _pending(pod: Object, now: datetime) -> timedelta:
-    """How long it has waited to run; zero once it does."""
+    """Return how long the Pod has been Pending, or zero once it has started."""
     if (pod.get("status") or {}).get("phase", "Pending") != "Pending" or "creationTimestamp" not in pod["metadata"]:
         return timedelta(0)
     return now - datetime.fromisoformat(pod["metadata"]["creationTimestamp"])
@@ -112,8 +115,10 @@ def _started(job: Object) -> datetime | None:
 
 
 def _unborn(job: Object, since: timedelta) -> str:
-    """Why a Job has no Pod, where a quota or an admission rule may refuse it. One that a drain sent away is followed by
-    another within some seconds, and leaves no trace."""
+    """Return a message for a Job that has had no Pod for a while, perhaps because a quota or a policy rejects it.
+
+    A Pod that a node drain evicts leaves no trace, but is replaced within a few seconds.
+    """
     name = job["metadata"]["name"]
     if since < UNBORN_AFTER:
         return ""
@@ -121,15 +126,15 @@ def _unborn(job: Object, since: timedelta) -> str:
 
 
 def is_stuck(pod: Object, now: datetime) -> bool:
-    """Whether it was to end long ago and nobody on its node has done that."""
-    deadline = pod["metadata"].get("deletionTimestamp")  # the grace time is in it
+    """Return whether the Pod is long past its deletion deadline and its kubelet has not stopped it."""
+    deadline = pod["metadata"].get("deletionTimestamp")  # includes the grace period
     if not deadline or (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed"):
         return False
     return now - datetime.fromisoformat(deadline) > STUCK_AFTER
 
 
 def _end(pod: Object) -> Object:
-    """How our own container ended; empty while it has not. What others injected says nothing of the work."""
+    """Return the terminated state of the Job's own container, or {} before it exits. Injected sidecars are ignored."""
     for status in (pod.get("status") or {}).get("containerStatuses") or ():
         if status.get("name") == CONTAINER:
             return (status.get("state") or {}).get("terminated") or {}
@@ -140,23 +145,23 @@ def _report(pod: Object) -> job_result.Result | None:
     text = _end(pod).get("message") or ""
     try:
         return job_result.Result.from_json(text) if text else None
-    except ValueError as error:  # not the engine's word: the runtime's, such as `failed to start container`
+    except ValueError as error:  # the message is from the container runtime, such as `failed to start container`
         log.info("pod %s left no result: %s", pod["metadata"]["name"], error)
         return None
 
 
 def _waiting(pod: Object, now: datetime) -> str:
-    """Why a pod does not run, as a sentence; empty while there is nothing unusual."""
+    """Return a sentence that explains why the Pod is not running, or an empty string if nothing is unusual."""
     status, name = pod.get("status") or {}, pod["metadata"]["name"]
     for container in status.get("containerStatuses") or ():
-        if container.get("name") != CONTAINER:  # injected: the work goes on without it
+        if container.get("name") != CONTAINER:  # an injected sidecar, which the Job does not need
             continue
         waits = (container.get("state") or {}).get("waiting") or {}
         reason = waits.get("reason")
         if reason and reason not in _EVERY_START:
             said = f": {waits['message']}" if waits.get("message") else ""
             return f"Pod {name} does not start ({reason}{said[:300]})."
-        if reason and _pending(pod, now) > _STARTS_WITHIN:  # the kubelet says why in Events alone
+        if reason and _pending(pod, now) > _STARTS_WITHIN:  # the kubelet reports the cause only in Events
             return f"Pod {name} does not start ({reason}); `kubectl describe pod {name}` says why."
     for condition in status.get("conditions") or ():
         if condition.get("type") == "PodScheduled" and condition.get("status") == "False":

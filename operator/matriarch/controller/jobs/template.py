@@ -102,13 +102,13 @@ def _credentials(kind: JobKind, around: BackupContext) -> tuple[str | None, str 
 
 
 def memory_limit(needed: str, settings: BackupSettings | None) -> str:
-    """`needed`, or what the settings ask for where that is more."""
+    """Return the larger of `needed` and `spec.backup.jobMemory`."""
     asked = settings.job_memory if settings is not None else None
     return max(needed, asked or needed, key=quantity)
 
 
 def identity(around: BackupContext) -> repository_spec.ClusterIdentity:
-    """Whose backups these are."""
+    """Return the identity of the cluster that the backups belong to."""
     cluster = around.cluster
     return repository_spec.ClusterIdentity(
         namespace=around.namespace,
@@ -119,9 +119,9 @@ def identity(around: BackupContext) -> repository_spec.ClusterIdentity:
 
 
 def image(env: Env, cluster: DatabaseCluster | None, version: str | None = None) -> str:
-    """The postgres image: the cluster's own choice, else the operator's for its major version.
+    """Return the PostgreSQL image: the one in the cluster's spec, or else the operator's for the major version.
 
-    Raises Refused when this operator has none for it.
+    Raises Refused if the operator has no image for that version.
     """
     if cluster is not None and cluster.spec.image:
         return cluster.spec.image

@@ -1,4 +1,4 @@
-"""What /metrics says of one cluster's backups and its WAL archive, read from statuses alone."""
+"""Derive the metrics of one cluster's backups and WAL archive from resource statuses alone."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from typing import Any
 
 from matriarch.controller.backup.status import parse_time
 
-_NOT_ASKED_FOR = ("", "NotConfigured", "NoBackup")  # reasons of BackupHealthy where nobody made a schedule or a Backup
+# Reasons of BackupHealthy for a cluster whose user has created neither a schedule nor a Backup.
+_NOT_ASKED_FOR = ("", "NotConfigured", "NoBackup")
 
 
 def figures(
@@ -20,10 +21,12 @@ def figures(
     *,
     key_gone: bool | None = None,
 ) -> dict[str, float]:
-    """Gauges by full name. `status` is the cluster's, `summary` its `status.backup`, `backups` its Backups,
-    `healthy` status and reason of its condition BackupHealthy; `key_gone` None where no backup needs a key.
+    """Return the gauges by metric name.
 
-    A figure that is not known is left out, so that an alert on its absence can be told from one on its value.
+    `status` is the cluster's status, `summary` its `status.backup`, and `healthy` the status and reason of its
+    BackupHealthy condition. `key_gone` is None if no backup needs a key.
+
+    An unknown value is omitted, so that alerts can distinguish a missing metric from a bad value.
     """
     phases = [(b.get("status") or {}).get("phase") for b in backups]
     found = {
@@ -40,7 +43,7 @@ def figures(
         found["matriarch_backup_key_gone"] = float(key_gone)
     condition = next((c for c in status.get("conditions") or () if c.get("type") == "ArchivingWal"), None)
     archive = status.get("walArchive")
-    if condition is not None:  # Unknown, too: nobody says that it is stored
+    if condition is not None:  # Unknown counts as failing, because nothing confirms that WAL is stored
         found["matriarch_wal_archive_failing"] = float(condition.get("status") != "True")
     if condition is not None and archive is not None:
         found["matriarch_wal_archive_pending_files"] = float(archive.get("pending") or 0)

@@ -1,4 +1,4 @@
-"""What /metrics says of a DatabaseCluster itself: its conditions, and some figures of its status."""
+"""Derive the metrics of a DatabaseCluster from its conditions and other status fields."""
 
 from __future__ import annotations
 
@@ -6,20 +6,20 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 Place = tuple[str, str]
-"""Namespace and name."""
+"""A cluster's namespace and name."""
 
 
 class ClusterMetrics(NamedTuple):
-    """Little of what a resource holds, for all of them are kept."""
+    """The metrics of one cluster. This is much smaller than the resource, because it is kept for every cluster."""
 
     conditions: tuple[tuple[str, str, str], ...]
-    """Type, status and reason of each."""
+    """The type, status and reason of each condition."""
     gauges: Mapping[str, float]
-    """By full name."""
+    """The gauges by metric name."""
 
 
 def figures(resource: Mapping[str, Any]) -> ClusterMetrics:
-    """A figure that is not known is left out."""
+    """Return the metrics of a DatabaseCluster. Unknown values are omitted."""
     spec, status = resource.get("spec") or {}, resource.get("status") or {}
     conditions = tuple((c["type"], c["status"], c["reason"]) for c in status.get("conditions") or ())
     epoch = (status.get("leadership") or {}).get("epoch")
@@ -31,7 +31,7 @@ def figures(resource: Mapping[str, Any]) -> ClusterMetrics:
         gauges["matriarch_cluster_instances_wanted"] = float(wanted)
     if epoch is not None:
         gauges["matriarch_cluster_epoch"] = float(epoch)
-    late = {d["instance"] for d in (spec.get("replication") or {}).get("delayed") or ()}  # on purpose
+    late = {d["instance"] for d in (spec.get("replication") or {}).get("delayed") or ()}  # these lag on purpose
     told = [i for i in status.get("instanceStatuses") or () if i["name"] not in late and "lagSeconds" in i]
     if told:
         gauges["matriarch_cluster_replica_lag_seconds"] = float(max(i["lagSeconds"] for i in told))
@@ -39,8 +39,11 @@ def figures(resource: Mapping[str, Any]) -> ClusterMetrics:
 
 
 def _is_new(status: Mapping[str, Any], epoch: int | None, conditions: tuple[tuple[str, str, str], ...]) -> bool:
-    """Whether no client can miss it yet. A promoted replica cluster, and one whose data was replaced, are `Creating`,
-    too, until their door opens; but at a later epoch than the first. Where the Lease is lost there is no epoch."""
+    """Return whether the cluster has never accepted clients, so that its unavailability affects none.
+
+    A promoted replica cluster, and a cluster whose data was replaced, also report `Creating` until they accept
+    connections, but at an epoch after the first. If the Lease is lost, there is no epoch.
+    """
     if not status.get("systemIdentifier"):
         return True
     return (epoch or 0) <= 1 and ("Available", "False", "Creating") in conditions

@@ -1,4 +1,4 @@
-"""The controller's own figures, those of each cluster and of its backups, in the text format that Prometheus reads."""
+"""Collect the metrics of the controller, the clusters and their backups, and render them for Prometheus."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from matriarch.controller.metrics.cluster import ClusterMetrics, Place
 from matriarch.controller.queue import Key
 
 FORMAT = "text/plain; version=0.0.4; charset=utf-8"
-"""The content type of what `text` gives; Prometheus 3 takes nothing whose format is not named."""
+"""The content type of `Metrics.text`. Prometheus 3 rejects a response that does not declare its format."""
 HELP: Mapping[str, str] = {
     "matriarch_controller_active": "1 on the one controller that acts, 0 on those that stand by.",
     "matriarch_controller_active_since_timestamp_seconds": "When the one controller that acts began to.",
@@ -57,7 +57,7 @@ HELP: Mapping[str, str] = {
     "matriarch_objectives_missed": "1: the condition ObjectivesMet is False.",
     "matriarch_rpo_exposure_seconds": "What would be lost if the cluster and its volumes were lost now.",
 }
-"""What each figure is. Whoever adds one adds its line here; without one it is shown all the same."""
+"""The help text of each metric. Add a line for every new metric; one without a line is still exported."""
 
 _Sample = tuple[dict[str, str], float]  # labels and value
 _LabelValues = TypeVar("_LabelValues", bound=tuple[str, ...])
@@ -65,36 +65,44 @@ _LabelValues = TypeVar("_LabelValues", bound=tuple[str, ...])
 
 @dataclass(slots=True)
 class Metrics:
-    """Counts since the process started."""
+    """The metrics of this process. Counters start at zero when the process starts."""
 
     reconciles: Counter[tuple[str, str]] = field(default_factory=Counter)
     """By kind and result (ok, conflict, unavailable, error)."""
     events: Counter[str] = field(default_factory=Counter)
     """Watch events seen, by kind."""
     clusters: dict[tuple[str, str], dict[str, float]] = field(default_factory=dict)
-    """By namespace and name: gauges by full name, as the cluster's backups were last looked at (once a minute)."""
+    """Backup gauges by namespace and cluster, then by metric name. They are refreshed once a minute."""
 
     schedules: dict[tuple[str, str, str], dict[str, float]] = field(default_factory=dict)
-    """By namespace, cluster and schedule: whether it can make backups, and what its drills say."""
+    """Gauges for stalled schedules and for drills, by namespace, cluster and schedule."""
 
     seen: dict[Place, ClusterMetrics] = field(default_factory=dict)
-    """Every DatabaseCluster, as the watch showed it last: also while no worker has time for it. Written on the watch's
-    own thread."""
+    """The metrics of every DatabaseCluster, from its last watch event.
+
+    The watch thread writes them, so they stay current even while all workers are busy.
+    """
 
     def forget_missing(self, before: Mapping[Place, ClusterMetrics], there: Container[Place]) -> None:
-        """A watch that was away is not told of what was deleted meanwhile. `before`: `seen` as it was when the list
-        `there` was asked for; what was seen since then is newer than the list."""
+        """Drop the metrics of clusters that were deleted while the watch was disconnected, which causes no event.
+
+        `there` is the result of a list request, and `before` is a copy of `seen` from just before that request. Entries
+        that changed since then are newer than the list, and are kept.
+        """
         for place, cluster in before.items():
             if place not in there and self.seen.get(place) is cluster:
                 self.seen.pop(place, None)
 
     def forget_schedule(self, namespace: str, name: str) -> None:
-        """Of whatever cluster it was: that is not known any more when the resource is gone or was changed."""
+        """Drop a schedule's metrics for all clusters. Its cluster is unknown once it is deleted or changed."""
         for key in [k for k in self.schedules if (k[0], k[2]) == (namespace, name)]:
             del self.schedules[key]
 
     def text(self, gauges: dict[str, float], failing: Mapping[Key, float]) -> str:
-        """All figures; `gauges`: values of this moment by full name; `failing`: seconds by kind, namespace and name."""
+        """Render all metrics.
+
+        `gauges` holds current values by metric name, and `failing` the seconds for which each key has been failing.
+        """
         return generate_latest(_Scrape(list(self._families(gauges, failing)))).decode()
 
     def _families(self, gauges: dict[str, float], failing: Mapping[Key, float]) -> Iterator[Metric]:
@@ -116,7 +124,7 @@ class Metrics:
                 for (kind, namespace, name), seconds in sorted(failing.items())
             ),
         )
-        seen = sorted(self.seen.copy().items())  # at once, for another thread writes it
+        seen = sorted(self.seen.copy().items())  # copied first, because the watch thread writes to it
         yield _family(
             "matriarch_cluster_condition",
             (

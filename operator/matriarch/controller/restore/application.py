@@ -1,7 +1,8 @@
-"""The application's workloads while a Restore replaces its database in place: stopped, and started again.
+"""Scale the application's workloads to zero during an in-place Restore, and scale them back afterwards.
 
-What they were is noted on themselves, in the same write that stops them, so nothing has to be remembered elsewhere: a
-workload whose Restore is over or gone gets its replicas back, whoever notices first, also after a restart.
+The write that stops a workload also records its replica count on the workload, so no state is kept elsewhere. Once the
+Restore has finished or been deleted, whichever reconcile notices first restores the count, even after a controller
+restart.
 """
 
 from __future__ import annotations
@@ -21,27 +22,27 @@ from matriarch.resources.names import MANAGED_BY
 
 KINDS = ("Deployment", "StatefulSet")
 STOPPED_BY = "matriarch.dev/stopped-by"
-"""Label: the uid of the Restore that stopped it."""
+"""The label that holds the uid of the Restore that stopped the workload."""
 REPLICAS = "matriarch.dev/replicas-before"
-"""Annotation: what it had."""
+"""The annotation that holds the workload's replica count from before it was stopped."""
 
 
 def selector(restore: Restore) -> Mapping[str, str] | None:
-    """Labels of the workloads that this Restore names; None when it names none."""
+    """Return the labels that select the Restore's application workloads, or None if it has no selector."""
     in_place = restore.spec.in_place
     chosen = in_place.application_selector if in_place is not None else None
     return chosen.match_labels if chosen is not None else None
 
 
 async def look(env: Env, namespace: str, labels: Mapping[str, str], *, ends: bool) -> tuple[Workload, ...]:
-    """What is selected; never what belongs to a cluster itself, such as its poolers. `ends`: count Pods that are about
-    to end, too, which a Deployment's status does not.
+    """Return the selected workloads, except those that belong to a cluster, such as its poolers.
 
-    Raises Forbidden."""
+    With `ends`, terminating Pods are counted too, which a Deployment's status omits. Raises Forbidden.
+    """
     found = []
     for kind in KINDS:
         for obj in await env.kube.list(kind, namespace, labels):
-            # The API server takes an empty value for any.
+            # In the list request an empty label value matches any value, so compare the labels again.
             its = obj["metadata"].get("labels") or {}
             if _is_ours(obj) or any(its.get(k) != v for k, v in labels.items()):
                 continue
@@ -51,7 +52,10 @@ async def look(env: Env, namespace: str, labels: Mapping[str, str], *, ends: boo
 
 
 async def _pods(env: Env, namespace: str, workload: Object) -> int:
-    """How many were told to end and have not. The others are in its status, or only have the same labels."""
+    """Return the number of the workload's Pods that are still terminating.
+
+    Other matching Pods are either counted in the workload's status, or merely share its labels.
+    """
     chosen = ((workload.get("spec") or {}).get("selector") or {}).get("matchLabels") or {}
     pods = await env.kube.list("Pod", namespace, chosen) if chosen else []
     ending = (p for p in pods if p["metadata"].get("deletionTimestamp"))
@@ -65,7 +69,7 @@ def _is_ours(obj: Object) -> bool:
 
 def _workload(kind: str, obj: Object, pods: int) -> Workload:
     metadata, status = obj["metadata"], obj.get("status") or {}
-    # Its controller has not seen the change yet: what it says is of before.
+    # The status is stale until the workload's controller has observed the latest change.
     stale = int(status.get("observedGeneration") or 0) < int(metadata.get("generation") or 0)
     return Workload(
         kind=kind,
@@ -82,21 +86,23 @@ def _wanted(obj: Object) -> int:
 
 
 async def stop(env: Env, namespace: str, workload: Workload, uid: str) -> None:
-    """Raises Conflict when somebody changed it meanwhile; Forbidden, Invalid."""
+    """Scale a workload to zero. Raises Conflict after a concurrent change, or Forbidden or Invalid."""
     obj = await env.kube.get(workload.kind, namespace, workload.name)
     if obj is None or (replicas := _wanted(obj)) == 0:
         return
     metadata = obj["metadata"]
     marks: dict[str, Any] = {"labels": {STOPPED_BY: uid}, "resourceVersion": metadata["resourceVersion"]}
-    if (metadata.get("labels") or {}).get(STOPPED_BY) != uid:  # started by somebody meanwhile: the first number counts
+    if (metadata.get("labels") or {}).get(STOPPED_BY) != uid:  # if it was scaled up meanwhile, keep the first count
         marks["annotations"] = {REPLICAS: str(replicas)}
     await env.kube.patch(workload.kind, namespace, workload.name, {"metadata": marks, "spec": {"replicas": 0}})
 
 
 async def start_again(env: Env, namespace: str | None, *, done: str = "") -> None:
-    """Start whatever was stopped by a Restore that is over or gone, or whose uid is `done`. `namespace` None: in all.
+    """Restart the workloads whose Restore has finished, has been deleted, or has the uid `done`.
 
-    One that cannot be started keeps no other one back. Raises the last of their errors."""
+    A `namespace` of None means all namespaces. A workload that fails to start does not block the others, and the last
+    error is raised at the end.
+    """
     stopped = await _stopped(env, namespace)
     if not stopped:
         return
@@ -114,7 +120,7 @@ async def start_again(env: Env, namespace: str | None, *, done: str = "") -> Non
 async def _stopped(env: Env, namespace: str | None) -> list[tuple[str, Object]]:
     found = []
     for kind in KINDS:
-        with contextlib.suppress(Forbidden, NotFound):  # rights of an older version: none of this kind was stopped
+        with contextlib.suppress(Forbidden, NotFound):  # with an older version's RBAC, none of this kind was stopped
             found += [(kind, obj) for obj in await env.kube.list(kind, namespace, {STOPPED_BY: ""})]
     return found
 
@@ -128,13 +134,13 @@ async def _start(env: Env, kind: str, obj: Object) -> None:
         "resourceVersion": metadata["resourceVersion"],
     }
     change: dict[str, Any] = {"metadata": marks}
-    if _wanted(obj) == 0:  # else somebody was faster, and knows better
+    if _wanted(obj) == 0:  # otherwise it was already scaled up, and that count takes precedence
         change["spec"] = {"replicas": int(noted) if noted.isdecimal() else 1}
     await env.kube.patch(kind, metadata["namespace"], metadata["name"], change)
 
 
 async def at_work(env: Env, namespace: str | None) -> frozenset[str]:
-    """uids of the Restores in place that are neither over nor being deleted."""
+    """Return the uids of the in-place Restores that are neither finished nor being deleted."""
     restores = await env.kube.list("Restore", namespace)
     return frozenset(
         r["metadata"]["uid"]

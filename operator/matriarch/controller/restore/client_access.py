@@ -1,8 +1,8 @@
-"""Whether a cluster's instances let clients in: not while a Restore in place wants them out.
+"""Block client connections to a cluster while an in-place Restore requires it.
 
-The agents read it from their configuration. It follows from the Restores as they are now and nothing is remembered, so
-a Restore that fails or is deleted opens the door, whatever else is wrong with the cluster: this is settled before
-anything else is looked at.
+The agents read the setting from their ConfigMap. It is derived from the current Restores alone, so connections are
+allowed again as soon as a Restore fails or is deleted. This runs first in the cluster's reconcile, so that no other
+problem with the cluster can keep clients locked out.
 """
 
 from __future__ import annotations
@@ -27,14 +27,16 @@ log = logging.getLogger(__name__)
 
 
 async def settle(namespace: str, cluster: str, env: Env) -> tuple[str, str]:
-    """uid of the Restore in place for which this cluster refuses clients, and what replaces the data, for people; empty
-    for none. The agents are told when that has changed."""
+    """Determine which in-place Restore blocks client connections, and update the agents' ConfigMap if that changed.
+
+    Return the Restore's uid and a readable name for whatever replaces the data. Both are empty if clients are allowed.
+    """
     found = await env.kube.get("ConfigMap", namespace, names.config(cluster))
     document = _document(found)
     before = str(document.get("closed_by") or "")
     uid, name = await _wanted(namespace, cluster, env)
     if not uid and before and (pod := await _still_writes(namespace, cluster, env)):
-        # of a Restore that is gone; whoever wrote now would write to what is about to be replaced
+        # The Restore is gone but its Pod still runs. Clients would write to data that is about to be replaced.
         uid, name = before, f"Pod {pod} of a Restore that is gone"
     if document and uid != before:
         assert found is not None
@@ -45,7 +47,7 @@ async def settle(namespace: str, cluster: str, env: Env) -> tuple[str, str]:
 
 
 def _document(config: Object | None) -> Object:
-    """The agents' configuration as it is published; empty when there is none, or none that can be read."""
+    """Return the agents' published configuration, or an empty one if it is missing or invalid."""
     try:
         document = json.loads(((config or {}).get("data") or {}).get(KEY) or "null")
     except ValueError:
@@ -67,11 +69,13 @@ async def _wanted(namespace: str, cluster: str, env: Env) -> tuple[str, str]:
 
 
 async def _still_writes(namespace: str, cluster: str, env: Env) -> str:
-    """A Pod that replaces the data and has not ended. Its Job goes with the Restore, the Pod some time later.
+    """Return the name of a restore Pod that has not terminated, or an empty string.
 
-    One on a node that is gone would never end, and clients would wait for a person: it is taken off the books. Should
-    it run nevertheless, it finds the door open and replaces nothing (`engines/postgresql/load/target.py`), or has
-    filled a folder beside the data, which counts only while its Restore is there.
+    The Job is deleted with its Restore, but the Pod ends some time later. A Pod on a lost node would never terminate,
+    and would block clients until an administrator intervened, so it is force-deleted. If it is in fact still running,
+    it does no harm. A logical restore sees that clients are allowed and replaces nothing
+    (`engines/postgresql/load/target.py`). A physical restore fills a directory beside the data, which is used only
+    while its Restore exists.
     """
     pods = await env.kube.list("Pod", namespace, labels(cluster, "restore"))
     stuck = [p for p in pods if is_stuck(p, env.now())]
@@ -91,8 +95,10 @@ async def _tell(namespace: str, config: Object, document: Object, uid: str, env:
 
 
 async def _start_application(namespace: str, env: Env) -> None:
-    """Of a Restore that may be gone. What a workload is refused for must not stop the cluster; it is tried again by
-    the next resync."""
+    """Restart the workloads that a Restore stopped, even if that Restore has been deleted.
+
+    An error is only logged, because it must not block the cluster's reconcile. The next resync tries again.
+    """
     try:
         await application.start_again(env, namespace)
     except MatriarchError as e:

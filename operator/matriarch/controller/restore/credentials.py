@@ -1,4 +1,4 @@
-"""The superuser's certificate of a restore: made for one Restore, short-lived, taken away at its end."""
+"""Issue a short-lived superuser certificate for one Restore, and delete it when the Restore ends."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from matriarch.resources import names
 from matriarch.resources.job import SLOW_DEADLINE, labels
 
 BEYOND = timedelta(hours=1)
-"""What the certificate outlives its Job."""
+"""How long the certificate stays valid after the Job's deadline."""
 
 
 def secret_name(cluster: str) -> str:
-    """`orders-restore-tls`."""
+    """Return the name of the certificate's Secret, such as `orders-restore-tls`."""
     return f"{cluster}-restore-tls"
 
 
 async def grant(env: Env, restore: Object, cluster: str, now: datetime) -> None:
-    """Make the certificate unless this Restore has it already. Gone with the Restore at the latest.
+    """Issue the certificate unless this Restore already has it. The Secret is deleted with the Restore at the latest.
 
-    Raises Unavailable while the cluster has no authority to sign it.
+    Raises Unavailable while the cluster has no CA to sign it.
     """
     namespace, uid = restore["metadata"]["namespace"], restore["metadata"]["uid"]
     there = await env.kube.get("Secret", namespace, secret_name(cluster))
@@ -71,7 +71,7 @@ async def grant(env: Env, restore: Object, cluster: str, now: datetime) -> None:
 
 
 async def revoke(env: Env, restore: Object, cluster: str) -> None:
-    """Take the certificate away, if it is this Restore's."""
+    """Delete the certificate's Secret if it belongs to this Restore."""
     namespace = restore["metadata"]["namespace"]
     there = await env.kube.get("Secret", namespace, secret_name(cluster))
     if there is not None and _belongs(there, restore["metadata"]["uid"]):

@@ -1,4 +1,4 @@
-"""Reads everything that a decision about one Restore needs, and turns it into the facts that it is made from."""
+"""Gather the facts that the plan for one Restore is computed from."""
 
 from __future__ import annotations
 
@@ -120,7 +120,10 @@ async def facts(
 
 
 def _began(restore: Object, since: datetime | None) -> bool:
-    """Whether a Job has said how far it is in the step that began then; what the one before said stays there."""
+    """Return whether a Job has reported progress in the step that began at `since`.
+
+    The status keeps the previous step's progress until then, so the timestamps are compared.
+    """
     said = parse_time(((restore.get("status") or {}).get("progress") or {}).get("updatedAt"))
     return said is not None and since is not None and said > since
 
@@ -130,8 +133,11 @@ def _skips_safety(restore: Restore) -> bool:
 
 
 def _not_in_place(around: BackupContext, *, safety: bool) -> Verdict | None:
-    """A replica cluster has its source's data. Without a store there is no safety backup, and without that nothing is
-    replaced."""
+    """Return why the cluster cannot be restored in place, or None if it can.
+
+    A replica cluster holds its source's data. A cluster without a store cannot take the safety backup that must precede
+    the replacement.
+    """
     cluster, replica = around.cluster, around.defaults.replica if around.defaults is not None else None
     if replica is not None and replica.enabled:
         message = (
@@ -163,7 +169,10 @@ def _target(around: BackupContext) -> TargetFacts | None:
 
 
 async def _leftover(around: BackupContext, env: Env) -> str | None:
-    """What a deleted cluster of the target's name left: its data would be adopted, not restored into."""
+    """Return the name of a claim or Lease left by a deleted cluster with the target's name.
+
+    A new cluster would adopt that data instead of receiving the backup.
+    """
     for kind in ("PersistentVolumeClaim", "Lease"):
         found = await env.kube.list(kind, around.namespace, {names.CLUSTER_LABEL: around.name})
         if found:
@@ -179,8 +188,11 @@ def _left(around: BackupContext, hold: HoldFacts | None) -> str:
 
 
 def _rival(restore: Object, around: BackupContext) -> tuple[str | None, bool]:
-    """The first come is served; the others are refused rather than kept for later: the world has changed by then. And
-    whether it gives way, since the backup that it names is not there: this one may be its correction."""
+    """Return the earlier Restore that competes for the same cluster, and whether it yields to this one.
+
+    The first Restore wins. Later ones are rejected instead of queued, because the situation will have changed by their
+    turn. An earlier Restore yields if the Backup that it names is missing, since this one may be its correction.
+    """
     ahead = [
         other
         for other in sorted(around.restores, key=order)

@@ -1,4 +1,4 @@
-"""A Restore that is to bring a cluster's data, into a new cluster or in place: whether it still may."""
+"""Check whether the Restore that a cluster is waiting for, as a new cluster or in place, can still deliver the data."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ from matriarch.resources import names
 
 
 async def hold(view: ClusterView, env: Env) -> str:
-    """While a Restore is to fill the first volume, what is made goes with the resource: it was never anybody's data.
+    """Return why the cluster's Restore will never deliver the data, or an empty string while it still can.
 
-    Why that Restore will not do it any more, as a sentence; empty while it may.
+    While a new cluster waits for a Restore to fill its first volume, this also sets the view's deletion policy to
+    `Delete`. The volumes have never held live data, so they are deleted with the resource.
     """
     wish, lease = view.facts.wish, view.lease
     if lease is not None and lease.state.suspended:
@@ -28,7 +29,7 @@ async def hold(view: ClusterView, env: Env) -> str:
     phase = (found.get("status") or {}).get("phase")
     if phase == "Failed":
         return f"Restore {wish.restore_name}, which was to bring the data, failed."
-    if phase == "Complete":  # of a cluster of before, whose manifest this one has
+    if phase == "Complete":  # the annotation was copied from the manifest of an earlier cluster
         return (
             f"Restore {wish.restore_name} is over and brings no data a second time: leave out the annotation "
             f"{names.FILLED_BY}, which is another cluster's."
@@ -37,16 +38,17 @@ async def hold(view: ClusterView, env: Env) -> str:
 
 
 def _began(view: ClusterView) -> bool:
-    """Whether anything shows that this is not a new cluster: a Lease, though it cannot be read, or a volume.
+    """Return whether the cluster has existed before: it has a Lease (even unreadable), a claim or a system identifier.
 
-    Without the Lease nothing says whether a Restore has yet to fill that one, so it is kept as the spec wants.
+    Without a readable Lease it is unknown whether a Restore has yet to fill the volume, so the spec's deletion policy
+    applies.
     """
     claims = any(ref.kind == "PersistentVolumeClaim" for ref in view.existing)
     return view.lease_object is not None or claims or bool(view.facts.memory.system_identifier)
 
 
 async def _suspension(view: ClusterView, env: Env) -> str:
-    """Why the Restore in place that holds this cluster up will not go on, as a sentence; empty while it may."""
+    """Return why the in-place Restore that suspended this cluster will not continue, or "" while it still can."""
     assert view.lease is not None
     assert view.lease.state.filling is not None
     uid = view.lease.state.filling.restore

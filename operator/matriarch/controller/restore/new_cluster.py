@@ -1,4 +1,4 @@
-"""The DatabaseCluster that a Restore makes: like the backed-up one, with what the Restore wants otherwise."""
+"""Build the DatabaseCluster that a Restore creates, from the source cluster's spec and the Restore's overrides."""
 
 from __future__ import annotations
 
@@ -16,25 +16,25 @@ from matriarch.kube.client import Object
 from matriarch.resources import names
 
 RESTORED_BY = "matriarch.dev/restored-by"
-"""Annotation on a cluster that a Restore made: the Restore's uid. A cluster without it is never restored into."""
+"""The annotation with the uid of the Restore that created a cluster. A Restore into a new cluster requires it."""
 RESTORED_FROM = "matriarch.dev/restored-from"
 
 _GIB = 1024**3
 _OWN = ("primary", "replica")
-"""Fields that belong to the backed-up cluster's life and not to its shape."""
+"""Spec fields that describe the source cluster's current roles instead of its configuration. They are not copied."""
 
 
 def wanted_cluster(
     restore: Restore, source: DatabaseCluster | None, checked: CheckedBackup, *, physical: bool = False
 ) -> Object:
-    """The resource to create.
+    """Return the manifest of the new DatabaseCluster.
 
-    Without the backed-up cluster's own spec (it is gone) it has one instance, room for three times the data, and the
-    database and owner of the backup, wherever `overrides` says nothing else. `physical`: it waits for this Restore to
-    fill its first volume, and is of the backup's version of PostgreSQL.
+    If the source cluster no longer exists, the new one gets one instance, storage for three times the data, and the
+    backup's database and owner, unless `overrides` sets them. With `physical`, it uses the backup's PostgreSQL version
+    and waits for this Restore to fill its first volume.
 
     Raises:
-        Refused: it is not known which version of PostgreSQL the backup is of, or its files would not fit.
+        Refused: The backup's PostgreSQL version is unknown, or its files would not fit on the volume.
     """
     spec = _base(source, checked)
     if physical:
@@ -86,7 +86,10 @@ def _base(source: DatabaseCluster | None, checked: CheckedBackup) -> dict[str, A
 
 
 def _acceptable(born: dict[str, Any]) -> dict[str, str]:
-    """PostgreSQL takes any name, a DatabaseCluster does not: one that it would refuse must not end the restore."""
+    """Return the bootstrap names that a DatabaseCluster accepts.
+
+    PostgreSQL allows more names than the CRD does, and such a name must not fail the restore.
+    """
     return {field: name for field, name in born.items() if name and _is_acceptable(field, name)}
 
 
@@ -98,9 +101,9 @@ def _is_acceptable(field: str, name: str) -> bool:
 
 
 def unnamed(restore: Restore, checked: CheckedBackup) -> str:
-    """What to know when the backed-up cluster is gone and the new one's Secret may not lead to the application's data.
+    """Return a warning if the source cluster is gone and the new Secret may name the wrong database or owner.
 
-    Empty where the backup or `overrides` name both database and owner.
+    Return an empty string if the backup or `overrides` provide both names.
     """
     overrides = restore.spec.target.overrides
     given = overrides.bootstrap if overrides is not None else None
@@ -132,15 +135,14 @@ def _override(spec: dict[str, Any], overrides: Overrides) -> None:
 
 
 def _fit(spec: dict[str, Any], name: str) -> None:
-    """Rules made for the backed-up cluster's instances become this cluster's; those that no longer fit go, so that
-    the defaults hold."""
+    """Adapt the replication settings to the new cluster's instances. Those that no longer fit revert to defaults."""
     replication = dict(spec.pop("replication", {}))
     sync = dict(replication.pop("sync", {}))
     if sync.get("number", 0) >= spec["instances"]:
         sync.pop("number")
     numbered = [(int(p["instance"].rpartition("-")[2]), p) for p in replication.pop("priorities", ())]
     kept = [{**p, "instance": f"{name}-{n}"} for n, p in numbered if n <= spec["instances"]]
-    for named in ("delayed", "cascading"):  # a copy to look at starts with what there is
+    for named in ("delayed", "cascading"):  # a restored copy starts with ordinary replicas
         replication.pop(named, None)
     replication |= {key: value for key, value in (("sync", sync), ("priorities", kept)) if value}
     if replication:

@@ -1,4 +1,4 @@
-"""What is particular to Restores of physical backups: the held cluster, the Jobs, the moment that is asked for."""
+"""The parts of a Restore that are specific to physical backups: the Lease hold, the Jobs and the recovery target."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ from matriarch.repository import spec as repository_spec
 from matriarch.resources import names
 from matriarch.resources.job import MEMBER_PATH, JobTemplate
 
-ANSWER = 3.0  # seconds that an agent has to say how much room there is
+ANSWER = 3.0  # seconds to wait for an agent's status, which includes its free space
 
 
 def moment(restore: Restore) -> job_spec.RecoveryTarget:
-    """How far the backup is to be replayed."""
+    """Return the recovery target, which determines how much WAL is replayed."""
     wanted = restore.spec.recovery_target
     if wanted is None:
         return job_spec.RecoveryTarget()
@@ -51,7 +51,7 @@ def moment(restore: Restore) -> job_spec.RecoveryTarget:
 
 
 def wrong_moment(restore: Restore) -> Verdict | None:
-    """What the schema cannot see, such as a 31st of June."""
+    """Return why the recovery target is invalid, for errors that the schema cannot detect, such as June 31."""
     wanted = moment(restore)
     try:
         if wanted.kind != "backup":
@@ -68,13 +68,13 @@ def wrong_moment(restore: Restore) -> Verdict | None:
 
 
 def _guesses(restore: Restore) -> bool:
-    """Whether no backup is named."""
+    """Return whether the Restore leaves the choice of backup to the operator."""
     source = restore.spec.source
     return source.schedule is not None or (source.store is not None and not source.store.backup_id)
 
 
 async def look_hold(env: Env, namespace: str, cluster: str) -> HoldFacts | None:
-    """The Lease of the cluster, and whether the volume of the instance that begins is there."""
+    """Read the restore hold from the cluster's Lease, and check that the instance that starts first has a claim."""
     found = await env.kube.get("Lease", namespace, cluster)
     if found is None:
         return None
@@ -86,7 +86,7 @@ async def look_hold(env: Env, namespace: str, cluster: str) -> HoldFacts | None:
     instance = state.bootstrap if filling is not None or state.holder is None else state.holder.instance
     volume = await _has_volume(env, namespace, instance)
     lost = filling is not None and filling.done and state.epoch > 0 and not volume
-    while lost and others and not volume:  # another one will do: they all have what was acknowledged
+    while lost and others and not volume:  # any voter will do, because all have the acknowledged writes
         instance = others.pop(0)
         volume = await _has_volume(env, namespace, instance)
     return HoldFacts(
@@ -107,11 +107,14 @@ async def _has_volume(env: Env, namespace: str, instance: str) -> bool:
 
 
 async def lift(env: Env, around: BackupContext, restore: Restore) -> None:
-    """Let the instances start: one swap of the Lease, which for a new cluster also says from now on what becomes of the
-    data when the resource is deleted. Raises Conflict when the Lease is another one by now."""
+    """Lift the hold with one compare-and-swap of the Lease, which lets the instances start.
+
+    For a new cluster, the same write records the spec's deletion policy. Raises Conflict if the Lease changed
+    concurrently.
+    """
     found = await env.kube.get("Lease", around.namespace, around.name)
     if found is None or around.defaults is None:
-        return  # the next look says what there is
+        return  # the next reconcile handles the missing object
     read = lease_codec.from_manifest(found)
     filling = read.state.filling
     if filling is None or filling.done or filling.restore != restore.metadata.uid:
@@ -122,8 +125,10 @@ async def lift(env: Env, around: BackupContext, restore: Restore) -> None:
 
 
 async def suspend(env: Env, around: BackupContext, restore: Restore, instance: str) -> None:
-    """Hold the running cluster up by one swap of its Lease, to be restored onto the volume of `instance`. Raises
-    Conflict when the Lease is another one by now, Refused for one that no restore may hold up."""
+    """Suspend the running cluster with one compare-and-swap of its Lease, to restore onto the volume of `instance`.
+
+    Raises Conflict if the Lease changed concurrently, and Refused if the cluster cannot be suspended for a restore.
+    """
     if around.cluster is not None and around.cluster.spec.replica is not None and around.cluster.spec.replica.enabled:
         raise Refused("It has become a replica cluster, with its source's data.", reason="ReplicaCluster")
     found = await env.kube.get("Lease", around.namespace, around.name)
@@ -145,8 +150,11 @@ async def _swap(env: Env, found: Object, before: LeaseState, after: LeaseState, 
 
 @dataclass(frozen=True, slots=True)
 class Pods:
-    """The Pods of a cluster's instances, and what their agents say. `old`: of a version that refuses no clients for a
-    Restore; `silent`: no answer; `room`: bytes that are free on the volume to be restored onto."""
+    """The Pods of a cluster's instances, and what their agents report.
+
+    `old` lists the agents that are too old to block clients for a Restore, and `silent` those that did not respond.
+    `room` is the free space in bytes on the volume to restore onto.
+    """
 
     there: tuple[str, ...] = ()
     stopping_since: datetime | None = None
@@ -157,7 +165,7 @@ class Pods:
 
 
 async def look_pods(env: Env, around: BackupContext, instance: str, *, ask: bool) -> Pods:
-    """`ask`: also the agents."""
+    """Read the cluster's instance Pods and, with `ask`, query their agents."""
     found = await env.kube.list("Pod", around.namespace, names.selector(around.name))
     pods = {p["metadata"]["name"]: p for p in found if names.INSTANCE_LABEL in (p["metadata"].get("labels") or {})}
     asked = [parse_time(p["metadata"].get("deletionTimestamp")) for p in pods.values()]
@@ -197,7 +205,7 @@ async def _ask(env: Env, around: BackupContext, pod: Object) -> Mapping[str, Any
 def check_job(
     env: Env, found: Object, restore: Restore, around: BackupContext, source: RestoreSourceState, name: str
 ) -> JobTemplate:
-    """Says whether the backup is there and leads to the moment."""
+    """Return the template of the Job that checks that the backup exists and can reach the recovery target."""
     assert source.place is not None
     verify = job_spec.VerifyTask(
         backup=source.backup,
@@ -214,8 +222,10 @@ def check_job(
 async def recover_job(
     env: Env, found: Object, restore: Restore, around: BackupContext, source: RestoreSourceState, name: str
 ) -> JobTemplate:
-    """Fills the volume of the instance that begins. It asks for what that instance will ask for, so that the volume is
-    made where there is room for both."""
+    """Return the template of the Job that fills the volume of the instance that starts first.
+
+    The Job requests the same resources as that instance, so that the volume is provisioned on a node that fits both.
+    """
     assert source.place is not None
     assert source.identity is not None
     status, cluster = restore.status, around.cluster
@@ -267,8 +277,10 @@ def _written(restore: Restore) -> job_spec.WalPoint | None:
 
 
 def _image(restore: Restore, source: RestoreSourceState) -> str | None:
-    """That of the cluster to be made, where it has one of its own: the check is about what will read the data. In place
-    that is the present one, whose image the Jobs have anyhow."""
+    """Return the new cluster's custom image, if it has one, so that the check uses the image that will read the data.
+
+    An in-place Restore needs no override, because its Jobs already use the cluster's image.
+    """
     if restore.spec.in_place is not None:
         return None
     overrides = restore.spec.target.overrides
@@ -278,7 +290,7 @@ def _image(restore: Restore, source: RestoreSourceState) -> str | None:
 
 
 def reached(restore: Restore, report: result.RecoverResult) -> dict[str, object]:
-    """What the Job did, in the words of the resource."""
+    """Convert the recovery Job's result into status fields."""
     found = {
         "lsn": report.lsn,
         "timeline": report.timeline,

@@ -1,4 +1,4 @@
-"""Restores: gathered, decided, carried out, each once."""
+"""Reconcile a Restore: gather the facts, compute a plan and execute its next step. Each Restore runs only once."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _JOB_STEPS = (Step.VERIFY, Step.RESTORE)
 
 @reconciles("Restore")
 async def reconcile_restore(key: Key, env: Env) -> float | None:
-    """Look at one Restore and do its next step."""
+    """Reconcile one Restore, and return the seconds until its next reconcile."""
     found = await env.kube.get("Restore", key.namespace, key.name)
     if found is None or found["metadata"].get("deletionTimestamp"):
         await _let_go(key, env)
@@ -43,7 +43,7 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
     target = found["spec"]["target"]["cluster"]
     found = await run_once.mark(env, found)
     if over(found):
-        await _end_job(env, found)  # left by a controller that ended before it did so
+        await _end_job(env, found)  # in case the previous controller exited before it cleaned up
         await credentials.revoke(env, found, target)
         if found["spec"].get("inPlace"):
             await application.start_again(env, key.namespace)
@@ -91,13 +91,13 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
     if plan.step is not step or plan.finished:
         env.enqueue(OF_CLUSTER, key.namespace, target)
         env.enqueue("DatabaseCluster", key.namespace, target)
-    if plan.finished and mode.in_place:  # last: one workload that cannot be started keeps nothing else back
+    if plan.finished and mode.in_place:  # last, so that a workload that fails to start blocks nothing else
         await application.start_again(env, key.namespace, done=restore.metadata.uid)
     return plan.requeue.total_seconds() if plan.requeue is not None else None
 
 
 async def _end_job(env: Env, restore: Object) -> None:
-    """Of a Restore that has failed: what it would still do is not wanted any more."""
+    """Delete the Job of a failed Restore if it is still running."""
     metadata, status = restore["metadata"], restore.get("status") or {}
     if status.get("phase") != Phase.FAILED or not status.get("job"):
         return
@@ -106,14 +106,14 @@ async def _end_job(env: Env, restore: Object) -> None:
 
 
 async def _let_go(key: Key, env: Env) -> None:
-    """Whatever a Restore that is gone had stopped goes on; which cluster that was is not known any more."""
+    """Restart whatever a deleted Restore had stopped. Its target is unknown, so queue all clusters in the namespace."""
     await application.start_again(env, key.namespace)
     for cluster in await env.kube.list("DatabaseCluster", key.namespace):
         env.enqueue("DatabaseCluster", key.namespace, cluster["metadata"]["name"])
 
 
 def _mode(restore: Restore, source: RestoreSourceState) -> Mode:
-    """What was begun goes on, also when the Backup that said so is gone by now."""
+    """Return the restore mode. Once the check has passed, the mode stays the same even if the Backup is deleted."""
     begun = begun_physical(restore)
     physical = source.physical if begun is None else begun
     if restore.spec.in_place is not None:
@@ -172,7 +172,7 @@ def _safety_backup(restore: Restore, around: BackupContext, mode: Mode) -> Objec
         },
         "spec": {
             "cluster": around.name,
-            "target": "primary",  # a replica may not have replayed all that was acknowledged
+            "target": "primary",  # a replica may not have replayed every acknowledged commit
             **({"method": "physical"} if mode is Mode.REPLACE else {}),
         },
     }
@@ -219,7 +219,7 @@ async def _write(env: Env, restore: Object, status: Mapping[str, Any]) -> None:
         return
     metadata = {"name": restore["metadata"]["name"], "namespace": restore["metadata"]["namespace"]}
     if [s.get("state") for s in status.get("steps") or ()] != [s.get("state") for s in previous.get("steps") or ()]:
-        # By its version: one that was deleted and made again meanwhile has done none of these steps.
+        # The precondition keeps these steps off a Restore that was deleted and recreated meanwhile.
         metadata["resourceVersion"] = restore["metadata"]["resourceVersion"]
     await env.kube.apply_status({"kind": "Restore", "metadata": metadata, "status": dict(status)}, manager=MANAGER)
 

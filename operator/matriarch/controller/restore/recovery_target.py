@@ -1,9 +1,9 @@
-"""What the source of a Restore says of the moment that is asked for: up to where its WAL has to be archived.
+"""Ask the source cluster how much WAL must be archived before a point-in-time recovery (PITR) can reach its target.
 
-An archive alone can't tell whether anything was committed between its last commit and that moment, nor whether WAL of
-it is still to come. The source's primary can, and finishes the segment in which it lies. So too for a restore point, a
-transaction or an LSN of a moment ago, and for the newest there is: whatever was there when the Restore was made is in
-WAL by the time that anybody asks.
+The archive alone cannot show whether anything was committed between its last commit and the target time, or whether
+more WAL is still to come. The source's primary knows, and switches to a new WAL segment so that the current one is
+archived. The same applies to a recent restore point, transaction or LSN, and to `latest`: everything that existed when
+the Restore was created is in WAL by the time the primary is asked.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from matriarch.resources import names
 
 
 async def settle(env: Env, restore: Restore, source: RestoreSourceState) -> tuple[Restore, Verdict | None]:
-    """The Restore with what was said, once; or why to wait for it."""
+    """Return the Restore with `status.sourceWal` set, or a reason to wait. The position is fetched only once."""
     if restore.status.source_wal is not None:
         return restore, None
     said = await _ask(env, restore, source)
@@ -35,7 +35,11 @@ async def settle(env: Env, restore: Restore, source: RestoreSourceState) -> tupl
 
 
 async def _ask(env: Env, restore: Restore, source: RestoreSourceState) -> SourceWal | Verdict | None:
-    """A Verdict: wait. None: the source is gone, archives elsewhere or not at all, and the archive is what there is."""
+    """Return the source primary's WAL position, or a Verdict if the Restore must wait.
+
+    Return None if the recovery must rely on the archive as it is, for example because the source is deleted, archives
+    to another location, or does not archive.
+    """
     wanted, now = restore.spec.recovery_target, env.now()
     if wanted is None or wanted.to == "immediate" or source.cluster is None or source.place is None:
         return None
@@ -50,7 +54,7 @@ async def _ask(env: Env, restore: Restore, source: RestoreSourceState) -> Source
         return unheard
     try:
         told = await _end_segment(env, around.namespace, around.name)
-    except (Refused, Unavailable):  # a switchover, an archiver that starts again: asked anew for a while
+    except (Refused, Unavailable):  # a switchover or an archiver restart; retried for a while
         return unheard
     if moment is None or is_settled(moment, datetime.fromtimestamp(float(told["at"]), UTC)):
         return SourceWal(timeline=int(told["timeline"]), lsn=str(told["lsn"]))

@@ -1,4 +1,4 @@
-"""What a Restore is to bring back: where it lies, what is wrong with it, and whose it was."""
+"""Resolve the source of a Restore: the backup's location, the cluster that it came from, and any problem with it."""
 
 from __future__ import annotations
 
@@ -29,23 +29,23 @@ _FOLDER = re.compile(r"(?:(?P<namespace>[^/]+)/)?(?P<cluster>[^/]+?)-(?P<system>
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestoreSourceState:
-    """The source of one Restore as it stands now."""
+    """The current state of one Restore's source."""
 
     verdict: Verdict | None = None
-    """What is wrong with it; None: it can be looked at."""
+    """The problem with the source, or None if the backup is ready to be checked."""
     place: StoreLocation | None = None
     backup: str = "latest"
-    """The backup's name in the store, or another form that a person gave."""
+    """The backup's name in the store, or another form of `backupId` that the user gave."""
     manifest_sha256: str | None = None
-    """What its manifest has to be, where a Backup remembers that."""
+    """The expected checksum of the manifest, if a Backup resource records it."""
     version: str | None = None
-    """Major version of PostgreSQL, where it is known."""
+    """The major version of PostgreSQL, if known."""
     cluster: DatabaseCluster | None = None
     """The backed-up cluster, if it still exists."""
     identity: repository_spec.ClusterIdentity | None = None
     physical: bool = False
     size: int = 0
-    """Bytes of its files, where that is known."""
+    """The size of the backup's files in bytes, or 0 if unknown."""
 
 
 async def source_of(restore: Restore, env: Env) -> RestoreSourceState:
@@ -56,8 +56,8 @@ async def source_of(restore: Restore, env: Env) -> RestoreSourceState:
     if asked.schedule is not None:
         return await _from_schedule(restore, asked.schedule.name, env)
     store = asked.store
-    assert store is not None  # the schema asks for exactly one
-    # The check looks for the cluster that was not named; from then on it is this one.
+    assert store is not None  # the schema requires exactly one source
+    # If the spec names no cluster, the check finds its folder in the store, and later steps use that folder.
     found = restore.status.checked.folder if restore.status.checked is not None else None
     folder = "/".join(part for part in ((store.cluster or "").strip("/"), found) if part)
     match = _FOLDER.fullmatch(folder)
@@ -81,15 +81,20 @@ async def source_of(restore: Restore, env: Env) -> RestoreSourceState:
 
 
 async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSourceState:
-    """The newest good Backup; for a target the newest physical one that ended before it; once one was checked, that
-    one. Where no Backup is known to have done so, only the store can tell: its manifests and its WAL say where a
-    transaction or a restore point lies, and it keeps backups for longer than their objects. Then the Job chooses, among
-    all that lie beside the newest."""
+    """Choose the backup for a Restore whose source is a BackupSchedule.
+
+    This is the newest good Backup or, with a recovery target, the newest physical one that finished before the target.
+    Once a backup has been checked, the choice is final.
+
+    If no Backup is known to precede the target, the Job chooses among all backups in the newest one's location. Only
+    the store's manifests and WAL can locate a transaction or a restore point, and the store keeps backups longer than
+    their Backup resources exist.
+    """
     namespace, wanted, begun = restore.metadata.namespace, restore.spec.recovery_target, begun_physical(restore)
     found = [b for b in await env.kube.list("Backup", namespace, {SCHEDULE_LABEL: name}) if _is_good(b)]
     chosen = restore.status.backup_name
     if known := [b for b in found if chosen is not None and b["status"].get("backupName") == chosen]:
-        found = known  # wherever the schedule points by now
+        found = known  # even if the schedule has been changed since
     else:
         schedule = await env.kube.get("BackupSchedule", namespace, name)
         if schedule is None and not found:
@@ -105,7 +110,7 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
                 f"({', '.join(sorted(clusters))}): name a Backup in a new Restore."
             )
             return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message), physical=True)
-        if schedule is not None:  # it may have been another cluster's
+        if schedule is not None:  # the schedule may have pointed at another cluster before
             found = [b for b in found if b["spec"]["cluster"] == schedule["spec"]["cluster"]]
     good = [b for b in found if (wanted is None and begun is None) or _is_physical(b) == (begun is not False)]
     if found and not good and begun is None:
@@ -117,7 +122,7 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
     fit = known if chosen is not None else [b for b in good if _ended_before(b, wanted)]
     as_it_ended = wanted is None or wanted.to == "immediate"
     if chosen is None and as_it_ended and restore.spec.in_place is not None:
-        # What it waited for may hold the very damage that it is to undo.
+        # A backup that finished after the Restore was created may contain the damage that it is meant to undo.
         fit = [b for b in fit if b["status"]["finishedAt"] <= restore.metadata.creation_timestamp] or fit
     by_store = not fit and wanted is not None
     able = good if by_store else fit
@@ -128,23 +133,27 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
         return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message), physical=True)
     newest = max(able, key=lambda b: (b["status"]["finishedAt"], b["metadata"]["name"]))
     source = await _from_backup(restore, newest["metadata"]["name"], env)
-    # A moment is before or after the Restore that replaced it; LSNs and transaction numbers were used twice.
+    # A time is either before or after a Restore that replaced the data. LSNs and transaction IDs are ambiguous, because
+    # they are reused after such a Restore.
     by_number = wanted is not None and wanted.time is None and wanted.to != "immediate"
     if source.verdict is None and begun is None and by_number:
         source = replace(source, verdict=_replaced_since(newest, source.cluster))
-    # Its size is not that of the one that the Job chooses: the check says that.
+    # The Job may choose a different backup, so the size is unknown until the check reports it.
     return replace(source, backup=chosen or "latest", manifest_sha256=None, size=0) if by_store else source
 
 
 def _replaced_since(backup: Object, cluster: DatabaseCluster | None) -> Verdict | None:
-    """Whether the cluster goes on with other data than the newest Backup is of, as after a physical Restore in place:
-    the end of that WAL is what was given up. Where the cluster is gone it is the newest there is."""
+    """Return a `DataReplaced` verdict if the cluster's data was replaced after this Backup.
+
+    After a physical in-place Restore, the Backup's WAL leads to the state that was abandoned. If the cluster no longer
+    exists, that state is the newest available and is accepted.
+    """
     name, was = backup["metadata"]["name"], backup["status"].get("systemIdentifier")
     if cluster is None or None in (was, cluster.status.system_identifier) or was == cluster.status.system_identifier:
         return None
     made, ended = parse_time(cluster.metadata.creation_timestamp), parse_time(backup["status"].get("finishedAt"))
     if made is not None and ended is not None and ended < made:
-        return None  # made again since: it is the newest of what was lost
+        return None  # the cluster was recreated, so this is the newest backup of the lost data
     message = (
         f"DatabaseCluster {cluster.metadata.name} has other data since Backup {name}, the newest of this schedule that "
         "fits, and this would bring back what was replaced. Name a physical Backup that was made since in a new "
@@ -154,22 +163,25 @@ def _replaced_since(backup: Object, cluster: DatabaseCluster | None) -> Verdict 
 
 
 def _ended_before(backup: Object, wanted: RecoveryTarget | None) -> bool:
-    """Whether its status says that it ended before what is asked for; of a transaction or a restore point none does."""
+    """Return whether the Backup's status shows that it finished before the recovery target.
+
+    This is always false for a transaction ID or a restore point.
+    """
     status = backup["status"]
     if wanted is None or wanted.to is not None:
         return True
     if wanted.time is not None:
         try:
             moment = datetime.fromisoformat(wanted.time)
-        except ValueError:  # a 31st of June, which the check refuses
+        except ValueError:  # a date such as June 31, which the check rejects
             return False
-        # The status has whole seconds, cut off.
+        # The time in the status is truncated to whole seconds.
         return datetime.fromisoformat(status["finishedAt"]) + timedelta(seconds=1) <= moment
     return wanted.lsn is not None and parse_lsn(status.get("lsn") or "0/0") <= parse_lsn(wanted.lsn)
 
 
 def begun_physical(restore: Restore) -> bool | None:
-    """Whether a Restore is one of a physical backup, once its check has said so; None before."""
+    """Return whether the Restore is physical, according to its steps, or None before its check has passed."""
     steps = {step.name: step.state for step in restore.status.steps}
     if steps.get(Step.CHECK) != StepState.DONE:
         return None
@@ -177,8 +189,11 @@ def begun_physical(restore: Restore) -> bool | None:
 
 
 async def expiring(source: RestoreSourceState, namespace: str, env: Env) -> Verdict | None:
-    """Retention that is at work may be about to delete this very backup: its Job was told what to keep before. The
-    newest good one of a schedule never goes, and waits for nothing."""
+    """Return a verdict that makes the Restore wait while a running retention Job might delete its backup.
+
+    The Job received its list of backups to keep before this Restore existed. A schedule's newest good backup is never
+    deleted, so a Restore of it does not wait.
+    """
     if source.backup is None or source.backup == "latest":
         return None
     found = [b for b in await env.kube.list("Backup", namespace) if _is_good(b)]
@@ -195,7 +210,7 @@ async def expiring(source: RestoreSourceState, namespace: str, env: Env) -> Verd
         return None
     job = await env.kube.get("Job", namespace, job_name(schedule["spec"]["cluster"], "retain", at_work["after"], 1))
     if not ((job or {}).get("status") or {}).get("ready"):
-        return None  # one that has not begun is told of this Restore, too
+        return None  # a Job that has not started is replaced by one that knows of this Restore
     message = (
         f"Waits until the retention of BackupSchedule {name} is through, which could delete this backup meanwhile."
     )
@@ -249,7 +264,7 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
 
 
 def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *, physical: bool) -> Verdict | None:
-    """Why a complete Backup does not do for what is asked."""
+    """Return why a complete Backup cannot serve this Restore, or None if it can."""
     name, wanted = backup["metadata"]["name"], restore.spec.recovery_target
     if not physical:
         if wanted is None:
@@ -260,7 +275,7 @@ def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *,
         message = f"Pages of Backup {name} failed their checksum. Make a new Restore from another Backup."
         return Verdict(Readiness.STALLED, "Suspect", message)
     place, archive = place_of(Backup.model_validate(backup)), _archive(cluster)
-    to_latest = wanted is not None and wanted.to == "latest"  # other moments may be of before the archive moved
+    to_latest = wanted is not None and wanted.to == "latest"  # other targets may predate the archive's move
     if to_latest and place is not None and archive is not None and _differ(archive, place):
         message = (
             f"Backup {name} is in store {place.store.name} and the WAL archive in {archive.name}, and a recovery reads "
@@ -272,7 +287,7 @@ def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *,
 
 
 def _archive(cluster: DatabaseCluster | None) -> BackupStore | None:
-    """The store of the source's WAL archive, as far as there is one."""
+    """Return the store of the source cluster's WAL archive, if it has one."""
     if cluster is None:
         return None
     archive = auto_archive.for_backups(cluster, fill(cluster.metadata.name, cluster.spec)).wal_archive
@@ -280,11 +295,11 @@ def _archive(cluster: DatabaseCluster | None) -> BackupStore | None:
 
 
 def _differ(archive: BackupStore, place: StoreLocation) -> bool:
-    """Whatever they are called: a store may have been renamed."""
+    """Return whether the two stores are different locations. Names are ignored, because a store can be renamed."""
     return address(replace(place, store=archive)) != address(place)
 
 
 def major(version: str | None) -> str | None:
-    """`17.11 (Debian 17.11-1)` → `17`."""
+    """Return the major version: `17` for `17.11 (Debian 17.11-1)`."""
     match = re.match(r"\d+", version or "")
     return match[0] if match else None

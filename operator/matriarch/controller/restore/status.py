@@ -1,4 +1,4 @@
-"""The status of a Restore as it is written: steps with their times, what the check found, what the comparison said."""
+"""Build the status of a Restore: its steps and their times, and the results of the check and the verification."""
 
 from __future__ import annotations
 
@@ -30,9 +30,10 @@ def restore_status(
     report: result.Result | None,
     gone: bool = False,
 ) -> dict[str, Any]:
-    """The whole status that the controller applies. `report` is of the step that was at work before this plan.
+    """Return the whole status that the controller applies.
 
-    `gone`: there is no backed-up cluster any more that says what the new one has to be like.
+    `report` is the result of the step that ran before this plan. `gone` means that the source cluster no longer exists,
+    so the new cluster cannot copy its spec.
     """
     previous = restore.get("status") or {}
     generation = restore["metadata"].get("generation", 0)
@@ -60,7 +61,7 @@ def restore_status(
     if plan.phase is Phase.COMPLETE:
         status["rtoSeconds"] = round((now - created(restore)).total_seconds())
         taken = parse_time((status.get("checked") or {}).get("takenAt"))
-        if taken is not None and "rpoSeconds" not in status:  # no moment was asked for: what the backup has
+        if taken is not None and "rpoSeconds" not in status:  # without a recovery target, the RPO is the backup's age
             status["rpoSeconds"] = max(0, round((created(restore) - taken).total_seconds()))
     if plan.phase is Phase.FAILED:
         status["error"] = {"reason": plan.verdict.reason, "message": plan.verdict.message[:4096]}
@@ -68,7 +69,7 @@ def restore_status(
 
 
 def _job(status: dict[str, Any], plan: RestorePlan, job: str | None) -> None:
-    """`job` and `attempt` are of the step at work; the next step begins without."""
+    """Set `job` and `attempt`, which describe the current step. They are cleared when the next step begins."""
     if plan.jobs_made:
         status["attempt"] = plan.jobs_made
     elif not plan.finished:
@@ -88,7 +89,8 @@ def _steps(previous: Any, plan: RestorePlan, mode: Mode, now: str) -> list[dict[
         if state is not StepState.PENDING:
             step.setdefault("startedAt", now)
         if name is plan.step and plan.lift:
-            step["startedAt"] = now  # the cluster's time to start counts from when it may, however late that is
+            # the cluster's startup timeout counts from when the hold is lifted, however late that is
+            step["startedAt"] = now
         if state in (StepState.DONE, StepState.FAILED):
             step.setdefault("finishedAt", now)
         if name is plan.step and plan.message:
@@ -102,7 +104,7 @@ def _steps(previous: Any, plan: RestorePlan, mode: Mode, now: str) -> list[dict[
 
 
 def _warned(steps: list[dict[str, Any]], report: result.Result, also: str) -> None:
-    """What a Job wants to be known of its success stays with its step."""
+    """Store the warnings of a successful Job in the message of its step."""
     asked = Step.VERIFY if report.task == "verify" else Step.RESTORE
     said = " ".join(filter(None, (*report.warnings, also if asked is Step.VERIFY else "")))
     for step in steps:
@@ -111,7 +113,7 @@ def _warned(steps: list[dict[str, Any]], report: result.Result, also: str) -> No
 
 
 def _with_warning(plan: RestorePlan, steps: list[dict[str, Any]]) -> Verdict:
-    """Whoever waits for the end reads there what is left to do."""
+    """Append the restore step's warnings to the final verdict, where a user who waits for completion will see them."""
     said = next((step.get("message") for step in steps if step["name"] == Step.RESTORE), None)
     if plan.phase is not Phase.COMPLETE or not said:
         return plan.verdict
@@ -123,12 +125,12 @@ def _unnamed(restore: Object, status: Mapping[str, Any]) -> str:
 
 
 def _taken(backup: result.BackupResult) -> str:
-    """The moment whose data it holds: a logical one has that of its begin, a physical one that of its end."""
+    """Return the time of the backup's data: the start of a logical backup, or the end of a physical one."""
     return rfc3339(datetime.fromisoformat(backup.started if backup.physical is None else backup.finished))
 
 
 def _applications(found: Iterable[result.DatabaseResult]) -> result.DatabaseResult | None:
-    """The application's database, as far as a backup tells: that which a cluster has by default, else the largest."""
+    """Guess the application's database: the default `app` if the backup has it, otherwise the largest."""
     found = tuple(found)
     usual = next((d for d in found if d.name == d.owner == "app"), None)
     return usual or max(found, key=lambda d: d.size, default=None)

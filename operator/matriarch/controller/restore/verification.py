@@ -1,4 +1,4 @@
-"""The Job that looks at a backup before a Restore changes anything."""
+"""Build the Job that checks a backup before a Restore changes anything."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ def check_job(
     name: str,
     verify: job_spec.VerifyTask,
 ) -> JobTemplate:
-    """Reads and changes nothing. A new cluster has no account yet: that of the backed-up one may write the progress."""
+    """Return the template of the read-only Job that checks the backup.
+
+    A new cluster has no ServiceAccount yet, so the Job reports its progress with the source cluster's.
+    """
     assert source.place is not None
     assert source.identity is not None
     wish = job_template(
@@ -43,8 +46,11 @@ def check_job(
 
 
 def _as_in_new(wish: JobTemplate, restore: Restore, source: RestoreSourceState) -> JobTemplate:
-    """With what the new cluster's spec will say. Its image has to come from where its Pods will get it: a registry may
-    know the operator's own Secrets alone."""
+    """Give the Job the image, pull secrets and memory limit that the new cluster's spec will have.
+
+    The image must be pulled the same way as for the cluster's Pods, because a registry may accept only the operator's
+    own Secrets.
+    """
     given = [restore.spec.target.overrides, source.cluster.spec if source.cluster is not None else None]
     secrets = next((g.image_pull_secrets for g in given if g is not None and g.image_pull_secrets is not None), [])
     image = next((g.image for g in given if g is not None and g.image), wish.image)

@@ -39,9 +39,9 @@ def read(line: str, zone: str | None, now: datetime) -> tuple[Fires, str | None]
 
 
 def fires(line: str, zone: str, now: datetime) -> Fires:
-    """The times of `line` around `now` (UTC in, UTC out); both None for a line that no date matches.
+    """Return the last and next times of `line` around `now`, all in UTC. Both are None if no date matches.
 
-    Raises Refused with a sentence for a line or a zone that cannot be read.
+    Raises Refused with an explanation if the expression or the time zone is invalid.
     """
     place = _zone(zone)
     expression = _expression(line)
@@ -60,7 +60,7 @@ def fires(line: str, zone: str, now: datetime) -> Fires:
 
 
 def days_of(count: int, line: str, zone: str, now: datetime) -> int:
-    """Over about how many days `count` runs reach, by the next few; 0 for a line that no date matches."""
+    """Estimate how many days `count` runs span, from the next few runs. Return 0 if no date matches."""
     begin = end = fires(line, zone, now).last or now
     looked = min(count, 8)
     for _ in range(looked):
@@ -93,7 +93,7 @@ def _expression(line: str) -> str:
 def _zone(name: str) -> ZoneInfo:
     try:
         return ZoneInfo(name)
-    except (KeyError, OSError, ValueError) as error:  # no such name; a folder of names; a path
+    except (KeyError, OSError, ValueError) as error:  # an unknown name, a directory of zones, or a path
         raise Refused(
             f"The time zone {name!r} is not known. Use a name of the IANA list, for example `UTC` or `Europe/Berlin`.",
             reason="InvalidTimeZone",
@@ -101,8 +101,11 @@ def _zone(name: str) -> ZoneInfo:
 
 
 def _after(expression: str, local: datetime) -> datetime | None:
-    """First time after `local`. The library counts wall-clock times that are repeated once, so from within the second
-    pass of a repeated hour it may answer with a time of the first: such answers are passed over."""
+    """Return the first scheduled time after `local`.
+
+    The library counts a repeated wall-clock time once. During the second pass of a repeated hour it may return a time
+    from the first pass, so such results are skipped.
+    """
     for time in CronSim(expression, local):
         if time.astimezone(UTC) > local.astimezone(UTC):
             return time.astimezone(UTC)
@@ -110,8 +113,11 @@ def _after(expression: str, local: datetime) -> datetime | None:
 
 
 def _at_or_before(expression: str, local: datetime) -> datetime | None:
-    """Newest time at or before `local`. Backwards the library passes over times that the clocks skipped, so it only
-    finds where to start from, and the way forward from there decides."""
+    """Return the last scheduled time at or before `local`.
+
+    In reverse, the library misses times that daylight saving skipped. The reverse search therefore only finds a
+    starting point for a forward search.
+    """
     back = CronSim(expression, local + timedelta(seconds=1), reverse=True)
     start = next(back, None)
     while start is not None and start.astimezone(UTC) > local.astimezone(UTC):
@@ -127,7 +133,10 @@ def _at_or_before(expression: str, local: datetime) -> datetime | None:
 
 
 def _readable_in_some_month(expression: str, now: datetime) -> bool:
-    """The library refuses 30 February as a bad day, though each field is right: such a line never fires."""
+    """Return whether the expression is valid apart from its month.
+
+    The library rejects February 30 as a bad day. Each field is valid, though, so such an expression simply never fires.
+    """
     minute, hour, day, _, weekday = expression.split()
     try:
         CronSim(f"{minute} {hour} {day} * {weekday}", now)
@@ -137,18 +146,18 @@ def _readable_in_some_month(expression: str, now: datetime) -> bool:
 
 
 def timing(schedule: BackupSchedule, line: str) -> str:
-    """What a status remembers of a cron line, so that another one is noticed."""
+    """Return the normalized expression and time zone, which the status records in order to detect a change."""
     return f"{' '.join(line.split())} {schedule.spec.time_zone or 'UTC'}"
 
 
 def timed(schedule: BackupSchedule, now: datetime) -> datetime | None:
-    """When the cron line of the backups was last seen to be another one; None: it always was this one."""
+    """Return when a change of the backup cron expression was last observed, or None if it never changed."""
     status = schedule.status
     return _since(timing(schedule, schedule.spec.cron), status.timing, status.since, now)
 
 
 def drill_timed(schedule: BackupSchedule, now: datetime) -> datetime | None:
-    """Since when drills are wanted at the times of the present line; None: that is new."""
+    """Return since when the current drill cron expression has applied, or None if it has not been recorded yet."""
     status, drill = schedule.status.drill, schedule.spec.drill
     if status is None or drill is None:
         return None
@@ -160,7 +169,7 @@ def _since(present: str, remembered: str | None, since: str | None, now: datetim
 
 
 def resumed(schedule: BackupSchedule, now: datetime) -> datetime | None:
-    """When a suspension ended. It ends at the moment at which it is seen that the spec no longer asks for it."""
+    """Return when the last suspension ended, which is when the controller saw that the spec had lifted it."""
     suspended = next((c for c in schedule.status.conditions if c.type == "Suspended"), None)
     if suspended is None:
         return None
@@ -168,8 +177,8 @@ def resumed(schedule: BackupSchedule, now: datetime) -> datetime | None:
 
 
 def counts_from(schedule: BackupSchedule, now: datetime) -> datetime:
-    """No backup was missed before this."""
+    """Return the time before which no run counts as missed."""
     made = parse_time(schedule.metadata.creation_timestamp)
     assert made is not None
-    # A remembered time in the future comes from a clock that was since put right.
+    # Ignore a recorded time in the future, which comes from a clock that has since been corrected.
     return max([made, *(t for t in (timed(schedule, now), resumed(schedule, now)) if t is not None and t <= now)])

@@ -1,4 +1,7 @@
-"""Drills of one schedule: gathered, decided, and the Job of the one that was written down in an earlier round."""
+"""Run the restore drills of one schedule.
+
+One reconcile records a drill in the status, and a later one creates its Job.
+"""
 
 from __future__ import annotations
 
@@ -33,14 +36,14 @@ from matriarch.resources.drill_job import drill_job, has_claim
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrillState:
-    """What was decided, and what the schedule's status says of it."""
+    """The drill plan, and the resulting status fields and conditions of the schedule."""
 
     plan: DrillPlan
     status: Mapping[str, Any]
-    """`drill`, `lastDrill`, `drills`: the parts of the status that are drills'."""
+    """The status fields `drill`, `lastDrill` and `drills`."""
     conditions: tuple[Condition, ...]
     backup: Object | None
-    """The Backup that the drill at work restores."""
+    """The Backup that the running drill restores."""
     job: JobStatus
 
     @property
@@ -51,7 +54,7 @@ class DrillState:
 async def look(
     found: Object, schedule: BackupSchedule, around: BackupContext, env: Env, resumed: datetime | None
 ) -> DrillState:
-    """Read and decide; writes nothing."""
+    """Gather the drill facts and compute the plan. Writes nothing."""
     active = schedule.status.drill.active if schedule.status.drill else None
     looked = ABSENT
     if active is not None:
@@ -114,7 +117,7 @@ def _facts(
 
 
 def _newest_good(around: BackupContext, schedule: str) -> Object | None:
-    """The Backup that retention would keep whatever happens."""
+    """Return the schedule's newest good Backup, which retention always keeps."""
     good = [
         b
         for b in around.backups
@@ -135,7 +138,7 @@ def _good(backup: Object | None) -> DrillCandidate | None:
 
 
 async def _blocked(env: Env, schedule: BackupSchedule, around: BackupContext, backup: Object) -> Verdict | None:
-    """Why no Job could restore it, said before one is made."""
+    """Return why a drill Job could not restore this Backup. This is checked before the Job is created."""
     if around.cluster is None:
         message = f"DatabaseCluster {schedule.spec.cluster} is not there, whose image and settings a drill uses."
         return Verdict(Readiness.STALLED, "MissingCluster", message)
@@ -154,7 +157,7 @@ async def _blocked(env: Env, schedule: BackupSchedule, around: BackupContext, ba
 
 
 async def act(env: Env, found: Object, schedule: BackupSchedule, around: BackupContext, seen: DrillState) -> None:
-    """Make the Job, tell the story's turns. After the status was written."""
+    """Create the drill's Job, and record Events for its start and end. Call this after the status is written."""
     plan, active = seen.plan, schedule.status.drill.active if schedule.status.drill else None
     await clean_up(env, seen.job)
     if plan.begin is not None:
@@ -167,7 +170,7 @@ async def act(env: Env, found: Object, schedule: BackupSchedule, around: BackupC
             await env.recorder.record(found, "DrillPassed", plan.ended.message, kind="Normal")
         else:
             await env.recorder.record(found, "DrillFailed", plan.ended.message, kind="Warning")
-        env.enqueue(OF_CLUSTER, around.namespace, schedule.spec.cluster)  # its objectives may be met now, or missed
+        env.enqueue(OF_CLUSTER, around.namespace, schedule.spec.cluster)  # the result may change ObjectivesMet
         if seen.job.manifest is not None and has_claim(seen.job.manifest):
             await expire_soon(env, seen.job.manifest)  # its volume stays allocated for as long as the Job exists
 

@@ -1,4 +1,4 @@
-"""The Job of a drill from a schedule and the Backup that it restores."""
+"""Build the Job of a drill from its schedule and the Backup that it restores."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ from matriarch.resources.drill_job import FOLDER, DrillJobTemplate, DrillVolume
 from matriarch.resources.job import JobTemplate, job_name
 
 TIMEOUT = 14_400
-"""Seconds, where the spec says nothing."""
+"""The default timeout of a drill, in seconds."""
 QUERY_TIMEOUT = 60
 WAL = 2 << 30
-"""Bytes of room for WAL and for what it makes grow, beyond the data's own."""
+"""Extra bytes on the drill's volume for WAL, and for the growth of the data during replay."""
 PHYSICAL_ROOM, LOGICAL_ROOM = 2, 4
-"""Times the backup's size: files stay what they are, SQL comes back with its indexes."""
+"""The volume size as a multiple of the backup's size. Files keep their size, but SQL also rebuilds the indexes."""
 TASK_LIMIT = 100_000
-"""Bytes of a task, which is one environment variable: the kernel takes 128 KiB."""
-_DRILL = Drill(cron="0 0 1 1 *")  # the defaults of a drill that is asked for without a spec
+"""The maximum size of the payload in bytes. It is one environment variable, which the kernel limits to 128 KiB."""
+_DRILL = Drill(cron="0 0 1 1 *")  # defaults for an on-demand drill of a schedule without `spec.drill`
 
 
 def name_of(schedule: BackupSchedule, backup: str, begun: str) -> str:
-    """One for each drill; it is written down before the Job is made, so that making it twice is making it once."""
+    """Return a Job name that is unique to this drill. It is recorded first, so that creation is idempotent."""
     digest = hashlib.sha256("\0".join((schedule.metadata.uid, backup, begun)).encode()).hexdigest()
     return job_name(schedule.spec.cluster, "drill", digest, 1)
 
@@ -46,7 +46,7 @@ def wish(
     name: str,
     owner: Object,
 ) -> tuple[JobTemplate, DrillJobTemplate]:
-    """Raises Refused for a drill that no Job can be told."""
+    """Return the templates for the drill's Job. Raises Refused if the queries make the payload too large."""
     drill, parsed = schedule.spec.drill or _DRILL, Backup.model_validate(backup)
     timeout = drill.timeout_seconds or TIMEOUT
     task = _task(drill, around, parsed, place, timeout)
@@ -96,8 +96,11 @@ def _task(drill: Drill, around: BackupContext, backup: Backup, place: StoreLocat
 
 
 def _archive_is_beside(around: BackupContext, place: StoreLocation) -> bool:
-    """The archive is looked for where the backup lies: a Job mounts one store's Secret. After a restore in place that
-    is the one of the files before it, to which nothing is added."""
+    """Return whether the WAL archive is in the backup's store. A Job mounts the credentials of only one store.
+
+    The Job reads the archive in the backup's folder. After an in-place restore, that is the archive of the replaced
+    data, which no longer grows.
+    """
     archive = around.defaults.wal_archive if around.defaults is not None else None
     if archive is None or place.store.local is not None:
         return False
@@ -111,8 +114,10 @@ def _archived_to(around: BackupContext) -> str | None:
 
 
 def archive_behind(around: BackupContext, backup: Object) -> int | None:
-    """Seconds that WAL which goes on from this Backup waits for the store; None while the archive does not work or says
-    nothing."""
+    """Return how many seconds the WAL that follows this Backup has been waiting to be archived.
+
+    Return None while the archive is failing or reports no status.
+    """
     cluster = around.cluster
     if cluster is None or cluster.status.wal_archive is None or not is_base(around, backup):
         return None

@@ -1,4 +1,4 @@
-"""What a schedule's status says of its drills. Pure."""
+"""Build the drill fields of a BackupSchedule's status. Pure."""
 
 from __future__ import annotations
 
@@ -18,14 +18,17 @@ from matriarch.jobs.drill_spec import DrillResult
 from matriarch.kube.client import Object
 
 KEPT = 10
-"""Records of drills in a status: the latest, the newest that passed, whose backup retention keeps, and the newest that
-says anything of a backup, for which it may stand still."""
+"""The number of drill records in a status.
+
+Besides the latest records, two always stay: the newest passed drill, whose backup retention keeps, and the newest
+conclusive drill, which may put retention on hold.
+"""
 
 
 def drill_status(
     found: Object, plan: DrillPlan, around: BackupContext, report: result.Result | None, backup: Object | None
 ) -> dict[str, Any]:
-    """`drill`, `lastDrill` and `drills`. `backup` is the Backup of the drill that begins or is at work."""
+    """Return the fields `drill`, `lastDrill` and `drills`. `backup` is the Backup of the starting or running drill."""
     previous = found.get("status") or {}
     status = _present(found, plan, around, backup)
     records = list(previous.get("drills") or ())
@@ -58,8 +61,10 @@ def _last(record: Mapping[str, Any]) -> LastDrill:
 
 
 def doubt(schedule: BackupSchedule, status: Mapping[str, Any]) -> str:
-    """Why retention may delete nothing, by these drills; empty when it may. Who removes what asked for a drill does not
-    want to hear of it any more."""
+    """Return why a failed drill puts retention on hold, or an empty string if retention may delete.
+
+    The hold ends when the user removes the spec field or the annotation that requested the drill.
+    """
     found = doubted(map(_last, status.get("drills") or ()))
     if found is None:
         return ""
@@ -125,20 +130,25 @@ def _record(
 
 
 def _rpo(age: float, behind: int | None) -> float:
-    """Two upper bounds of what was missing. An idle database's newest transaction is old though nothing is missing;
-    its archive then has nothing waiting."""
+    """Return the measured RPO in seconds, which is the smaller of two upper bounds.
+
+    The age of the newest transaction overstates the loss for an idle database. In that case the archive has no backlog,
+    which gives the tighter bound.
+    """
     return age if behind is None else min(age, float(behind + ARCHIVE_DELAY))
 
 
 def latest(status: Mapping[str, Any], *, asked: bool) -> Mapping[str, Any] | None:
-    """The latest drill, as long as it says anything: of one that was planned nothing is left once `spec.drill` is gone,
-    for no other would ever correct it."""
+    """Return the record of the latest drill, if it is still relevant.
+
+    A scheduled drill is ignored once `spec.drill` is removed, because no later drill would ever supersede its result.
+    """
     last: Mapping[str, Any] | None = status.get("lastDrill")
     return last if asked or last is None or "scheduledFor" not in last else None
 
 
 def figures(status: Mapping[str, Any], *, asked: bool, overdue: bool) -> dict[str, float]:
-    """Gauges of one schedule's drills by full name; what is not known is left out."""
+    """Return the drill gauges of one schedule by metric name. Unknown values are omitted."""
     last, drills = latest(status, asked=asked), status.get("drills") or ()
     found: dict[str, float] = {}
     if last is not None or overdue or (status.get("drill") or {}).get("nextRun"):

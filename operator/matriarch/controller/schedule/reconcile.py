@@ -1,4 +1,4 @@
-"""BackupSchedules: makes the Backups that are due, prunes their records, has retention look at the store."""
+"""Reconcile a BackupSchedule: create the Backups that are due, prune old Backup resources, and run retention."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ from matriarch.kube.client import Object
 from matriarch.kube.errors import Conflict
 from matriarch.resources.names import BACKUP_OF_LABEL
 
-RETENTION_LOOK = 60.0  # seconds between looks at a Job that may wait for something
+RETENTION_LOOK = 60.0  # seconds between polls of a retention Job, which may be stuck waiting
 _ENDED: Mapping[str | None, RunPhase] = {Phase.COMPLETE: RunPhase.COMPLETE, Phase.FAILED: RunPhase.FAILED}
 
 
 @reconciles("BackupSchedule")
 async def reconcile_schedule(key: Key, env: Env) -> float | None:
-    """Look at one schedule and do what is due."""
+    """Reconcile one schedule, and return the seconds until its next reconcile."""
     found = await env.kube.get("BackupSchedule", key.namespace, key.name)
     if found is None or found["metadata"].get("deletionTimestamp"):
         METRICS.forget_schedule(key.namespace, key.name)
@@ -60,18 +60,18 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
     retains = plan.retention_after is not None
     if plan.retention_after is not None and (
         refused := await schedule_retention.start(env, found, schedule, around, plan.retention_after, doubt)
-    ):  # not noted as done, so that the next look tries again
+    ):  # leave retention unrecorded, so that the next reconcile retries it
         plan = replace(plan, retention_after=None)
         retention = replace(retention, status={**retention.status, "frozen": refused[:1024]})
     await _report(env, found, schedule, around, plan, retention, drill, doubt)
     await schedule_drill.act(env, found, schedule, around, drill)
-    METRICS.forget_schedule(key.namespace, key.name)  # it may have been another cluster's
+    METRICS.forget_schedule(key.namespace, key.name)  # the schedule may have pointed at another cluster
     METRICS.schedules[key.namespace, schedule.spec.cluster, key.name] = {
         **drill_status.figures(drill.status, asked=schedule.spec.drill is not None, overdue=drill.plan.overdue),
         "matriarch_backup_schedule_stalled": float(plan.verdict.standing is Readiness.STALLED),
     }
     if plan.create is not None or plan.prune or (plan.last_success and not plan.active):
-        env.enqueue(OF_CLUSTER, key.namespace, schedule.spec.cluster)  # its health may have changed
+        env.enqueue(OF_CLUSTER, key.namespace, schedule.spec.cluster)  # the cluster's backup health may have changed
     again = [wait.total_seconds() for wait in (plan.requeue, drill.requeue) if wait is not None]
     if retains or (retention.run is not None and retention.run.state == "active"):
         again.append(RETENTION_LOOK)
@@ -114,19 +114,22 @@ def _facts(found: Object, schedule: BackupSchedule, around: BackupContext, reten
 
 
 def _kept_days(spec: BackupScheduleSpec, now: datetime) -> int:
-    """For about how many days a backup has to stay: as long as the rules reach, and a full one for as long as the last
-    increment that builds on it."""
+    """Estimate for how many days a backup must be kept.
+
+    This is the span of the retention rules plus the span of one chain, because a full backup stays as long as its last
+    incremental backup.
+    """
     rules, zone = defaults.retention(spec), spec.time_zone or "UTC"
     increments = 0 if spec.incremental is None else spec.incremental.max_increments or MAX_INCREMENTS
     try:
         by_count, chain = (cron.days_of(n, spec.cron, zone, now) for n in (rules.count or 0, increments))
     except Refused:
-        by_count = chain = 0  # a cron line that can't be read is said elsewhere
+        by_count = chain = 0  # an invalid cron expression is reported elsewhere
     return max(defaults.kept_days(rules), by_count) + chain
 
 
 def _missing(schedule: Object, around: BackupContext) -> timedelta | None:
-    """For how long there has been no cluster, as the schedule itself says."""
+    """Return how long the cluster has been missing, according to the schedule's Ready condition."""
     if around.cluster_object is not None:
         return None
     said = (schedule.get("status") or {}).get("conditions") or ()
@@ -136,7 +139,7 @@ def _missing(schedule: Object, around: BackupContext) -> timedelta | None:
 
 
 def _or(value: int | None, otherwise: int) -> int:
-    return otherwise if value is None else value  # 0 is a value here
+    return otherwise if value is None else value  # 0 is a valid value
 
 
 def _is_of(backup: Object, schedule: str) -> bool:
@@ -159,7 +162,10 @@ def _run(backup: Object) -> Run:
 
 
 def _scheduled(backup: Object) -> datetime:
-    """Whoever makes a Backup may write anything there, and it must not hold up the schedule."""
+    """Return the Backup's scheduled time, or its creation time if the annotation is missing or invalid.
+
+    Any user who creates a Backup can set the annotation, and a bad value must not block the schedule.
+    """
     try:
         found = parse_time((backup["metadata"].get("annotations") or {}).get(SCHEDULED_FOR))
     except ValueError:
@@ -168,7 +174,7 @@ def _scheduled(backup: Object) -> datetime:
 
 
 async def _create(env: Env, owner: Object, schedule: BackupSchedule, scheduled: datetime) -> None:
-    """The Backup of one scheduled time. It has no owner reference: a deleted schedule takes no records with it."""
+    """Create the Backup for one scheduled time. It has no owner reference, so it outlives a deleted schedule."""
     spec: dict[str, Any] = {"cluster": schedule.spec.cluster}
     for field in ("method", "format", "jobs", "store", "target"):
         if (value := getattr(schedule.spec, field)) is not None:
@@ -254,7 +260,7 @@ async def _report(
         return
     metadata = {"name": schedule.metadata.name, "namespace": schedule.metadata.namespace}
     if drill.plan.begin is not None or drill.plan.ended is not None:
-        metadata["resourceVersion"] = found["metadata"]["resourceVersion"]  # a drill begins and ends once
+        metadata["resourceVersion"] = found["metadata"]["resourceVersion"]  # a drill must begin and end only once
     await env.kube.apply_status({"kind": "BackupSchedule", "metadata": metadata, "status": status}, manager=MANAGER)
     if plan.verdict.standing is Readiness.STALLED:
         await env.recorder.record(found, plan.verdict.reason, plan.verdict.message, kind="Warning")

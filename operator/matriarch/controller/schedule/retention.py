@@ -1,6 +1,6 @@
-"""Retention of one schedule's backups: a Job that looks at the store after each success, and what it said.
+"""Run a schedule's retention Job after each successful backup, and report its result.
 
-A Job of its own, so that a store that takes backups but refuses deletions fails no backup.
+Retention has its own Job so that backups do not fail on a store that accepts writes but rejects deletions.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from matriarch.resources.job import CONTAINER, job_name
 
 @dataclass(frozen=True, slots=True)
 class RetentionState:
-    """The newest retention pass: what decisions know of it, and what the status is to say."""
+    """The latest retention run: the facts for the plan, and the value of `status.retention`."""
 
     run: RetentionRun | None = None
     status: Mapping[str, Any] = field(default_factory=dict)
@@ -44,7 +44,10 @@ class RetentionState:
 
 
 async def look(schedule: BackupSchedule, around: BackupContext, env: Env, doubt: str) -> RetentionState:
-    """`doubt`: why nothing may be deleted, by the schedule's drills. It is not in what this returns."""
+    """Read the state of the latest retention Job.
+
+    `doubt` is the reason why a failed drill puts retention on hold. It is not included in the returned status.
+    """
     remembered = schedule.status.retention
     if remembered is None or not remembered.after:
         return RetentionState()
@@ -54,13 +57,13 @@ async def look(schedule: BackupSchedule, around: BackupContext, env: Env, doubt:
     name = _job_name(schedule, remembered.after)
     looked = await read_job(env, schedule.metadata.namespace, name, schedule.metadata.uid, around.now)
     deleted = looked.report.deleted if looked.report is not None else ()
-    if looked.job is None or looked.manifest is None:  # removed an hour after its end, which nobody may have seen
+    if looked.job is None or looked.manifest is None:  # deleted an hour after it finished, perhaps unobserved
         status.setdefault("finishedAt", rfc3339(around.now))
         return RetentionState(RetentionRun(after=remembered.after, state="done"), status)
     if looked.job.state is JobState.ACTIVE:
         idle = looked.job.pending or looked.job.podless
         if idle and _is_outdated(looked.manifest, schedule, around, remembered.after, doubt):
-            return RetentionState(job=looked, outdated=True)  # as if none had begun: another follows at once
+            return RetentionState(job=looked, outdated=True)  # treated as never started, so a new Job follows at once
         status.pop("frozen", None)
         if waits := await _waits(looked, remembered.after, around, env):
             status["frozen"] = waits[:1024]
@@ -86,7 +89,7 @@ def _is_outdated(job: Object, schedule: BackupSchedule, around: BackupContext, a
     It may have been pending since before a backup was pinned, the rules changed, a Restore began or a drill failed.
     """
     place = _place_after(after, around)
-    if place is None or around.choosing:  # without a place, that Backup was deleted: a newer one has the next turn
+    if place is None or around.choosing:  # no place means the Backup was deleted; a newer one triggers retention
         return True
     variables = next(c["env"] for c in job["spec"]["template"]["spec"]["containers"] if c["name"] == CONTAINER)
     given = json.loads(next(v["value"] for v in variables if v["name"] == job_spec.ENVIRONMENT))["retain"]
@@ -95,14 +98,14 @@ def _is_outdated(job: Object, schedule: BackupSchedule, around: BackupContext, a
 
 
 async def _waits(looked: JobStatus, after: str, around: BackupContext, env: Env) -> str:
-    """Why the Job does not start, as a sentence."""
+    """Return a sentence that explains why the Job does not start."""
     place = _place_after(after, around)
     lacks = await store.unmet(env.kube, around.namespace, place) if place is not None else ""
     return lacks or (looked.job.waiting if looked.job is not None else "")
 
 
 def _announced(report: Result) -> dict[str, Any]:
-    """What goes next, for the status."""
+    """Return the status fields that list the backups that expire next."""
     if not report.going_count:
         return {}
     going = [{"backup": one.name, "after": one.after} for one in report.going]
@@ -116,7 +119,7 @@ def _job_name(schedule: BackupSchedule, after: str) -> str:
 async def start(
     env: Env, owner: Object, schedule: BackupSchedule, around: BackupContext, after: str, doubt: str
 ) -> str:
-    """Start retention for the store of the Backup with this uid. Returns why that can't be done now, as a sentence."""
+    """Start retention in the store of the Backup with uid `after`. Return why it cannot start now, or ""."""
     place = _place_after(after, around)
     if place is None or around.cluster is None:
         return ""
@@ -142,26 +145,28 @@ def _rules(
         monthly=rules.monthly,
         yearly=rules.yearly,
         grace_hours=rules.grace_hours or 0,
-        dry_run=bool(rules.dry_run or doubt),  # it still clears up after killed backups, and says what would go
+        dry_run=bool(rules.dry_run or doubt),  # a dry run still cleans up killed backups and lists what would expire
         schedule=schedule.metadata.name,
         verified=around.proven,
         pinned=(*_pinned(around), *_in_use(schedule, around), *around.read),
         window_days=store_maintenance.window_of(around, place),
         expected=store_maintenance.remembered(around, place),
-        # Buckets have a clock of their own; a volume has that of whichever node the Job comes to.
+        # A bucket has its own clock. A local store would depend on the clock of whichever node runs the Job.
         asked=rfc3339(around.now) if place.store.local is not None else None,
     )
 
 
 def _pinned(around: BackupContext) -> tuple[str, ...]:
-    """Those that people want to stay whatever the rules say: by id, or by the name of a record that has none, since it
-    came back without its status. The manifest has that name too."""
+    """Return the ids of the pinned backups, which are kept regardless of the rules.
+
+    A Backup that was recreated without its status has no id. Its name is used instead, which the manifest also records.
+    """
     pinned = [b for b in around.backups if is_pinned(b)]
     return tuple(str((b.get("status") or {}).get("id") or b["metadata"]["name"]) for b in pinned)
 
 
 def _in_use(schedule: BackupSchedule, around: BackupContext) -> tuple[str, ...]:
-    """The backup that a drill reads at this time."""
+    """Return the id of the backup that a running drill is reading."""
     active = schedule.status.drill.active if schedule.status.drill else None
     if active is None:
         return ()
@@ -170,7 +175,7 @@ def _in_use(schedule: BackupSchedule, around: BackupContext) -> tuple[str, ...]:
 
 
 def _place_after(after: str, around: BackupContext) -> StoreLocation | None:
-    """Where the complete Backup with this uid lies: the store as it was then."""
+    """Return the location of the complete Backup with uid `after`, using the store settings in its status."""
     backup = next((b for b in around.backups if b["metadata"]["uid"] == after), None)
     if backup is None:
         return None
