@@ -1,4 +1,4 @@
-"""A complete backup in the words of a Job's result."""
+"""Convert the manifest of a complete backup into a Job's BackupResult."""
 
 from __future__ import annotations
 

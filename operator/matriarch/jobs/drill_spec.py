@@ -1,8 +1,8 @@
-"""What a drill is told and what it tells back: parts of the JobSpec and the Result of `jobs/spec.py`.
+"""The payload and result of a drill Job, which are parts of JobSpec (`spec.py`) and Result (`result.py`).
 
-The Job mounts what a restore from that store does, the store and the key, read-only; and at `folder` a volume of its
-own that goes with the pod. It gets no certificate and no account: nothing that could reach the cluster. Standard
-library only.
+Like a restore, the Job mounts the store and the key, both read-only. At `folder` it mounts a scratch volume that is
+deleted with the Pod. It gets no certificate and no ServiceAccount, so it cannot reach the cluster. This module uses
+only the standard library.
 """
 
 from __future__ import annotations
@@ -15,7 +15,11 @@ Amcheck = Literal["heapallindexed", "structure"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrillQuery:
-    """`expect` is the text of the one value that comes back; None: it must not fail, and booleans must be true."""
+    """A user's query to run against the restored data.
+
+    `expect` is the text of the single value that the query must return. If it is None, the query must succeed and any
+    booleans that it returns must be true.
+    """
 
     name: str
     sql: str
@@ -26,39 +30,42 @@ class DrillQuery:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrillTask:
-    backup: str  # its full name: which one it is was chosen by whoever asks
+    backup: str  # the backup's full name; the caller chooses the backup
     method: Literal["logical", "physical"]
-    folder: str  # where the throwaway instance lies; what is made in it is removed
-    manifest_sha256: str | None = None  # refuses a manifest that is not the one the Backup's status names
-    archive: bool = False  # physical: replay the WAL archive beside the backup to its end
-    archived_to: str | None = None  # LSN that the archive must reach: what the cluster says to have stored
+    folder: str  # the directory of the temporary server; whatever the drill creates in it is removed
+    manifest_sha256: str | None = None  # the manifest must match this checksum from the Backup's status
+    archive: bool = False  # physical only: replay the WAL archive in the backup's folder to its end
+    archived_to: str | None = None  # the LSN that the archive must reach: the last that the cluster reports as stored
     queries: tuple[DrillQuery, ...] = ()
     amcheck: Amcheck = "structure"
-    timeout: float = 14_400.0  # seconds for all of it
+    timeout: float = 14_400.0  # seconds for the whole drill
     allow_unencrypted: bool = False
-    gap_patience: float = 60.0  # seconds in which a hole in the archive may still be filled by a slower upload
+    gap_patience: float = 60.0  # seconds to wait for a slow upload to fill a gap in the archive
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrillResult:
-    """Times in seconds. What a restore takes is `download` and `replay`, what a drill does beyond it `checks`."""
+    """The measurements of a drill, with durations in seconds.
+
+    A real restore would take `download` plus `replay`. `checks` is the additional time that the drill spent.
+    """
 
     backup_id: str
     backup_name: str
     started: str  # RFC 3339
     download: float
-    replay: float  # of a logical backup: the load
+    replay: float  # for a logical backup, the time to load it
     checks: float
-    size: int  # bytes that were restored
+    size: int  # bytes restored
     databases: int
     tables: int
-    queries: int  # of the user, that were passed
-    newest_transaction: str  # RFC 3339: the newest commit that came back, or when the backup was made
-    age: float  # of that, when the drill began
-    lsn: str | None = None  # physical: where replay ended
+    queries: int  # the number of user queries that passed
+    newest_transaction: str  # RFC 3339: the newest restored commit, or else the time of the backup
+    age: float  # the age of that transaction when the drill began
+    lsn: str | None = None  # physical only: where replay ended
     timeline: int | None = None
 
     @property
     def recovery(self) -> float:
-        """From nothing to a server that answers: the RTO that was measured."""
+        """The measured RTO: the seconds from an empty volume to a server that accepts queries."""
         return self.download + self.replay

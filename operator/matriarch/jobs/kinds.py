@@ -23,7 +23,7 @@ class JobKind:
     """`task` in MATRIARCH_JOB, and the key that holds the payload there."""
     payload: type
     matches: Callable[[Any], bool] = lambda _: True
-    """Tells two kinds apart that share a payload type. The first match in the table wins."""
+    """Distinguishes two kinds that share a payload type. The first match in the table wins."""
     handler: str
     """`module:function`, called with the Job and the payload. Returns a Result. A plain function runs in a thread."""
     entry_point: str

@@ -1,6 +1,6 @@
-"""The process of every Job.
+"""The entry point of every Job.
 
-It reads its task from MATRIARCH_JOB, and leaves the result in the termination log and in its exit code.
+The process reads its task from MATRIARCH_JOB, and reports the result in the termination log and its exit code.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from matriarch.jobs.result import Result, exit_code
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec
 
-TO_END = 50  # seconds from SIGTERM to the result, whatever hangs: a Job's Pod is killed after 60
+TO_END = 50  # seconds from SIGTERM until a result is written even if the task hangs; the Pod is killed after 60
 
 
 async def _run(spec: JobSpec) -> NoReturn:
@@ -38,11 +38,11 @@ async def _run(spec: JobSpec) -> NoReturn:
 
 
 def _leave(result: Result) -> NoReturn:
-    """Say the result and go at once: a thread may still wait for a store that hangs, and the grace period is short."""
+    """Write the result and exit at once. A thread may be blocked on the store, and the grace period is short."""
     text = result.to_json()
     print(text, flush=True)
     path = Path(os.environ.get("MATRIARCH_TERMINATION_LOG", job_result.TERMINATION_LOG))
-    with contextlib.suppress(OSError):  # by hand there is none
+    with contextlib.suppress(OSError):  # there is no termination log outside Kubernetes
         path.write_text(text)
     os._exit(exit_code(result))
 

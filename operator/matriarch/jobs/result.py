@@ -1,7 +1,7 @@
-"""What a backup Job tells back: the other half of the contract of spec.py.
+"""The result that a Job reports to the controller. `spec.py` defines the Job's input.
 
-The Job answers with a Result in /dev/termination-log and with its exit code. Standard library only, so that both
-sides can import it.
+A Job writes a Result to /dev/termination-log and sets its exit code. This module uses only the standard library, so
+that both the controller and the Job can import it.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from matriarch.jobs.spec import Exit
 from matriarch.repository.spec import KnownManifest
 
 TERMINATION_LOG = "/dev/termination-log"
-RESULT_LIMIT = 4096  # bytes; what the kubelet keeps of a termination message
+RESULT_LIMIT = 4096  # bytes of a termination message that the kubelet keeps
 UNKNOWN_TASK = "list"
 """`Result.task` when the payload could not be read. Controllers of 0.3.0 expect this value."""
 
@@ -27,42 +27,40 @@ UNKNOWN_TASK = "list"
 class DatabaseResult:
     name: str
     owner: str
-    size: int  # bytes in the server, as pg_database_size said
+    size: int  # bytes, as reported by pg_database_size
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PhysicalResult:
-    """What only a physical backup has; LSNs as PostgreSQL writes them."""
+    """The fields specific to a physical backup. LSNs are in PostgreSQL's text format."""
 
     start_lsn: str
     files: int
-    pages: Literal["passed", "suspect", "off"]  # off: the server has no checksums
+    pages: Literal["passed", "suspect", "off"]  # off: the server has data checksums disabled
     pages_checked: int
     bad_pages: int
     type: Literal["full", "incremental"] = "full"
-    parent: str | None = None  # id of the backup that it builds on
-    increments: int = 0  # in the chain, up to this one
-    full_because: str | None = None  # why it is full although an incremental one was asked for; at most 300 characters
-    whole_size: int | None = None  # bytes of all files, what is inherited included
+    parent: str | None = None  # id of the parent backup
+    increments: int = 0  # incremental backups in the chain, including this one
+    full_because: str | None = None  # why a requested incremental backup became a full one; at most 300 characters
+    whole_size: int | None = None  # bytes of all files, including data inherited from parent backups
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupResult:
-    """One complete backup, as status.backup of the Backup shows it. Sizes in bytes, times RFC 3339 UTC."""
+    """One complete backup, as reported in a Backup's status. Sizes are in bytes, and times are RFC 3339 in UTC."""
 
     id: str  # random part of the name, e.g. k3vq7m2xw4
     name: str  # backup-2024-01-15T02:00:00.000Z-k3vq7m2xw4.sql.gz.enc
     sequence: int
     started: str
     finished: str
-    size: int  # of the SQL text, or of all files
+    size: int  # size of the SQL text, or of all files
     stored_size: int
-    location: (
-        str  # address of the first data object: s3://bucket/prefix/logical/…; of a physical backup that of the map
-    )
-    sha256: str  # of that object as stored
-    manifest: str  # key of the manifest
-    manifest_sha256: str  # keep it: a store that was rolled back or altered is seen by it
+    location: str  # URL of the first data object (s3://bucket/prefix/logical/…), or of a physical backup's map
+    sha256: str  # checksum of that object as stored
+    manifest: str  # object key of the manifest
+    manifest_sha256: str  # kept outside the store to detect a rollback or tampering
     encrypted: bool
     key_id: str | None
     server_version: str
@@ -70,16 +68,16 @@ class BackupResult:
     timeline: int
     snapshot_lsn: str
     source: Literal["primary", "standby"]
-    instance: str | None  # of the cluster, where it is known
+    instance: str | None  # the instance that was read, if known
     databases: tuple[DatabaseResult, ...]
     tables: int
     rows: int
     physical: PhysicalResult | None = None
-    folder: str | None = field(default=None, metadata=LEFT_OUT)  # a check's: where below its store the cluster's is
+    folder: str | None = field(default=None, metadata=LEFT_OUT)  # set by a check: the cluster's folder in the store
 
     @property
     def suspect(self) -> bool:
-        """Pages failed their checksum: it is kept and never counts as good."""
+        """Whether pages failed their checksum. Such a backup is kept, but never counts as good."""
         return self.physical is not None and self.physical.pages == "suspect"
 
 
@@ -88,38 +86,38 @@ class RestoreResult:
     backup_id: str
     backup_name: str
     databases: tuple[str, ...]
-    tables: int  # whose count and hash were equal to the manifest's
+    tables: int  # tables whose row count and hash matched the manifest
     rows: int
     sequences: int
     amcheck: bool
-    already_done: bool = False  # an earlier attempt of this restore_id switched; nothing was done now
-    kept: tuple[str, ...] = ()  # names under which replaced databases were kept
-    subscriptions: str = field(default="", metadata=LEFT_OUT)  # that came back disabled, for people
-    own: bool = field(default=False, metadata=LEFT_OUT)  # they name their slots: the backup was of this server
-    left: str = field(default="", metadata=LEFT_OUT)  # subscriptions that only `kept` databases have, for people
-    unsaved: str = field(default="", metadata=LEFT_OUT)  # `kept` databases of which no backup has all, for people
+    already_done: bool = False  # an earlier attempt with this restore_id made the switch, so this one did nothing
+    kept: tuple[str, ...] = ()  # the new names of the replaced databases that were kept
+    subscriptions: str = field(default="", metadata=LEFT_OUT)  # readable list of subscriptions restored as disabled
+    own: bool = field(default=False, metadata=LEFT_OUT)  # the backup is of this server, so they keep their slot names
+    left: str = field(default="", metadata=LEFT_OUT)  # readable list of subscriptions only in `kept` databases
+    unsaved: str = field(default="", metadata=LEFT_OUT)  # readable list of `kept` databases that no backup fully covers
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoverResult:
-    """What lies on the volume now. LSNs as PostgreSQL writes them, times RFC 3339 UTC."""
+    """The recovered data on the volume. LSNs are in PostgreSQL's text format, and times are RFC 3339 in UTC."""
 
     backup_name: str
-    system_identifier: str  # a new one: a copy is a database system of its own
+    system_identifier: str  # newly generated, because the copy is a separate database system
     timeline: int
-    lsn: str  # replayed up to here
-    last_commit: str | None  # of the last transaction that was replayed; None: there was none
-    archived_until: str  # when the store received the newest WAL that leads on from the backup
+    lsn: str  # where replay ended
+    last_commit: str | None  # commit time of the last replayed transaction; None if there was none
+    archived_until: str  # when the store received the newest WAL that follows the backup
     size: int  # bytes of the backup's files
     wal: int  # bytes replayed
-    reused: int = 0  # bytes that were taken from the data that is replaced, instead of fetched
-    subscriptions: str = field(default="", metadata=LEFT_OUT)  # that were disabled, for people
-    own: bool = field(default=False, metadata=LEFT_OUT)  # they name their slots: the backup was of this cluster
+    reused: int = 0  # bytes copied from the data being replaced instead of downloaded
+    subscriptions: str = field(default="", metadata=LEFT_OUT)  # readable list of subscriptions that were disabled
+    own: bool = field(default=False, metadata=LEFT_OUT)  # the backup is of this cluster, so they keep their slot names
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GapResult:
-    """WAL that is missing in an archive: of decide.restore.wal_gaps.Hole, times RFC 3339 UTC."""
+    """A gap in a WAL archive; see `decide.restore.wal_gaps.WalGap`. Times are RFC 3339 in UTC."""
 
     since: str
     until: str | None
@@ -128,23 +126,23 @@ class GapResult:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WalResult:
-    """What a look at an archive found, and what it did."""
+    """The findings of a WAL archive check, and the expiry step that it took."""
 
-    step: str  # of decide.backup.wal_retention.Step
-    going: int  # files that nothing needs
+    step: str  # a value of decide.backup.wal_retention.Step
+    going: int  # files that are no longer needed
     going_bytes: int
     deleted: int
     deleted_bytes: int
     kept: int
     kept_bytes: int
-    before: str | None  # LSN up to which files may go
-    because: str  # what keeps the rest
-    again: str | None  # when it goes on, RFC 3339
+    before: str | None  # LSN up to which files may be deleted
+    because: str  # what requires the remaining files
+    again: str | None  # when expiry continues, RFC 3339
     frozen: str | None
-    newest: str | None  # segment
+    newest: str | None  # name of the newest segment
     gaps: tuple[GapResult, ...] | None = field(default=None, metadata=LEFT_OUT)
-    """The newest ones, oldest first. None: nobody looked, as in an older image, or nobody can tell."""
-    unsure: str | None = field(default=None, metadata=LEFT_OUT)  # why nobody can tell
+    """The newest gaps, oldest first. None if they were not checked, as in an older image, or cannot be determined."""
+    unsure: str | None = field(default=None, metadata=LEFT_OUT)  # why the gaps cannot be determined
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -154,12 +152,12 @@ class MaintenanceResult:
     lost: tuple[str, ...] = ()
     wal: WalResult | None = None
     other_keys: dict[str, int] = field(default_factory=dict)
-    """Ids of keys that were not given, and how many backups need each: see opening.other_keys."""
+    """The number of backups that need each key that the Job lacks, by key id. See `manifest_reader.other_keys`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExpiringBackup:
-    """A backup that no rule keeps any more, and from when on it may be deleted; RFC 3339 UTC."""
+    """A backup that no retention rule keeps, and the time after which it may be deleted (RFC 3339, UTC)."""
 
     name: str
     after: str
@@ -167,10 +165,10 @@ class ExpiringBackup:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Result:
-    """What the Job leaves in its termination log; `to_json` never exceeds RESULT_LIMIT bytes."""
+    """The content of a Job's termination log. `to_json` never exceeds RESULT_LIMIT bytes."""
 
     ok: bool
-    task: str  # the JobSpec's, or UNKNOWN_TASK
+    task: str  # the JobSpec's task, or UNKNOWN_TASK
     reason: Reason
     message: str
     retryable: bool = False
@@ -178,15 +176,15 @@ class Result:
     restore: RestoreResult | None = None
     recover: RecoverResult | None = None
     drill: DrillResult | None = None
-    deleted: tuple[str, ...] = ()  # backup ids, at most 100 a run
+    deleted: tuple[str, ...] = ()  # backup ids, at most 100 per run
     backups: int | None = None  # complete backups in the store
     warnings: tuple[str, ...] = ()
     tend: MaintenanceResult | None = None
-    going: tuple[ExpiringBackup, ...] = ()  # what goes next, soonest first, not all of it
-    going_count: int | None = None  # all
+    going: tuple[ExpiringBackup, ...] = ()  # the backups that expire next, soonest first; may be truncated
+    going_count: int | None = None  # the total number of expiring backups
 
     def to_json(self) -> str:
-        """Shortens message and warnings, then the deleted list, until it fits."""
+        """Serialize the result, dropping warnings and shortening the message and the lists until it fits."""
         result = self
         while True:
             text = json.dumps(encode(result), sort_keys=True, ensure_ascii=False)
@@ -215,7 +213,7 @@ class Result:
 
 
 def exit_code(result: Result) -> Exit:
-    """What the Job's podFailurePolicy goes by."""
+    """Return the exit code, which the Job's podFailurePolicy matches on."""
     if result.ok:
         return Exit.OK
     if result.reason == Reason.CANCELLED:

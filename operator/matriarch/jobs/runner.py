@@ -37,13 +37,13 @@ from matriarch.repository.stores.factory import open_store
 
 log = logging.getLogger(__name__)
 
-EVERY = 2.0  # seconds between reports
-LAST_WORD = 3.0  # seconds for the one at the end
+EVERY = 2.0  # seconds between progress reports
+LAST_WORD = 3.0  # timeout of the final progress report, in seconds
 
 
 @dataclass
 class Job:
-    """One run, and what its handler works with. `folder` is where the keys are mounted."""
+    """One run of a Job, with the resources that its handler uses. `folder` is where the keys are mounted."""
 
     spec: JobSpec
     folder: str = job_spec.KEY_FOLDER
@@ -57,7 +57,7 @@ class Job:
         return open_store(self.spec.required_store, self.stop)
 
     async def run(self, told_to_end: Callable[[], None] = lambda: None) -> Result:
-        """Do the task; every outcome is a Result. `told_to_end` is called by the signal's handler itself."""
+        """Run the task, and return every outcome as a Result. The signal handler calls `told_to_end` directly."""
         spec = self.spec
         if spec.max_rate is not None:
             self.tracker.throttle = Throttle(spec.max_rate, self.stop.sleep)
@@ -70,7 +70,8 @@ class Job:
 
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, end)
-            # The loop still hears of it, by its descriptor; but the loop may be what waits for the store.
+            # The event loop still receives the signal through its wakeup descriptor. This handler also runs when the
+            # loop itself is blocked on the store.
             signal.signal(number, lambda *_: told_to_end())
         reporter = asyncio.ensure_future(self._report())
         try:
@@ -111,7 +112,7 @@ class Job:
         return (open_store(self.spec.required_store.below(folder), self.stop), folder) if folder else (self.store, None)
 
     async def _report(self) -> None:
-        """status.progress of the resource, as well as it can be done; never a reason to fail."""
+        """Write `status.progress` of the owning resource periodically. A failure to do so never fails the Job."""
         target = self.spec.report
         if target is None:
             return
@@ -148,7 +149,7 @@ class Job:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(LAST_WORD):
                     if last:
-                        await tell()  # or the middle of the work would stand there for good
+                        await tell()  # otherwise the status would show partial progress forever
             if kube is not None:
                 with contextlib.suppress(MatriarchError, OSError):
                     await kube.close()

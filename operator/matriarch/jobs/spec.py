@@ -1,18 +1,21 @@
-"""What a backup Job is told: one half of the contract between the controller and the engine; result.py is the other.
+"""The input that the controller passes to a Job. `result.py` defines the Job's output.
 
-The controller writes a JobSpec into the environment variable MATRIARCH_JOB; it holds no secret, only where secrets are
-mounted. Standard library only, so that both sides can import it.
+The controller writes a JobSpec into the environment variable MATRIARCH_JOB. It contains no secrets, only the paths at
+which they are mounted. This module uses only the standard library, so that both the controller and the Job can import
+it.
 
-Mounts the Job expects:
-  /etc/matriarch/tls          tls.crt, tls.key, ca.crt: client certificate (CN matriarch_backup, or postgres to restore)
-  /etc/matriarch/key/<name>   one file per key: 32 bytes raw, as hex or as base64; <name> is listed in `keys`
-  /etc/matriarch/store/       S3: access-key, secret-key and, where there is one, session-token, ca.crt
-                              (no access-key file: the usual AWS chain of environment, web identity and instance role)
-                              GCS: key.json, a service account's, and ca.crt where the endpoint is another
-                              (no key.json: Google's default chain of environment, workload identity and instance)
-  store.local.path            the volume of a local store
-  backup.pgdata               a physical backup: in the volume of the member that is read, read-only
-  recover.volume              the volume of the instance that is to start on what is recovered
+The Job expects these mounts:
+
+    /etc/matriarch/tls          The client certificate: tls.crt, tls.key and ca.crt. Its CN is matriarch_backup, or
+                                postgres for a restore.
+    /etc/matriarch/key/<name>   One file for each name in `keys`, with 32 bytes as raw data, hex or base64.
+    /etc/matriarch/store/       S3: access-key, secret-key, and optionally session-token and ca.crt. Without
+                                access-key, the default AWS chain applies (environment, web identity, instance role).
+                                GCS: a service account's key.json, and ca.crt for a custom endpoint. Without
+                                key.json, Google's default chain applies (environment, workload identity, instance).
+    store.local.path            The volume of a local store.
+    backup.pgdata               For a physical backup, a path in the source instance's volume, mounted read-only.
+    recover.volume              The volume of the instance that will start on the recovered data.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ Task = Literal["backup", "restore", "recover", "verify", "retain", "drill", "ten
 
 
 class Exit(enum.IntEnum):
-    """Exit codes. 20 and 30 belong into podFailurePolicy as FailJob; all others count against backoffLimit."""
+    """Exit codes. The podFailurePolicy maps 20 and 30 to FailJob; other failures count against backoffLimit."""
 
     OK = 0
     UNEXPECTED = 1
@@ -47,14 +50,15 @@ class Exit(enum.IntEnum):
 
 
 Prefer = Literal["standby", "primary", "any", "primary-only"]
-"""`primary-only`: for who needs all that was acknowledged, which a standby may not have replayed."""
+"""The preferred server role. `primary-only` is for tasks that need every acknowledged commit: a standby may lag."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerSpec:
-    """Where PostgreSQL is. Hosts are tried in order; `prefer` orders by role, and only `primary-only` refuses one.
+    """How to connect to PostgreSQL.
 
-    For a backup: hosts ("orders-ro", "orders-rw"), prefer "standby". To restore: ("orders-rw",), user postgres.
+    Hosts are tried in order. `prefer` ranks them by role, and only `primary-only` excludes any. A backup uses hosts
+    ("orders-ro", "orders-rw") and prefers "standby". A restore uses ("orders-rw",) and the user postgres.
     """
 
     hosts: tuple[str, ...]
@@ -62,58 +66,63 @@ class ServerSpec:
     user: str = "matriarch_backup"
     database: str = "postgres"  # for the first connection
     prefer: Prefer = "any"
-    tls: str | None = TLS_FOLDER  # None: no TLS (only by hand)
+    tls: str | None = TLS_FOLDER  # None disables TLS, for manual runs only
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MaintenanceTask:
-    """Compare a store with what it had; with `wal`, look at its archive too, and with `delete`, take one step of its
-    expiry: mark, wait, delete."""
+    """Compare a store with its expected contents.
+
+    With `wal`, also check its WAL archive. With `delete`, advance WAL expiry by one step: mark, wait or delete.
+    """
 
     expected: ExpectedStore
     wal: bool = False
     window_days: int = 0
     delete: bool = False
-    sweep: bool = False  # also remove what dead backups left
-    elsewhere: tuple[str, ...] = ()  # LSNs where backups in other stores begin
+    sweep: bool = False  # also remove the leftovers of aborted backups
+    elsewhere: tuple[str, ...] = ()  # start LSNs of the backups in other stores
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupTask:
-    name: str | None = None  # file name chosen before; another run of it finishes it or tells its result. None: new
+    # The file name, chosen in advance so that a retry finishes the same backup or reports its result. If None, the Job
+    # generates a new name.
+    name: str | None = None
     method: Literal["logical", "physical"] = "logical"
-    pgdata: str | None = None  # physical: where the data directory of the first of the server's hosts is mounted
-    max_increments: int | None = None  # physical: so many in a chain after a full one; None: a full one
+    pgdata: str | None = None  # physical only: the mount path of the first host's data directory
+    max_increments: int | None = None  # physical only: incremental backups per chain; None takes a full backup
     databases: tuple[str, ...] = ()  # empty: every database that is not a template and not `postgres`
-    form: Literal["plain", "directory"] = field(default="plain", metadata=LEFT_OUT)  # logical: one object, or many
-    jobs: int = field(default=2, metadata=LEFT_OUT)  # directory: sessions at a time that read rows
+    form: Literal["plain", "directory"] = field(default="plain", metadata=LEFT_OUT)  # logical only: one object or many
+    jobs: int = field(default=2, metadata=LEFT_OUT)  # directory format only: parallel sessions that read rows
     compression: bool = True
-    encryption: bool = True  # False has to be asked for in the resource; the result carries a warning
-    scheduled_for: str | None = None  # the schedule's time (RFC 3339); only recorded
+    encryption: bool = True  # the resource must ask for False explicitly; the result then carries a warning
+    scheduled_for: str | None = None  # the scheduled time (RFC 3339); only recorded
     resource: str | None = None  # name of the Backup, recorded in the manifest
-    schedule: str | None = None  # name of the BackupSchedule, recorded in the manifest: retention goes by it
+    schedule: str | None = None  # name of the BackupSchedule, recorded in the manifest for retention
     retention: None = None  # unused; payloads of 0.3.0 have this key
-    sweep: bool = True  # remove what dead backups left; False where these credentials may not delete
+    sweep: bool = True  # remove the leftovers of aborted backups; False if these credentials cannot delete
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestoreTask:
     backup: str  # any form of backupId; "latest" for the newest complete one
-    mode: Literal["new", "in-place"]  # new: databases have to be absent or empty; in-place: replaced in one step
-    restore_id: str  # the Restore's uid: names the temporary databases, so that another try finds them
-    databases: tuple[str, ...] = ()  # empty: all of the backup
-    jobs: int | None = field(default=None, metadata=LEFT_OUT)  # of one in a directory; None: as it was made
+    mode: Literal["new", "in-place"]  # new: databases must be absent or empty; in-place: replaced in one step
+    restore_id: str  # the Restore's uid; it names the temporary databases so that a retry finds them
+    databases: tuple[str, ...] = ()  # empty: all databases in the backup
+    jobs: int | None = field(default=None, metadata=LEFT_OUT)  # directory format only; None: the backup's own value
     keep_old: bool = False  # in-place: keep the replaced database as <name>_before_<id>
-    manifest_sha256: str | None = None  # refuses a manifest that is not the one the Backup's status names
+    manifest_sha256: str | None = None  # the manifest must match this checksum from the Backup's status
     allow_unencrypted: bool = False
-    trust_source: bool = False  # also a dump whose psql commands are not restricted (CVE-2025-8714)
+    trust_source: bool = False  # accept a dump whose psql meta-commands are not restricted (CVE-2025-8714)
     amcheck: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveryTarget:
-    """How far a physical backup is replayed: as decide.restore.pitr.Target, and `backup` for its own WAL and nothing
-    else.
+    """How far WAL is replayed onto a physical backup.
+
+    The kinds are those of `decide.restore.pitr.Target`, plus `backup`, which replays only the backup's own WAL.
     """
 
     kind: Literal["backup", "latest", "immediate", "time", "lsn", "xid", "name"] = "backup"
@@ -122,7 +131,7 @@ class RecoveryTarget:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WalPoint:
-    """As decide.restore.pitr.Written."""
+    """A WAL position that the source's primary reported; see `decide.restore.pitr.Written`."""
 
     timeline: int
     lsn: str
@@ -130,36 +139,36 @@ class WalPoint:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoverTask:
-    """A physical backup becomes the data of an instance, on a volume where nothing runs.
+    """Restore a physical backup as an instance's data directory, on a volume where no server is running.
 
-    `replaces`: in place, so that there is data already. It is only read, and the new lies beside it until the Lease
-    says that it counts. Else the volume has to be empty.
+    With `replaces`, the restore is in place and the volume already holds data. That data is only read, and the new data
+    stays beside it until the Lease makes the new data current. Without `replaces`, the volume must be empty.
     """
 
     backup: str
-    restore_id: str  # the Restore's uid, written into the data: an instance starts on no other
+    restore_id: str  # the Restore's uid, written into the data; an instance refuses data with another uid
     volume: str  # where the instance's volume is mounted
     moment: RecoveryTarget = RecoveryTarget()
     manifest_sha256: str | None = None
     allow_unencrypted: bool = False
     replaces: bool = False
-    replaced: ClusterIdentity | None = field(default=None, metadata=LEFT_OUT)  # whose data that is
-    written: WalPoint | None = field(default=None, metadata=LEFT_OUT)  # all up to the moment, a time, is before it
+    replaced: ClusterIdentity | None = field(default=None, metadata=LEFT_OUT)  # the cluster whose data is replaced
+    written: WalPoint | None = field(default=None, metadata=LEFT_OUT)  # all commits up to the target time precede this
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VerifyTask:
     backup: str = "latest"
-    method: Literal["logical", "physical"] | None = None  # refuses one of the other; `latest` is the newest of it
+    method: Literal["logical", "physical"] | None = None  # reject the other method; `latest` is the newest of this one
     allow_unencrypted: bool = False
-    moment: RecoveryTarget | None = None  # physical: does not read every byte, but says whether this can be reached
-    manifest_sha256: str | None = None  # with `moment`: refuses another manifest
-    written: WalPoint | None = field(default=None, metadata=LEFT_OUT)  # as a RecoverTask's; waits until it is archived
+    moment: RecoveryTarget | None = None  # physical only: check that this target is reachable, without a full read
+    manifest_sha256: str | None = None  # with `moment`: the manifest must match this checksum
+    written: WalPoint | None = field(default=None, metadata=LEFT_OUT)  # as in RecoverTask; wait until it is archived
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProgressTarget:
-    """Whose status gets the progress. Best effort: a missing API server never fails a backup."""
+    """The resource whose status receives progress reports. An unavailable API server never fails the Job."""
 
     kind: Literal["Backup", "Restore"]
     namespace: str
@@ -169,14 +178,14 @@ class ProgressTarget:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobSpec:
-    """The whole task. The member named like `task` holds the payload."""
+    """The complete input of a Job. The field with the name in `task` holds the payload."""
 
     task: Task
     cluster: ClusterIdentity
     store: StoreSpec | None = None
     keys: tuple[str, ...] = ()  # files in KEY_FOLDER; the first one encrypts, all can decrypt
-    max_rate: int | None = field(default=None, metadata=LEFT_OUT)  # bytes a second, before compression: see progress
-    server: ServerSpec | None = None  # backup, restore
+    max_rate: int | None = field(default=None, metadata=LEFT_OUT)  # bytes per second, before compression
+    server: ServerSpec | None = None  # required for backup and restore
     report: ProgressTarget | None = None
     backup: BackupTask | None = None
     restore: RestoreTask | None = None
@@ -211,5 +220,5 @@ class JobSpec:
 
     @classmethod
     def from_json(cls, text: str) -> JobSpec:
-        """Raises ValueError with the path of the first field that is wrong or unknown."""
+        """Parse a JobSpec. Raises ValueError with the path of the first invalid or unknown field."""
         return decode(cls, json.loads(text))

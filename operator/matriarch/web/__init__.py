@@ -1,1 +1,1 @@
-"""The REST API: what a person may do with the custom resources, by HTTP and with his own rights."""
+"""The REST API, which offers backups and restores over HTTP under the caller's own Kubernetes permissions."""

@@ -1,7 +1,7 @@
-"""The REST API's process: `python -m matriarch.web`.
+"""The entry point of the REST API: `python -m matriarch.web`.
 
-It serves as soon as it has a certificate. After SIGTERM it goes on for some seconds, until no Service leads here any
-more, and then finishes what it has begun.
+The server starts as soon as it has a certificate. After SIGTERM it keeps serving for a few seconds, until the Service
+no longer routes to this Pod, and then finishes the requests in flight.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from matriarch.web.api import MANAGER, WHOLE, Api
 from matriarch.web.certificate import Tls, follow, given, own
 
 PORT = 8443
-LINGER = 3.0  # seconds in which nodes learn that this Pod is leaving
+LINGER = 3.0  # seconds for the nodes to learn that this Pod is terminating
 
 log = logging.getLogger(__name__)
 
 
 async def run(stop: asyncio.Event, *, name: str, folder: Path | None, port: int) -> None:
-    """Serve until `stop` is set. `name` is the Service's; `folder` has the certificate that was given."""
+    """Serve until `stop` is set. `name` is the Service's name, and `folder` holds a user-supplied certificate."""
     where = connection()
     kube, tls, ready = Kube(where, manager=MANAGER), Tls(), asyncio.Event()
     api = Api(where)
@@ -71,14 +71,14 @@ async def _main() -> None:
 
 
 def main() -> int:
-    """Exit code 0 after SIGTERM, 1 when it can't serve."""
+    """Run the server. Return 0 after SIGTERM, or 1 if it cannot serve."""
     configure_logging()
     try:
         asyncio.run(_main())
     except MatriarchError as error:
         log.error("%s", error)
         return 1
-    except Exception:  # a bug: its text goes into the log, and the Pod starts again
+    except Exception:  # a bug: log the traceback and let the kubelet restart the container
         log.exception("the API ends")
         return 1
     return 0

@@ -1,4 +1,4 @@
-"""The calls of the REST API. Each is carried out at the API server of Kubernetes with the caller's own token."""
+"""The handlers of the REST API. Each calls the Kubernetes API server with the caller's own token."""
 
 from __future__ import annotations
 
@@ -25,21 +25,23 @@ from matriarch.web import requests, responses
 from matriarch.web.callers import bearer, home
 
 MANAGER = "matriarch-web"
-BODY = 64 << 10  # bytes of a request's body
-CALL = 10.0  # seconds that the API server has for one call
-WHOLE = 25.0  # ... and a request for all of them
+BODY = 64 << 10  # maximum size of a request body, in bytes
+CALL = 10.0  # timeout of one call to the API server, in seconds
+WHOLE = 25.0  # timeout of a whole request, in seconds
 SLOTS = 4
-"""Requests that are at the API server at the same time; others wait, within their own limit. One that lists a thousand
-Backups takes 15 MiB."""
+"""The number of requests that may use the API server at once. Others wait, within their own timeout.
+
+This bounds memory: a request that lists a thousand Backups takes 15 MiB.
+"""
 MOST = 500
 _STATUS = {"NotFound": 404, "BackupNotFound": 404, "TargetExists": 409, "KeyReused": 422}
-"""Of what is refused here, by its reason; all else is 400."""
+"""The HTTP status for each reason of a Refused error. The default is 400."""
 
 log = logging.getLogger(__name__)
 
 
-class Unauthorized(MatriarchError):  # noqa: N818 - reads as the outcome it is
-    """No token came along."""
+class Unauthorized(MatriarchError):  # noqa: N818 - named after the outcome
+    """The request has no bearer token."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +52,7 @@ class RequestScope:
 
 @dataclass(frozen=True, slots=True)
 class Api:
-    """`where` is the API server; whoever `where` itself logs in as is never used."""
+    """The request handlers. `where` locates the API server; its own credentials are never used."""
 
     where: Connection
     slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(SLOTS))
@@ -65,11 +67,12 @@ class Api:
         return app
 
     async def order(self, request: web.Request) -> web.Response:
-        """`POST`: makes a Backup or a Restore."""
+        """Handle `POST`, which creates a Backup or a Restore."""
         token = _token(request)
         asked = requests.read_order(await request.read(), request.query, request.headers.get("Idempotency-Key"))
         async with self._as(token) as kube:
-            # First: what it made may be why the namespace has two clusters now.
+            # Check for a repeated request first. The original may have created a second cluster in the namespace, which
+            # would make the default cluster ambiguous.
             made = await earlier(kube, asked, self._namespace(token, asked.given))
             if made is None:
                 made = await submit(kube, asked, await self._place(kube, token, asked.given))
@@ -77,7 +80,7 @@ class Api:
         return _json(answer, 202, {"Location": responses.address(made)})
 
     async def look(self, request: web.Request) -> web.Response:
-        """`GET`: `action=list`, or `action=health`, which is 503 when something is wrong."""
+        """Handle `GET` with `action=list` or `action=health`. The latter responds with 503 if backups are unhealthy."""
         token = _token(request)
         asked = requests.place_in(request.query, (*requests.WHERE, "action", "limit"))
         action, most = asked.get("action", "list"), _limit(asked.get("limit", "100"))
@@ -97,7 +100,7 @@ class Api:
     def watch(
         self, kind: str, told: Callable[[Object], dict[str, Any]]
     ) -> Callable[[web.Request], Awaitable[web.Response]]:
-        """`GET` of one Backup or Restore by its name."""
+        """Return the handler for a `GET` of one Backup or Restore by name."""
 
         async def handler(request: web.Request) -> web.Response:
             token = _token(request)
@@ -115,7 +118,7 @@ class Api:
 
     @asynccontextmanager
     async def _as(self, token: str) -> AsyncIterator[Kube]:
-        """The API server, as the caller. Connections are his alone, and end with his request."""
+        """Yield an API client that authenticates as the caller. Its connections serve only this request."""
         async with self.slots:
             kube = Kube(self.where.bearing(token), timeout=CALL, manager=MANAGER)
             try:
@@ -125,12 +128,12 @@ class Api:
 
     def _namespace(self, token: str, asked: Mapping[str, Any]) -> str:
         found = asked.get("namespace") or home(token) or self.where.namespace
-        if not names.NAME.fullmatch(found):  # a token may claim anything
+        if not names.NAME.fullmatch(found):  # the token's claims are unverified
             raise Refused("The token's namespace is none: say which one by namespace.", reason="BadRequest")
         return str(found)
 
     async def _place(self, kube: Kube, token: str, asked: Mapping[str, Any]) -> RequestScope:
-        """What was named, or the one cluster that there is."""
+        """Return the namespace and cluster of a request. The default cluster is the only one in the namespace."""
         namespace = self._namespace(token, asked)
         if (cluster := asked.get("cluster")) is not None:
             return RequestScope(namespace, cluster)
@@ -139,7 +142,7 @@ class Api:
 
 
 def only(clusters: list[str], namespace: str) -> str:
-    """Raises Refused where there is none, or a choice."""
+    """Return the only cluster in the namespace. Raises Refused if there is none, or more than one."""
     if not clusters:
         raise Refused(f"There is no DatabaseCluster in namespace {namespace}.", reason="NotFound")
     if len(clusters) > 1:
@@ -153,7 +156,7 @@ def only(clusters: list[str], namespace: str) -> str:
 
 
 async def earlier(kube: Kube, asked: requests.ResourceRequest, namespace: str) -> Object | None:
-    """What the same request has made already, by its Idempotency-Key."""
+    """Return the resource that an earlier request with the same Idempotency-Key created, if there is one."""
     if asked.kept_name is None:
         return None
     found = await kube.get(asked.kind, namespace, asked.kept_name)
@@ -161,7 +164,7 @@ async def earlier(kube: Kube, asked: requests.ResourceRequest, namespace: str) -
 
 
 async def submit(kube: Kube, asked: requests.ResourceRequest, place: RequestScope) -> Object:
-    """Make the resource."""
+    """Create the Backup or Restore."""
     name = asked.kept_name or asked.new_name(place.cluster, datetime.now(UTC))
     if asked.action == "create":
         await _cluster(kube, place)
@@ -174,7 +177,7 @@ async def submit(kube: Kube, asked: requests.ResourceRequest, place: RequestScop
         found = await earlier(kube, asked, place.namespace) if error.exists else None
         if found is None:
             raise
-        return found  # the same request at the same time
+        return found  # an identical concurrent request created it
 
 
 async def _restore(kube: Kube, asked: requests.ResourceRequest, place: RequestScope) -> Object:
@@ -206,19 +209,19 @@ async def _schedules(kube: Kube, place: RequestScope) -> list[Object]:
 async def answered(
     request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
-    """Every request has an end, an answer in JSON, and a line in the log without its headers and its query."""
+    """Give every request a timeout, a JSON error response, and a log line that omits its headers and query."""
     began = time.monotonic()
     try:
         async with asyncio.timeout(WHOLE):
             answer = await handler(request)
-    except web.HTTPException as error:  # aiohttp's own: no such path, another method, a body that is too large
+    except web.HTTPException as error:  # raised by aiohttp: unknown path, wrong method, or oversized body
         allowed = {"Allow": error.headers["Allow"]} if "Allow" in error.headers else {}
         answer = _problem(error.status, error.reason.replace(" ", ""), f"{error.reason}.", allowed)
     except TimeoutError:
         answer = _problem(504, "Timeout", f"It took more than {WHOLE:.0f} s.{_unknown(request)}")
     except MatriarchError as error:
         answer = refusal(error, _unknown(request))
-    except Exception:  # a bug must not keep the caller without an answer, nor show him its text
+    except Exception:  # a bug: send a response, but keep the exception's text from the caller
         log.exception("%s %s failed", request.method, request.path)
         answer = _problem(500, "InternalError", f"This is a bug: its text is in the log.{_unknown(request)}")
     if request.path != "/healthz":
@@ -228,7 +231,10 @@ async def answered(
 
 
 def refusal(error: MatriarchError, unknown: str = "") -> web.Response:
-    """The API server's own word where it said no; `unknown` is added where nobody knows what became of it."""
+    """Convert an error into a response, passing on the API server's own message if it rejected the call.
+
+    `unknown` is appended to the message if the outcome of the call is unknown.
+    """
     match error:
         case Unauthorized():
             return _problem(401, "Unauthorized", str(error), {"WWW-Authenticate": "Bearer"})

@@ -1,6 +1,6 @@
-"""Who calls: the token that is handed on, and the namespace that it comes from.
+"""Extract the caller's bearer token, and the namespace that the token claims.
 
-Nothing here decides about rights, and no signature is checked: the API server does both, for every call that is made
+This module neither authorizes requests nor verifies signatures. The API server does both, for every call that is made
 with the token.
 """
 
@@ -14,13 +14,13 @@ _BEARER = re.compile(r"bearer +([A-Za-z0-9._~+/-]+=*)", re.IGNORECASE)
 
 
 def bearer(header: str | None) -> str | None:
-    """The token of an Authorization header; None where there is none that could be one."""
+    """Return the bearer token from an Authorization header, or None if the header is missing or malformed."""
     found = _BEARER.fullmatch((header or "").strip())
     return found[1] if found is not None else None
 
 
 def home(token: str) -> str | None:
-    """The namespace of the ServiceAccount that a token says it is of; good for a default and for nothing else."""
+    """Return the namespace of the token's ServiceAccount. The claim is unverified, so use it only as a default."""
     parts = token.split(".")
     if len(parts) != 3:
         return None
@@ -32,6 +32,6 @@ def home(token: str) -> str | None:
         return None
     bound = claims.get("kubernetes.io")
     found = bound.get("namespace") if isinstance(bound, dict) else None
-    # As the tokens of Secrets have it.
+    # Legacy tokens from Secrets use this claim instead.
     found = found or claims.get("kubernetes.io/serviceaccount/namespace")
     return found if isinstance(found, str) else None

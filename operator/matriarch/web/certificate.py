@@ -1,8 +1,8 @@
-"""The certificate that the API serves with: one that was given, or its own, which all replicas share.
+"""Provide the API's TLS certificate, which is either user-supplied or generated and shared by all replicas.
 
-Its own lies in a Secret that the installation makes empty, `<name>-tls`, and the certificate of its authority in the
-ConfigMap `<name>-ca`, where callers read it. It is renewed after two months, and nobody notices; the authority after
-two thirds of ten years, and then callers have to read it anew.
+A generated certificate is stored in the Secret `<name>-tls`, which the installation creates empty. Its CA certificate
+is published for callers in the ConfigMap `<name>-ca`. The server certificate is renewed after two months, without
+affecting callers. The CA is renewed after two thirds of its ten years, and callers must then fetch it again.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 
 
 class Tls:
-    """A server's context whose certificate can be changed: new connections get the newest."""
+    """A server TLS context whose certificate can be replaced. New connections use the newest one."""
 
     def __init__(self) -> None:
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -37,7 +37,7 @@ class Tls:
         self._newest: tuple[pki.Pair, ssl.SSLContext] | None = None
 
     def take(self, pair: pki.Pair) -> None:
-        """Raises ssl.SSLError where key and certificate do not fit; then the one before stays."""
+        """Switch to this certificate. Raises ssl.SSLError and keeps the previous one if the key does not match."""
         if self._newest is not None and self._newest[0] == pair:
             return
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -45,14 +45,14 @@ class Tls:
         self._newest = pair, context
 
     def _choose(self, connection: ssl.SSLObject, name: str | None, context: ssl.SSLContext) -> None:
-        """Called for every connection, with or without a name."""
+        """Select the newest certificate. This is called for every connection, with or without SNI."""
         del name, context
         if self._newest is not None:
             connection.context = self._newest[1]
 
 
 def _load(context: ssl.SSLContext, pair: pki.Pair) -> None:
-    """The ssl module reads keys from files only: this one is in memory, and nobody else can open it."""
+    """Load a key pair through an anonymous in-memory file, private to this process. The ssl module reads only files."""
     file = os.memfd_create("tls")
     try:
         os.write(file, f"{pair.certificate}\n{pair.key}".encode())
@@ -62,7 +62,7 @@ def _load(context: ssl.SSLContext, pair: pki.Pair) -> None:
 
 
 async def follow(tls: Tls, source: Source, ready: asyncio.Event) -> None:
-    """Take what the source has, for ever. What fails is tried again; the certificate of before serves meanwhile."""
+    """Reload the certificate from `source` forever. After a failure, keep the previous certificate and retry."""
     while True:
         try:
             tls.take(await source())
@@ -73,7 +73,7 @@ async def follow(tls: Tls, source: Source, ready: asyncio.Event) -> None:
 
 
 def given(folder: Path) -> Source:
-    """Of a mounted Secret of the type kubernetes.io/tls."""
+    """Return a source that reads a mounted Secret of type kubernetes.io/tls."""
 
     async def read() -> pki.Pair:
         return pki.Pair((folder / "tls.crt").read_text(), (folder / "tls.key").read_text())
@@ -82,7 +82,7 @@ def given(folder: Path) -> Source:
 
 
 def own(kube: Kube, name: str) -> Source:
-    """Made when it is due, by whichever replica sees that first."""
+    """Return a source for the generated certificate. The first replica to find it missing or due issues a new one."""
     hosts = [name, f"{name}.{kube.namespace}", f"{name}.{kube.namespace}.svc"]
     hosts += [f"{hosts[-1]}.cluster.local", "localhost"]
 
@@ -96,7 +96,7 @@ def own(kube: Kube, name: str) -> Source:
             change = {"metadata": {"resourceVersion": version}, "stringData": due}
             try:
                 await kube.patch("Secret", kube.namespace, f"{name}-tls", change)
-            except Conflict:  # another replica was faster
+            except Conflict:  # another replica renewed it first
                 return await read()
             data = due
         await _publish(kube, f"{name}-ca", data["ca.crt"])
@@ -112,7 +112,7 @@ async def _publish(kube: Kube, name: str, authority: str) -> None:
 
 
 def renewed(data: Mapping[str, str], hosts: list[str], now: datetime) -> dict[str, str] | None:
-    """What the Secret is to hold from now on; None while it is good. The first host names the certificate."""
+    """Return the Secret's new contents, or None if no renewal is needed. The first host is the common name."""
     authority, leaf = (pki.Pair(data[f"{part}.crt"], data[f"{part}.key"]) for part in ("ca", "tls"))
     signer, found = pki.describe(authority.certificate), pki.describe(leaf.certificate)
     if signer is None or signer.due(now) or not pki.belongs(authority):

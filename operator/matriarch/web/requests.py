@@ -1,7 +1,7 @@
-"""What is asked for, and the resource that asks the operator for it.
+"""Parse API requests, and build the Backup or Restore that each one asks for.
 
-A body is a flat object. The form of its fields is checked here; those of a resource are handed on as they are, and the
-API server says what is wrong with them.
+A request body is a flat JSON object. This module checks the types of its fields. Values that belong to the resource's
+spec are passed on unchanged, and the API server validates them.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from matriarch.resources import names
 
 API = "matriarch.dev/v1alpha1"
 REQUEST = "matriarch.dev/request"
-"""Annotation: digest of the request that made the resource, where it had an Idempotency-Key."""
+"""The annotation that holds the digest of the request that created a resource, if it had an Idempotency-Key."""
 _KEY = re.compile(r"[!-~]{1,255}")
 
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """One field of a body. `form` is the type of its JSON value, `words` are the ones that it may have."""
+    """One field of a request body. `form` is the type of its JSON value, and `words` lists the allowed values."""
 
     about: str
     form: type = str
@@ -77,7 +77,7 @@ _JSON = {str: "a string", int: "a whole number", bool: "true or false", dict: "a
 
 @dataclass(frozen=True, slots=True)
 class ResourceRequest:
-    """A request that makes a resource. `given` are its fields without the action."""
+    """A request that creates a resource. `given` holds its fields except `action`."""
 
     action: str
     given: Mapping[str, Any]
@@ -90,16 +90,16 @@ class ResourceRequest:
 
     @property
     def kept_name(self) -> str | None:
-        """Of the resource, with an Idempotency-Key: the same each time, whatever the namespace has by then."""
+        """The resource name derived from the Idempotency-Key alone, or None if the request has no key."""
         return f"request-{hashlib.sha256(self.key.encode()).hexdigest()[:20]}" if self.key is not None else None
 
     def new_name(self, cluster: str, now: datetime) -> str:
-        """Of the resource, without one."""
+        """Generate the resource name for a request without an Idempotency-Key."""
         return f"{self.given.get('target') or cluster}-{now:%Y%m%d-%H%M%S}-{secrets.token_hex(2)}"
 
 
 def read_order(body: bytes, query: Mapping[str, str], key: str | None) -> ResourceRequest:
-    """Raises Refused with the first thing that is wrong."""
+    """Parse and validate a `POST` request. Raises Refused with the first error."""
     try:
         found = json.loads(body)
     except (ValueError, RecursionError):
@@ -120,7 +120,7 @@ def read_order(body: bytes, query: Mapping[str, str], key: str | None) -> Resour
 
 
 def place_in(query: Mapping[str, str], known: tuple[str, ...]) -> dict[str, str]:
-    """A URL's parameters. Raises Refused for one that is not known."""
+    """Validate and return a URL's query parameters. Raises Refused for an unknown parameter."""
     if unknown := sorted(set(query) - set(known)):
         raise Refused(f"There is no parameter {unknown[0]}: {_listed(known)} can be given.", reason="BadRequest")
     given = dict(query)
@@ -150,15 +150,17 @@ def _listed(words: Mapping[str, Any] | tuple[str, ...]) -> str:
 
 
 def backup_for(order: ResourceRequest, cluster: str) -> Object:
-    """The spec of a Backup."""
+    """Return the spec of the requested Backup."""
     return {"cluster": cluster, **{k: v for k, v in order.given.items() if k not in WHERE}}
 
 
 def restore_for(order: ResourceRequest, cluster: str, backup: str) -> Object:
-    """The spec of a Restore of the Backup of this name. Without a target it is the whole recovery procedure: the
-    application is stopped, the present data backed up, the backup restored and compared, and all is opened again.
+    """Return the spec of a Restore of the named Backup.
 
-    Raises Refused for what goes with the other way.
+    Without a target, the Restore runs the whole in-place procedure: it stops the application, backs up the current
+    data, restores and verifies the backup, and then lets clients and the application back in.
+
+    Raises Refused if an in-place option is combined with a target, or if `overrides` is given without one.
     """
     given = order.given
     new = given.get("target")
@@ -180,7 +182,7 @@ def restore_for(order: ResourceRequest, cluster: str, backup: str) -> Object:
 
 
 def resource(order: ResourceRequest, namespace: str, name: str, spec: Object) -> Object:
-    """The manifest."""
+    """Return the manifest of the resource to create."""
     metadata: Object = {"name": name, "namespace": namespace}
     if order.key is not None:
         metadata["annotations"] = {REQUEST: order.digest}
@@ -188,8 +190,10 @@ def resource(order: ResourceRequest, namespace: str, name: str, spec: Object) ->
 
 
 def same(found: Object, order: ResourceRequest) -> Object:
-    """What an earlier request of this Idempotency-Key made. Raises Refused (KeyReused) where that asked for another
-    thing."""
+    """Return `found` if an identical request with this Idempotency-Key created it.
+
+    Raises Refused (KeyReused) if the key was used for a different request.
+    """
     if (found["metadata"].get("annotations") or {}).get(REQUEST) != order.digest:
         name = found["metadata"]["name"]
         raise Refused(

@@ -1,4 +1,4 @@
-"""What is answered of the resources: plain words for programs that know nothing of Kubernetes."""
+"""Convert resources into the API's JSON responses, which clients can use without knowing Kubernetes."""
 
 from __future__ import annotations
 
@@ -23,15 +23,18 @@ CONDITIONS = (
     "WalExpiry",
     "ObjectivesMet",
 )
-"""Those of a cluster that speak of its backups."""
+"""The DatabaseCluster conditions that concern backups."""
 NEEDED = ("BackupHealthy", "ArchivingWal", "StoreIntact", "WalContinuous", "BackupKeysPresent")
-"""When one of these is False, a backup or a part of one is missing, or will be."""
+"""The conditions that determine health. If one is False, a backup or part of one is missing, or will be."""
 LATE = timedelta(minutes=15)
-"""The operator writes a schedule's next run when it starts one: if that lies behind us, the operator does not work."""
+"""How far a schedule's next run may be in the past before the operator is reported as not working.
+
+The operator advances `nextRun` whenever it starts a run.
+"""
 
 
 def address(obj: Object) -> str:
-    """Where a Backup or a Restore can be watched."""
+    """Return the URL path at which a client can poll a Backup or a Restore."""
     metadata = obj["metadata"]
     path = BACKUPS if obj["kind"] == "Backup" else RESTORES
     return f"{path}/{quote(metadata['name'], safe='')}?namespace={quote(metadata['namespace'], safe='')}"
@@ -40,7 +43,7 @@ def address(obj: Object) -> str:
 def backup(
     obj: Object, *, proven: frozenset[str] = frozenset(), expiring: Mapping[str, str] | None = None
 ) -> dict[str, Any]:
-    """`expiring`: file's name → when retention deletes it."""
+    """Return the response for one Backup. `expiring` maps file names to the time when retention deletes them."""
     status, metadata = records.status(obj), obj["metadata"]
     file = status.get("backupName")
     return {
@@ -92,7 +95,7 @@ def restore(obj: Object) -> dict[str, Any]:
 def backups(
     found: Iterable[Object], restores: Iterable[Object], schedules: Iterable[Object], most: int
 ) -> dict[str, Any]:
-    """Newest first, and no more than `most`; `total` is how many there are."""
+    """Return the list response with at most `most` backups, newest first. `total` counts all of them."""
     ordered = sorted(found, key=lambda b: (b["metadata"]["creationTimestamp"], b["metadata"]["name"]), reverse=True)
     schedules = tuple(schedules)
     proven = records.proven(ordered, restores, schedules)
@@ -108,7 +111,7 @@ def backups(
 
 
 def health(cluster: Object, schedules: Iterable[Object], now: datetime) -> dict[str, Any]:
-    """`healthy` only when something says so: a cluster of which nothing is known yet is not."""
+    """Return the health response. `healthy` needs positive evidence, so it is false while the state is unknown."""
     status = records.status(cluster)
     last, archive = status.get("backup") or {}, status.get("walArchive")
     runs = [
@@ -155,7 +158,7 @@ def _message(obj: Object) -> str:
 
 
 def _progress(status: Mapping[str, Any]) -> dict[str, Any] | None:
-    """Of the Job at work."""
+    """Return the progress of the running Job, if there is one."""
     found = status.get("progress") or {}
     if not found or status.get("finishedAt"):
         return None
