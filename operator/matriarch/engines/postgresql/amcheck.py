@@ -1,4 +1,4 @@
-"""pg_amcheck, as restores and drills run it: one child that can be stopped, and its first words when it finds fault."""
+"""Run pg_amcheck for restores and drills, as a subprocess that can be cancelled."""
 
 from __future__ import annotations
 
@@ -10,11 +10,14 @@ from matriarch.common.errors import Corrupt
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.subprocesses import Subprocess
 
-_SAID = 2000  # bytes of its output that are kept
+_SAID = 2000  # Bytes kept from the start of pg_amcheck's output.
 
 
 async def amcheck(options: Sequence[str], environment: Mapping[str, str], what: str, stop: StopFlag) -> None:
-    """Check with two jobs. Raises Corrupt (VerificationFailed), which names `what` was checked."""
+    """Run pg_amcheck, with two jobs unless `options` sets another number.
+
+    Raises Corrupt (VerificationFailed) if it fails. The message names `what` and quotes the start of the output.
+    """
     child = Subprocess(["pg_amcheck", "--no-password", "--jobs=2", *options], environment, stdout=True)
     said = bytearray()
 

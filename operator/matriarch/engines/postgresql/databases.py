@@ -1,4 +1,4 @@
-"""Databases around their content: which ones there are, and what of them a backup lacks."""
+"""List the databases of a server and report what a logical backup cannot save."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from matriarch.engines.postgresql.logical.properties import read_properties
 from matriarch.engines.postgresql.server import NoDatabase, Server, ServerFacts, Session
 from matriarch.repository.manifest_body import Database, LargeObjects
 
-# Foreign tables, and all that reads them: views, and the tables that they are parts of. Only a view has a rule for
-# SELECT (type 1); what the others of a table name is read when somebody writes to it.
+# Selects foreign tables and every relation that reads them: views, and their partition or inheritance parents. Only
+# views have a SELECT rule (ev_type 1). Other rules are ignored, because they run only when their table is written to.
 _FAR = """
     WITH RECURSIVE far(oid) AS (
         SELECT oid FROM pg_catalog.pg_class WHERE relkind = 'f'
@@ -29,18 +29,19 @@ _FAR = """
             SELECT inhrelid, inhparent FROM pg_catalog.pg_inherits) e ON e.read = far.oid)
 """
 
-TEMPORARY = "matriarch_restore_"  # prefix of databases that a restore fills; never backed up
-NAMED = 10  # databases that a physical backup names
-REPLACED = "matriarch: replaced by restore "  # comment of a database that was kept; not backed up either
-BEFORE = "_before_"  # in the name of such a one
+TEMPORARY = "matriarch_restore_"  # Name prefix of databases that a restore is loading. They are never backed up.
+NAMED = 10  # Number of databases that the manifest of a physical backup lists.
+# Starts the comment on a database that a restore replaced and kept. Such a database is not backed up either.
+REPLACED = "matriarch: replaced by restore "
+BEFORE = "_before_"  # Part of the name of a replaced database.
 
-# Who gives a kept database another name and lets connections in wants it backed up again. With the limit of 0 that the
-# restore set nobody but a superuser can read it.
+# A kept database is backed up again once a user has renamed it and raised its connection limit. With the limit of 0
+# that the restore set, only a superuser can read it.
 _OF_A_RESTORE = f"""(starts_with(datname, '{TEMPORARY}') OR (strpos(datname, '{BEFORE}') > 0 OR datconnlimit = 0)
                     AND coalesce(shobj_description(oid, 'pg_database'), '') LIKE '{REPLACED}%')"""
 
 _MADE = "datname NOT IN ('template0', 'template1')"
-"""By somebody: pg_dumpall saves the templates of an application too."""
+"""Excludes only the built-in templates. Like pg_dumpall, a backup includes an application's template databases."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +51,10 @@ class DatabaseInfo:
 
 
 async def application_databases(session: Session, wanted: tuple[str, ...] = ()) -> list[DatabaseInfo]:
-    """All but `postgres` and what initdb makes others of, or exactly the wanted ones. Raises Refused (BadSpec)."""
+    """Return the databases in `wanted`, or by default all except `postgres` and the built-in templates.
+
+    Raises Refused (BadSpec).
+    """
     if "postgres" in wanted:
         raise Refused(
             "The database postgres is in no logical backup, for none could be restored: every restore is led from "
@@ -67,8 +71,10 @@ async def application_databases(session: Session, wanted: tuple[str, ...] = ()) 
 
 
 async def largest(session: Session, facts: ServerFacts, lsn: str) -> tuple[Database, ...]:
-    """What a physical backup says of its databases, without their content: a restore can tell the application's when
-    the cluster is gone. None where the server does not say, for the backup is whole without.
+    """Describe the largest databases, without their content, for the manifest of a physical backup.
+
+    This lets a restore identify the application's database after the cluster is gone. Returns an empty tuple if the
+    query fails, because the backup is complete without this list.
     """
     try:
         async with session.transaction(isolation="repeatable_read", readonly=True):
@@ -89,10 +95,11 @@ async def largest(session: Session, facts: ServerFacts, lsn: str) -> tuple[Datab
                         extensions=(),
                         restricted=False,
                     )
-                    for r in (*rows[:NAMED], *(r for r in rows[NAMED:] if r["name"] == "app"))  # the usual one
+                    for r in (*rows[:NAMED], *(r for r in rows[NAMED:] if r["name"] == "app"))  # the default name
                 ]
             )
-    # A name in another encoding, a standby that replays a DROP; whoever needs the session sees by itself that it ended.
+    # Possible causes are a name in another encoding, or a standby that replays a DROP. If the session was lost, the
+    # next query on it reports that.
     except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError, ValueError):
         return ()
 
@@ -109,7 +116,10 @@ async def _databases(session: Session) -> list[asyncpg.Record]:
 
 
 def _loadable(database: DatabaseInfo) -> DatabaseInfo:
-    """psql's `\\connect` ends with the line: the rest of such a name would be commands of whoever loads the text."""
+    r"""Return the database, or raise Refused (BadSpec) if its name contains a line break.
+
+    psql's `\connect` ends at the line break, so the rest of the name would run as commands when the dump is loaded.
+    """
     if "\n" in database.name or "\r" in database.name:
         raise Refused(
             f"The name of database {database.name!r} has a line break, after which psql would take it for commands "
@@ -130,8 +140,10 @@ async def _closed(session: Session) -> list[str]:
 
 
 async def refuse_unsaved(session: Session, names: Sequence[str]) -> None:
-    """Before databases of these names are replaced: one that allows no connections, or that a restore kept, is in no
-    safety backup. Raises Refused (DatabaseClosed)."""
+    """Raise Refused (DatabaseClosed) if the safety backup cannot contain one of the databases to be replaced.
+
+    A backup skips databases that allow no connections and those that an earlier restore kept.
+    """
     rows = await session.fetch(
         f"""SELECT datname FROM pg_catalog.pg_database
             WHERE datname = ANY($1) AND (NOT datallowconn OR {_OF_A_RESTORE}) ORDER BY 1""",  # noqa: S608 - of constants
@@ -151,7 +163,7 @@ async def refuse_unsaved(session: Session, names: Sequence[str]) -> None:
 
 
 async def left_out(server: Server, session: Session) -> list[str]:
-    """A sentence on each thing that looks like the application's and that a backup of all databases lacks."""
+    """Return warnings about apparent application data that a backup of all databases omits."""
     said = []
     if closed := await _closed(session):
         said.append(f"Databases that allow no connections are not in the backup: {_some(closed)}.")
@@ -164,12 +176,12 @@ async def left_out(server: Server, session: Session) -> list[str]:
 
 
 async def unreadable(server: Server, names: Iterable[str]) -> list[str]:
-    """A sentence on each database that has what pg_dump leaves out for any role but a superuser."""
+    """Return a warning for each database with objects that pg_dump dumps only for a superuser."""
     said = []
     for name in names:
         try:
             lacks = await _hidden(server, name)
-        except NoDatabase:  # dropped since: who reads it next finds that out, too
+        except NoDatabase:  # Dropped since it was listed. The dump will notice that too.
             continue
         if lacks is None:
             return []
@@ -182,11 +194,11 @@ async def unreadable(server: Server, names: Iterable[str]) -> list[str]:
 
 
 async def _hidden(server: Server, name: str) -> list[str] | None:
-    """None: nothing is hidden from this role."""
+    """Describe the objects in the database that this role cannot dump. Return None for a superuser."""
     async with server.session(name, name="matriarch") as session:
         if await session.fetchval("SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname = current_user"):
             return None
-        # The view hides options. Who may not read the table either can't tell hidden ones from none.
+        # pg_user_mappings hides the options. Without access to pg_user_mapping, hidden options look the same as none.
         table = await session.fetchval("SELECT has_table_privilege('pg_catalog.pg_user_mapping', 'SELECT')")
         hidden = "umid IN (SELECT oid FROM pg_catalog.pg_user_mapping WHERE umoptions IS NOT NULL)"
         ((subscriptions, mappings),) = await session.fetch(f"""
@@ -201,9 +213,10 @@ async def _hidden(server: Server, name: str) -> list[str] | None:
 
 
 async def of_foreign_tables(session: Session) -> tuple[str, ...]:
-    """Materialized views with rows that come from foreign tables, by whatever is in between; quoted.
+    """Return the quoted names of populated materialized views that read foreign tables, directly or indirectly.
 
-    A restore would ask the other server for them, without the passwords that only superusers may dump, and fail.
+    Refreshing them during a restore would query the foreign server and fail, because only superusers can dump the
+    passwords.
     """
     rows = await session.fetch(f"""
         {_FAR}
@@ -215,10 +228,10 @@ async def of_foreign_tables(session: Session) -> tuple[str, ...]:
 
 
 async def analyze(session: Session, database: str) -> str | None:
-    """The whole database, but for tables with foreign parts: their servers may be out of reach.
+    """Analyze the database, except tables with foreign partitions or children, whose servers may be unreachable.
 
-    It calls the functions of indexes, by an empty search path. So does autovacuum, which fails as well on those that
-    need another. No data is wrong by that: returns a sentence on the tables that are left without statistics.
+    ANALYZE calls index functions with an empty search path and fails on those that need another, as autovacuum does.
+    The data is still correct, so this returns a warning that names the tables left without statistics, or None.
     """
     rows = await session.fetch(f"""
         {_FAR}
@@ -241,7 +254,7 @@ async def _analyze_each(session: Session, database: str, names: Sequence[str]) -
     for name in names:
         try:
             await session.execute(f"ANALYZE {name}")
-        except asyncpg.PostgresError as error:  # a connection that is gone fails the next one in another way
+        except asyncpg.PostgresError as error:  # After a lost connection, the next ANALYZE raises another error type.
             failed.append(name)
             why = why or safe_error_text(error)
     if not failed:
@@ -276,7 +289,7 @@ def shortened(database: str, columns: Sequence[str]) -> str:
 async def _maintenance_tables(server: Server) -> list[str]:
     try:
         session = await server.connect("postgres")
-    except Refused:  # there is no such database, or this role has no business there
+    except Refused:  # The database does not exist, or this role may not connect to it.
         return []
     try:
         rows = await session.fetch("""

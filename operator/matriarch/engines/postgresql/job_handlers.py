@@ -30,7 +30,7 @@ from matriarch.repository.spec import Retention
 
 log = logging.getLogger(__name__)
 
-GOING = 20  # expiring backups that a result lists by name
+GOING = 20  # Maximum number of expiring backups that a result lists by name.
 
 
 async def run_backup(job: Job, task: BackupTask) -> Result:
@@ -130,7 +130,8 @@ async def run_restore(job: Job, task: RestoreTask) -> Result:
         task=task,
         tracker=job.tracker,
         stop=job.stop,
-        behind_door=spec.report is not None and task.mode == "in-place",  # for a Restore, which closed it
+        # A Restore resource has closed the connection gate.
+        behind_door=spec.report is not None and task.mode == "in-place",
     )
     done = await restore.restore(request)
     message = f"{done.backup_name} is restored: {done.tables} tables with {done.rows} rows are equal to the backup's."
@@ -182,7 +183,7 @@ def apply_retention(job: Job, rules: Retention) -> Result:
     except MatriarchError as error:
         if not deleted:
             raise
-        # Another attempt of this Job would not know of them: the next pass does the rest.
+        # A retry of this Job could not report these deletions. The next retention run deletes the rest.
         return replace(failure(job.spec, error), deleted=tuple(deleted), retryable=False)
     message = done.frozen or f"{len(done.deleted)} backups are deleted, {done.kept} stay."
     soonest = sorted(done.waiting.items(), key=lambda named: (named[1], named[0]))

@@ -1,4 +1,4 @@
-"""Of which server a backup says to be, and that it is the one that was asked for."""
+"""Check that a backup reads the expected server, and describe that server for the manifest."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from matriarch.repository.spec import ClusterIdentity
 
 
 def require_system(cluster: ClusterIdentity | None, facts: ServerFacts) -> None:
-    """Raises Refused (BadSpec) when another system answers than the cluster's."""
+    """Raise Refused (BadSpec) if the server's system identifier is not the cluster's."""
     wanted = cluster.system_identifier if cluster else None
     if wanted is not None and wanted != facts.system_identifier:
         raise Refused(
@@ -21,7 +21,10 @@ def require_system(cluster: ClusterIdentity | None, facts: ServerFacts) -> None:
 
 
 def origin_of(cluster: ClusterIdentity | None, facts: ServerFacts, *tools: str) -> Origin:
-    """`tools`: what beside this program took part, with its version. Raises as `require_system`."""
+    """Build the `origin` section of a manifest. Raises the same error as `require_system`.
+
+    `tools` lists the other programs that made the backup, with their versions.
+    """
     require_system(cluster, facts)
     return Origin(
         namespace=cluster.namespace if cluster else None,

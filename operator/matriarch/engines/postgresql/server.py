@@ -1,7 +1,7 @@
-"""A PostgreSQL server as the engine meets it: for asyncpg, and for pg_dump and psql, by the same settings.
+"""Connect to a PostgreSQL server, with the same settings for asyncpg, pg_dump and psql.
 
-Passwords go through the environment of a child, never through its arguments. A connection behind a Service may land on
-any instance, so what has to see one snapshot is pinned to the address that the first connection reached.
+Passwords reach a subprocess through its environment, never through its arguments. A connection through a Service may
+reach any instance, so sessions that share a snapshot are pinned to the address that the first connection reached.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ Role = Literal["primary", "standby"]
 CONNECT_TIMEOUT = 10.0  # seconds
 _KEEPALIVE = {"keepalives_idle": "30", "keepalives_interval": "10", "keepalives_count": "3"}
 
-# asyncpg takes these from a connection string; libpq knows more, which asyncpg would send to the server as settings.
+# The libpq settings that asyncpg accepts in a connection string. It would send any others to the server as parameters.
 _SHARED = {"host", "port", "user", "dbname", "sslmode", "sslcert", "sslkey", "sslrootcert", "sslcrl", "sslpassword",
            "ssl_min_protocol_version", "ssl_max_protocol_version", "target_session_attrs"}  # fmt: skip
 
@@ -38,10 +38,13 @@ _VARIABLES = {"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT", "use
               "target_session_attrs": "PGTARGETSESSIONATTRS"}  # fmt: skip
 
 PATIENT = "0"
-"""`tcp_user_timeout` of all who read rows: while a store is away nobody takes any, and the operator's clusters end a
-connection that takes nothing for a minute. One whose reader vanished ends after a quarter of an hour."""
+"""The `tcp_user_timeout` of sessions that read rows: 0 selects the system default.
 
-# Text forms of values must not depend on who reads them: see fingerprint.
+No rows are read while the store is unavailable, and the operator's clusters close a connection that accepts no data for
+a minute. With this value, a connection whose client has vanished is closed after about 15 minutes.
+"""
+
+# The text form of a value must be the same in every session. See logical/fingerprint.py.
 _SESSION = {
     "search_path": "",
     "DateStyle": "ISO, YMD",
@@ -54,9 +57,9 @@ _SESSION = {
     "statement_timeout": "0",
     "idle_in_transaction_session_timeout": "0",
     "lock_timeout": "60000",
-    "default_transaction_isolation": "read committed",  # no standby answers at `serializable`
-    "jit": "off",  # compiling the queries of catalogs takes 0.2 s, running them 3 ms
-    # The server lets go of what a vanished Job held: its snapshot, its locks.
+    "default_transaction_isolation": "read committed",  # A standby rejects `serializable`.
+    "jit": "off",  # Compiling the catalog queries takes 0.2 s, while running them takes 3 ms.
+    # Keepalives make the server release the snapshot and locks of a Job that has vanished.
     "tcp_keepalives_idle": "30",
     "tcp_keepalives_interval": "10",
     "tcp_keepalives_count": "3",
@@ -65,8 +68,8 @@ _SESSION = {
 
 _LIMITS = ("statement_timeout", "idle_in_transaction_session_timeout", "lock_timeout")
 
-# An owner can put a view in the place of what we read by its name, and its functions would run as us; or a foreign
-# table, which would connect as us. Refused as by pg_dump, where the server knows how.
+# An owner could replace a table that we read by name with a view, whose functions would run as our role, or with a
+# foreign table, which would connect as our role. Like pg_dump, forbid both if the server supports the setting.
 _NO_VIEWS = """
     SELECT pg_catalog.set_config(name, 'view, foreign-table', false) FROM pg_catalog.pg_settings
     WHERE name = 'restrict_nonsystem_relation_kind'
@@ -74,18 +77,21 @@ _NO_VIEWS = """
 
 
 def undisturbed(version_number: int) -> dict[str, str]:
-    """Parameters for sessions in restored databases, whose own settings and event triggers are there before the work is
-    done: a limit that suits an application would end a check of a large table. What such sessions say has password
-    verifiers and rows in it, which belong into no log and no statistics."""
+    """Return the parameters for sessions in restored databases.
+
+    The database's own settings and event triggers take effect before the restore has finished, and a timeout that suits
+    the application would abort the check of a large table. The statements also contain password verifiers and row data,
+    which must stay out of logs and statistics.
+    """
     parameters = {
         "default_transaction_read_only": "off",
         "role": "none",
-        # Of a child, too, such as pg_amcheck, which sets none of them.
+        # These also apply to subprocesses such as pg_amcheck, which does not set them itself.
         **{name: _SESSION[name] for name in _LIMITS},
         "log_statement": "none",
         "log_min_duration_statement": "-1",
         "log_min_error_statement": "panic",
-        "log_error_verbosity": "terse",  # without the row that a constraint refuses
+        "log_error_verbosity": "terse",  # Omit the row that violates a constraint.
         "pg_stat_statements.track": "none",
     }
     if version_number >= 140000:
@@ -99,7 +105,7 @@ _IDLE: int = getattr(socket, "TCP_KEEPIDLE", None) or socket.TCP_KEEPALIVE  # ty
 
 
 class Session(asyncpg.Connection):
-    """A connection that notices a dead peer: a query may take hours, so no time-out of ours may end it."""
+    """A connection that detects a dead peer with TCP keepalives. It has no timeout, because a query may take hours."""
 
     def __init__(self, protocol: Any, transport: asyncio.Transport, *args: Any, **more: Any) -> None:
         super().__init__(protocol, transport, *args, **more)
@@ -114,18 +120,19 @@ class Session(asyncpg.Connection):
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """Connection settings under libpq's names."""
+    """Connection settings, keyed by libpq's parameter names."""
 
     settings: Mapping[str, str]
     password: str | None = field(default=None, repr=False)
-    pin: bool = False  # the address that the server reports can be reached from here
-    parameters: Mapping[str, str] = field(default_factory=dict)  # of PostgreSQL, for every session and child; no spaces
+    pin: bool = False  # Whether the address that the server reports is reachable from this process.
+    # PostgreSQL parameters for every session and subprocess. Values must not contain spaces.
+    parameters: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
     def from_url(cls, url: str) -> Self:
-        """`postgresql://user:password@host:port/database?sslmode=…`, as libpq reads it. Raises Refused (BadSpec)."""
+        """Parse `postgresql://user:password@host:port/database?sslmode=…` as libpq does. Raises Refused (BadSpec)."""
         scheme, _, rest = url.partition("://")
-        # As libpq: all before an `@` is user and password, whatever characters they have but `/`.
+        # As in libpq, everything before the `@` is user and password. They may contain any character except `/`.
         userinfo, at, places = rest.partition("/")[0].rpartition("@")
         try:
             if scheme not in ("postgresql", "postgres"):
@@ -158,7 +165,7 @@ class Server:
                 "sslcert": f"{spec.tls}/tls.crt",
                 "sslkey": f"{spec.tls}/tls.key",
             }
-        # Its rights are the user's own: a database's owner may have set another role for all who come.
+        # Keep the login user's own privileges: a database owner may have set a default `role` for all sessions.
         return cls(settings, pin=spec.tls is not None, parameters={"role": "none"})
 
     @property
@@ -167,25 +174,25 @@ class Server:
 
     @property
     def address(self) -> str:
-        """For messages: no user, no password."""
+        """Return the host and port for messages, without user or password."""
         host = self.settings.get("host", os.environ.get("PGHOST", "the local socket"))
         return f"{host}:{self.settings['port']}" if "port" in self.settings else host
 
     def at(self, address: str | None) -> Server:
-        """The same server by the address it reported, its name kept for the certificate check."""
+        """Pin the server to the address it reported, if `pin` allows. The host name remains for certificate checks."""
         if not self.pin or address is None:
             return self
         return replace(self, settings={**self.settings, "hostaddr": address})
 
     async def connect(self, database: str | None = None, *, name: str = "matriarch") -> Session:
-        """Raises Unavailable (SourceUnavailable) or Refused (CredentialsRefused, BadSpec)."""
+        """Open a session. Raises Unavailable (SourceUnavailable) or Refused (CredentialsRefused, BadSpec)."""
         shared = {k: v for k, v in self.settings.items() if k in _SHARED and k != "dbname"}
         if ":" in shared.get("host", ""):
             shared["host"] = ",".join(f"[{host}]" if ":" in host else host for host in shared["host"].split(","))
         database = database or self.database
         tls: dict[str, Any] = {}
         try:
-            if (address := self.settings.get("hostaddr")) is not None:  # asyncpg does not know it
+            if (address := self.settings.get("hostaddr")) is not None:  # asyncpg does not support hostaddr.
                 host = f"[{address}]" if ":" in address else address
                 shared = {k: v for k, v in shared.items() if not k.startswith("ssl")} | {"host": host}
                 tls = {"ssl": _named(self.settings)}
@@ -202,7 +209,7 @@ class Server:
             )
             try:
                 await session.execute(_NO_VIEWS)
-            except BaseException:  # also when whoever wants it gives up
+            except BaseException:  # Includes cancellation.
                 session.terminate()
                 raise
             return session
@@ -217,7 +224,7 @@ class Server:
 
     @asynccontextmanager
     async def session(self, database: str, *, name: str) -> AsyncIterator[Session]:
-        """For as long as the block lasts; it is ended at once, whatever it does."""
+        """Open a session for the duration of the block. On exit it is terminated at once, even during a query."""
         session = await self.connect(database, name=name)
         try:
             yield session
@@ -225,7 +232,7 @@ class Server:
             session.terminate()
 
     def libpq(self, database: str, *, name: str = "matriarch", options: str = "") -> tuple[str, dict[str, str]]:
-        """A conninfo for a child's --dbname and the environment it needs. `options` come after the user's own."""
+        """Return a conninfo for a subprocess's --dbname, and its environment. `options` follow the user's options."""
         conninfo = {
             **_KEEPALIVE,
             "connect_timeout": str(int(CONNECT_TIMEOUT)),
@@ -238,7 +245,7 @@ class Server:
         return render_conninfo(conninfo), self._environment()
 
     def environment(self, *, name: str = "matriarch") -> dict[str, str]:
-        """For a tool that takes no conninfo."""
+        """Return the connection settings as environment variables, for a tool that accepts no conninfo."""
         settings = {_VARIABLES[k]: v for k, v in self.settings.items() if k in _VARIABLES}
         own = {"PGAPPNAME": name, "PGCONNECT_TIMEOUT": str(int(CONNECT_TIMEOUT)), "PGOPTIONS": self._options}
         return self._environment() | settings | own
@@ -249,14 +256,14 @@ class Server:
 
     def _environment(self) -> dict[str, str]:
         environment = {k: v for k, v in os.environ.items() if k not in ("PGOPTIONS", "PGAPPNAME", "PGDATABASE")}
-        environment["LC_ALL"] = "C"  # messages are read by us too
+        environment["LC_ALL"] = "C"  # The tools' messages are parsed, so they must not be translated.
         if self.password is not None:
             environment["PGPASSWORD"] = self.password
         return environment
 
 
 class _Named(ssl.SSLContext):
-    """Checks the certificate for this name, whatever address it was that was connected to."""
+    """An SSL context that verifies the certificate against `name`, whatever address the connection uses."""
 
     name = ""
 
@@ -272,7 +279,7 @@ class _Named(ssl.SSLContext):
 
 
 def _named(settings: Mapping[str, str]) -> ssl.SSLContext:
-    """What libpq does with `host`, `hostaddr` and verify-full. Raises OSError."""
+    """Build an SSL context that behaves like libpq with `host`, `hostaddr` and verify-full. Raises OSError."""
     context = _Named(ssl.PROTOCOL_TLS_CLIENT)
     context.name = settings["host"]
     context.load_verify_locations(settings["sslrootcert"])
@@ -289,7 +296,7 @@ def _host_port(place: str) -> tuple[str, str]:
 
 
 class NoDatabase(Refused):
-    """There is none of this name, or no more."""
+    """The database does not exist, or has been dropped."""
 
 
 def _explain_connect(error: Exception, where: str, database: str | None) -> MatriarchError:
@@ -311,7 +318,7 @@ def _explain_connect(error: Exception, where: str, database: str | None) -> Matr
 
 @dataclass(frozen=True, slots=True)
 class ServerFacts:
-    """What one server said about itself."""
+    """The version, identity and role that a server reports."""
 
     version: str  # 17.6
     version_number: int  # 170006
@@ -321,11 +328,11 @@ class ServerFacts:
     address: str | None
     instance: str | None
     superuser: bool
-    replay_delay: float  # seconds; 0 on a primary and on a standby that has all it received
+    replay_delay: float  # Seconds. 0 on a primary, and on a standby that has replayed all the WAL it received.
 
 
 async def look(session: Session) -> ServerFacts:
-    """The facts that a manifest records and a target is judged by."""
+    """Query the server facts that a manifest records and that a restore checks on its target."""
     (row,) = await session.fetch("""
         SELECT current_setting('server_version') AS version,
                current_setting('server_version_num')::int AS number,
@@ -353,11 +360,11 @@ async def look(session: Session) -> ServerFacts:
     )
 
 
-MAX_REPLAY_DELAY = 60.0  # seconds; a standby further behind would make an old backup
+MAX_REPLAY_DELAY = 60.0  # Seconds. A backup from a standby with more lag would be stale.
 
 
 def not_the_primary(address: str) -> Unavailable:
-    """For who needs all that was acknowledged."""
+    """Build the error for a backup that needs every acknowledged commit but has reached a standby."""
     return Unavailable(
         f"{address} is a standby, which may not have replayed all that was acknowledged; this backup reads the primary "
         "alone and is tried again.",
@@ -366,11 +373,11 @@ def not_the_primary(address: str) -> Unavailable:
 
 
 async def choose(servers: list[Server], prefer: Prefer) -> Server:
-    """The first server of the wanted role, else the first that is up to date, else the first that answers, pinned to
-    the address it reported.
+    """Select a server and pin it to the address it reported.
 
-    A Service spreads connections, so each is tried a few times. Raises the last failure when none answers, and
-    Unavailable (SourceChanged) when none is the primary and nothing else will do.
+    The first choice is an up-to-date server with the preferred role, then any up-to-date server, then any that
+    responds. A Service balances connections, so each server is tried a few times. Raises the last connection error if
+    none responds, and Unavailable (SourceChanged) if `prefer` is "primary-only" and no primary was found.
     """
     role = "primary" if prefer == "primary-only" else prefer
     current: Server | None = None

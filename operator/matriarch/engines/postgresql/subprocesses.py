@@ -1,9 +1,9 @@
-"""pg_dump and psql as children: their streams, their last words, their end.
+"""Run PostgreSQL client tools such as pg_dump and psql as subprocesses.
 
-Nothing is read or written without a look at the stop flag, and a child that prints nothing for STALL seconds is ended:
-a Job that was told to stop, or whose server vanished, comes to an end by itself. A child that reads nothing is waited
-for: psql does not while its server works on a statement, and an index may take hours. That the server vanished psql
-itself learns from its connection's keepalives.
+Waits on a pipe check the stop flag, and a subprocess that prints nothing for STALL seconds is terminated. A Job
+therefore exits by itself when it is cancelled or its server has vanished. Writes to a subprocess have no time limit:
+psql reads no input while the server runs a statement, and an index build may take hours. psql detects a vanished server
+through its own TCP keepalives.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 
-STALL = 900.0  # seconds without a byte
+STALL = 900.0  # Seconds without output after which a subprocess counts as stalled.
 _PIPE = 1 << 20
 _F_SETPIPE_SZ = 1031
-_GATHER = 128 << 10  # bytes; an eighth of the pipe, so that who writes is not held up meanwhile
+_GATHER = 128 << 10  # Bytes. An eighth of the pipe, so that the writer does not block while the reader waits.
 _NAP = 0.0005  # seconds
 _NAPS = 8
 _QUOTES = re.compile("DETAIL:|CONTEXT:")
-"""What PostgreSQL adds to an error; a value in it may have lines of its own."""
+"""Error fields that may quote row data. A value in them can span several lines."""
 
 
 class Subprocess:
-    """One running tool. Its stderr is kept line by line, the last 50, without what may quote a row."""
+    """A running client tool. The last 50 lines of its stderr are kept, except lines that may quote row data."""
 
     def __init__(
         self,
@@ -53,7 +53,11 @@ class Subprocess:
         group: bool = False,
         on_line: Callable[[str], None] = lambda _: None,
     ) -> None:
-        """`files`: descriptors that it gets too. `group`: it has children of its own, which end with it."""
+        """Start the tool.
+
+        `files` are extra file descriptors to pass to it. Set `group` if it starts processes that must be killed with
+        it.
+        """
         self.tool, self._group = arguments[0], group
         try:
             self._process = subprocess.Popen(
@@ -80,14 +84,17 @@ class Subprocess:
             os.set_blocking(self._process.stdin.fileno(), False)
         for pipe in (self._process.stdin, self._process.stdout):
             if pipe is not None:
-                with contextlib.suppress(OSError):  # the user's limit of pipe memory: 64 KiB will do
+                with contextlib.suppress(OSError):  # This fails at the user's pipe memory limit. 64 KiB also works.
                     fcntl.fcntl(pipe.fileno(), _F_SETPIPE_SZ, _PIPE)
 
     def copy_out(
         self, write: Callable[[memoryview], None], look: Callable[[], None], *, may_be_silent: bool = False
     ) -> None:
-        """Everything it prints, in pieces; returns at its end of file. `look` is called before each of them, and twice
-        a second where none comes: what it raises ends it. `may_be_silent`: for longer than STALL."""
+        """Pass the tool's stdout to `write` in chunks, until end of file.
+
+        `look` is called before each chunk, and twice a second while there is no output. It can raise to abort the copy.
+        `may_be_silent` disables the STALL timeout.
+        """
         assert self._process.stdout is not None
         fd = self._process.stdout.fileno()
         buffer = bytearray(_PIPE)
@@ -101,7 +108,7 @@ class Subprocess:
             write(view[:count])
 
     def feed(self, data: bytes | memoryview, stop: StopFlag) -> bool:
-        """Write all of `data`; False when it no longer reads, which means that it has failed."""
+        """Write all of `data` to stdin. Return False if the tool has stopped reading, which means that it failed."""
         assert self._process.stdin is not None
         fd = self._process.stdin.fileno()
         view = memoryview(data)
@@ -120,7 +127,7 @@ class Subprocess:
             self._process.stdin.close()
 
     def wait(self, stop: StopFlag) -> int:
-        """Its exit code, after everything it said was read."""
+        """Wait until the tool has exited and its stderr has been read. Return the exit code."""
         while True:
             try:
                 code = self._process.wait(timeout=0.5)
@@ -136,11 +143,11 @@ class Subprocess:
 
     @property
     def failed(self) -> bool:
-        """It has ended, and not well."""
+        """Return whether the tool has exited with a non-zero code."""
         return self._process.poll() not in (None, 0)
 
     def kill(self) -> None:
-        """Never raises; nothing of it is left when this returns."""
+        """Kill the tool if it is still running, wait for it to exit, and close its pipes. Never raises."""
         if self._process.poll() is None:
             if self._group:
                 os.killpg(self._process.pid, signal.SIGKILL)
@@ -154,7 +161,7 @@ class Subprocess:
 
     @property
     def complaint(self) -> str:
-        """What it said about its failure: its lines with an error, or its last one."""
+        """Return the tool's error message: the first error lines on stderr, or else the last line."""
         lines = list(self._lines)
         errors = [line for line in lines if re.search(r"\b(error|fatal|ERROR|FATAL)\b", line)]
         return " ".join(errors[:3] or lines[-1:])[:600] or "it said nothing"
@@ -174,7 +181,7 @@ class Subprocess:
 
     def _read_errors(self, pipe: IO[bytes]) -> None:
         quoted = False
-        with contextlib.suppress(OSError, ValueError):  # closed under us by kill
+        with contextlib.suppress(OSError, ValueError):  # kill() may close the pipe during a read.
             for raw in iter(pipe.readline, b""):
                 line = raw.decode(errors="replace").rstrip()
                 if line:
@@ -185,13 +192,15 @@ class Subprocess:
 
 
 def _gather(fd: int) -> None:
-    """Let more come before it is read, for a moment at most. pg_dump writes 4 KiB at a time: a reader that wakes up for
-    each takes its processor away, and does so 60,000 times for a GB."""
+    """Wait briefly for more data to accumulate in the pipe before it is read.
+
+    pg_dump writes 4 KiB at a time. A reader that woke for every write would take the CPU from it 60,000 times per GB.
+    """
     waiting = array.array("i", [0])
     before = 0
     for _ in range(_NAPS):
         fcntl.ioctl(fd, termios.FIONREAD, waiting)
-        # No more than before: its end, or the pipe is full, which may be one of 64 KiB.
+        # If nothing was added, the output has ended or the pipe is full. The pipe may hold only 64 KiB.
         if waiting[0] == before or waiting[0] >= _GATHER:
             return
         before = waiting[0]
@@ -199,7 +208,7 @@ def _gather(fd: int) -> None:
 
 
 def find_tool(tool: str) -> str:
-    """Its path: PATH first, then where Debian keeps each version's programs, the newest first.
+    """Return the tool's path, searching PATH and then Debian's per-version directories, newest first.
 
     Raises Refused (VersionUnsupported).
     """
@@ -216,7 +225,10 @@ def find_tool(tool: str) -> str:
 
 
 def tool_version(tool: str) -> tuple[int, int]:
-    """(17, 6) of `pg_dump (PostgreSQL) 17.6`. Raises Refused (VersionUnsupported)."""
+    """Return the tool's version, such as (17, 6) for `pg_dump (PostgreSQL) 17.6`.
+
+    Raises Refused (VersionUnsupported).
+    """
     try:
         text = subprocess.run(
             [find_tool(tool), "--version"], capture_output=True, text=True, timeout=30, check=True

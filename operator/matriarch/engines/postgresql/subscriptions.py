@@ -1,12 +1,16 @@
-"""Subscriptions (`CREATE SUBSCRIPTION`) of what a restore brings: they come back disabled, and it says so.
+"""Disable the logical replication subscriptions in restored data, and warn about them.
 
-Two servers that ask a publisher for one slot take changes away from each other: what one has confirmed the other never
-gets, and both look healthy. A copy forgets the name of the slot too, or its DROP SUBSCRIPTION would drop the source's.
-Where a server goes back to data of its own the slot is its, and has gone on: changes that the replaced data had
-confirmed never come again. A replaced database whose slot nobody else names is kept, for only a person can say whether
-the publisher may forget it, and nothing but this database knows of it: backups without a superuser lack subscriptions.
+Two servers that read the same publisher slot each miss the changes that the other has confirmed, and both look healthy.
+A restored copy also has its slot name cleared, because DROP SUBSCRIPTION on the copy would otherwise drop the source's
+slot.
 
-pg_subscription is shared by all databases, so nobody has to enter them, and closed ones are no exception.
+A server that is restored to its own earlier data still owns the slot, but the slot has advanced. Changes that the
+replaced data had confirmed are never sent again. A replaced database is kept if no restored subscription names its
+slot. Only an administrator can decide whether the publisher may drop that slot, and the database is the only record of
+it, because backups made without a superuser contain no subscriptions.
+
+pg_subscription is a shared catalog, so it can be updated without connecting to each database. This also covers
+databases that allow no connections.
 """
 
 from __future__ import annotations
@@ -19,16 +23,18 @@ import asyncpg
 from matriarch.engines.postgresql.logical.fingerprint import quote
 from matriarch.engines.postgresql.server import Server
 
-_NAMED = 5  # in a sentence
-_ANSWER = 60.0  # seconds that publishers have
+_NAMED = 5  # Maximum number of subscriptions that a message names.
+_ANSWER = 60.0  # Seconds to wait for publishers.
 
 
 async def disable(
     session: asyncpg.Connection, databases: Sequence[str] | None = None, *, own: bool
 ) -> list[tuple[str, str]]:
-    """Those of `databases` (None: of all) that could have gone on, each with its database. A superuser's session.
+    """Disable the subscriptions of `databases`, or of all databases if None. `session` must be a superuser's.
 
-    `own`: the data is this cluster's, which nobody else has; they go on naming their slots."""
+    Returns (database, subscription) for each one that was enabled or named a slot. `own` means that the data is this
+    cluster's and no other server has it, in which case the subscriptions keep their slot names.
+    """
     rows = await session.fetch(
         """
         WITH changed AS (
@@ -47,7 +53,7 @@ async def disable(
 
 
 async def hand_over(session: asyncpg.Connection, old: str, new: str) -> None:
-    """Database `old` subscribes no more, for `new` takes its place. Slots that this one names too are no longer its."""
+    """Disable the subscriptions of database `old`, which `new` replaces, and clear slot names that `new` also uses."""
     await session.execute(
         """
         WITH those AS (
@@ -65,7 +71,7 @@ async def hand_over(session: asyncpg.Connection, old: str, new: str) -> None:
 
 
 async def with_slots(session: asyncpg.Connection, databases: Sequence[str]) -> list[tuple[str, str]]:
-    """Those that name a slot at their publisher, each with its database."""
+    """Return (database, subscription) for each subscription that names a slot on its publisher."""
     rows = await session.fetch(
         "SELECT datname::text, subname::text FROM pg_catalog.pg_subscription JOIN pg_catalog.pg_database d "
         "ON d.oid = subdbid WHERE datname = ANY ($1) AND subslotname IS NOT NULL ORDER BY 1, 2",
@@ -75,14 +81,17 @@ async def with_slots(session: asyncpg.Connection, databases: Sequence[str]) -> l
 
 
 def listed(found: Sequence[tuple[str, str]]) -> str:
-    """For a sentence."""
+    """Format (database, subscription) pairs as a short list for a message."""
     more = f" and {len(found) - _NAMED} more" if len(found) > _NAMED else ""
     return ", ".join(f"{database}.{name}" for database, name in found[:_NAMED]) + more
 
 
 def warnings(names: str, *, own: bool, left: str = "") -> tuple[str, ...]:
-    """What a person has to know and do; `names` as `listed` gives them, `own` as `disable` took it. `left`: those of
-    replaced databases that were kept for them."""
+    """Return warnings that explain what happened to the subscriptions and what the administrator must do.
+
+    `names` comes from `listed`, and `own` is the value passed to `disable`. `left` lists the subscriptions for which
+    replaced databases were kept.
+    """
     copied = (
         f"Subscriptions were disabled and name no slot any more, for the source may still read it: {names}. Where the "
         "source is gone for good: ALTER SUBSCRIPTION … SET (slot_name = …), then ENABLE."
@@ -100,7 +109,10 @@ def warnings(names: str, *, own: bool, left: str = "") -> tuple[str, ...]:
 
 
 async def drop(session: asyncpg.Connection, server: Server, database: str) -> None:
-    """Those of a database that is dropped next, which PostgreSQL refuses as long as it subscribes. Slots stay."""
+    """Drop the subscriptions of a database, because PostgreSQL refuses to drop a database that has any.
+
+    Their slots remain on the publisher.
+    """
     await disable(session, [database], own=False)
     names = await session.fetch(
         "SELECT subname::text FROM pg_catalog.pg_subscription JOIN pg_catalog.pg_database d ON d.oid = subdbid "
@@ -109,7 +121,7 @@ async def drop(session: asyncpg.Connection, server: Server, database: str) -> No
     )
     if not names:
         return
-    # A table whose first copy never ended may have a slot of its own, for which the publisher is asked.
+    # A table whose initial sync never finished may have its own slot, for which PostgreSQL contacts the publisher.
     async with asyncio.timeout(_ANSWER), server.session(database, name="matriarch restore") as inside:
         for (name,) in names:
             await inside.execute(f"DROP SUBSCRIPTION {quote(name)}")

@@ -1,6 +1,7 @@
-"""All backups of a cluster's folder, read to their last byte, and the small objects beside them.
+"""Verify every backup under a cluster's store prefix in full, and the small metadata objects beside them.
 
-Without its key a backup's first object is still compared with the digest in the manifest, and the others by their size.
+Without the key, a backup's first object is still checked against the digest in its manifest. Its other objects are
+checked only by size.
 """
 
 from __future__ import annotations
@@ -30,13 +31,13 @@ UNOPENED = {
     Reason.WRONG_KEY: "encrypted with a key that was not given",
     Reason.UNENCRYPTED: "not encrypted although a key was given, so that nothing proves who wrote it",
 }
-"""Why something is neither whole nor damaged, for all that can be said here."""
-_AT_ONCE = 8  # small objects
+"""Reasons why a backup cannot be opened, so that it is not known to be either intact or damaged."""
+_AT_ONCE = 8  # Number of small objects read concurrently.
 
 
 @dataclass(frozen=True, slots=True)
 class BackupVerification:
-    """One backup and what is wrong with it, or why that cannot be said; neither: every byte is as it was written."""
+    """The result for one backup. It is intact if it has no `fault` and no reason why it stayed `unopened`."""
 
     manifest: Manifest
     fault: str | None = None
@@ -55,9 +56,9 @@ def read_all(
     tracker: ProgressTracker,
     stop: StopFlag,
 ) -> Iterator[BackupVerification]:
-    """What increments build on first; without those that retention took meanwhile.
+    """Verify each backup, parents before their incrementals. Skip backups that retention deleted in the meantime.
 
-    Raises Unavailable when the store is away, which says nothing about a backup.
+    Raises Unavailable if the store is unreachable, because that is no evidence of damage to a backup.
     """
     faults: dict[str, str | None] = {}
     for manifest in reversed(known.manifests):
@@ -100,8 +101,10 @@ def _read(
 
 
 def not_given(store: Store, error: Unavailable) -> str:
-    """The fault of one object that cannot be had, as on a disk with a bad sector. Raises `error` where it is the whole
-    store that does not answer."""
+    """Describe the fault of a single unreadable object, such as a file on a bad disk sector.
+
+    Re-raises `error` if the whole store is unavailable or the operation was cancelled.
+    """
     if error.reason == Reason.CANCELLED:
         raise error
     try:
@@ -112,7 +115,7 @@ def not_given(store: Store, error: Unavailable) -> str:
 
 
 def _compare_sealed(store: Store, manifest: Manifest, tracker: ProgressTracker, stop: StopFlag) -> None:
-    """Raises Corrupt."""
+    """Check a backup without its key: the first object by digest, the others by size. Raises Corrupt."""
     wanted, digest = manifest.body.object, hashlib.sha256()
     tracker.step("Comparing", bytes_total=wanted.stored_size)
     with store.read(wanted.path) as pieces:
@@ -127,7 +130,10 @@ def _compare_sealed(store: Store, manifest: Manifest, tracker: ProgressTracker, 
 
 
 def system_of(store: Store, known: Catalog) -> tuple[int | None, str | None]:
-    """The database system of a folder, and what is wrong with the mark that names it: backups name it too."""
+    """Return the system identifier of a store prefix, and the fault of its owner marker, if any.
+
+    The manifests record the identifier too. They take precedence if the marker is unreadable or matches none of them.
+    """
     named = Counter(m.body.origin.system_identifier for m in known.manifests)
     raw = store.get(ownership.OWNER)
     try:
@@ -144,9 +150,9 @@ def system_of(store: Store, known: Catalog) -> tuple[int | None, str | None]:
 
 
 def read_small(store: Store, keys: tuple[Kek, ...], stop: StopFlag) -> dict[str, str]:
-    """What is wrong with added key slots and with the manifests of deleted backups, by their keys in the store.
+    """Verify added key slots and the tombstones of deleted backups. Return the faults by object key.
 
-    A slot proves itself to the key that it is for; of others only the form is looked at.
+    A slot is authenticated only if its encryption key was given. For other slots, only the format is checked.
     """
     given, found = {key.id: key for key in keys if key.opens}, dict[str, str]()
 
@@ -160,7 +166,8 @@ def read_small(store: Store, keys: tuple[Kek, ...], stop: StopFlag) -> dict[str,
 
     def tombstone(key: str, raw: bytes) -> None:
         manifest = FullManifest.parse(raw, where=f"manifests/{key.rpartition('/')[2]}")
-        manifest_reader.open_manifest(store, manifest, keys)  # its seal is what no digest in it covers
+        # No digest in the manifest covers its HMAC, so check that too.
+        manifest_reader.open_manifest(store, manifest, keys)
 
     def one(_: int, item: tuple[str, Callable[[str, bytes], None]]) -> None:
         key, check = item
@@ -168,7 +175,7 @@ def read_small(store: Store, keys: tuple[Kek, ...], stop: StopFlag) -> dict[str,
             if (raw := store.get(key)) is not None:
                 check(key, raw)
         except Refused:
-            return  # of a later version, or sealed for another key
+            return  # Written by a later version, or encrypted with another key.
         except (Corrupt, ValueError, KeyError, TypeError, RecursionError) as error:
             found[key] = str(error) if isinstance(error, Corrupt) else "it cannot be read"
 

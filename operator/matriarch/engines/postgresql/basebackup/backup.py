@@ -1,10 +1,11 @@
-"""A physical backup from its first look to the manifest that makes it one.
+"""Run a physical backup, from the initial checks to writing the manifest.
 
-Connecting  key, store and server are looked at; the server keeps its WAL and starts backup mode
-Reading     every file into packs, in threads
-Completing  pg_control, backup mode ends, the WAL in between, the map, the manifest last
+    Connecting  Check the key, store and server. Reserve WAL on the server and start backup mode.
+    Reading     Read every file into packs, in several threads.
+    Completing  Read pg_control and end backup mode. Store the required WAL, the map, and finally the manifest.
 
-Killed between any two of these there is no manifest; the server forgets with the session, the sweeper finds the rest.
+A backup that is killed before the end has no manifest. The server cleans up when the session ends, and the sweep
+deletes the leftover objects.
 """
 
 from __future__ import annotations
@@ -46,12 +47,12 @@ from matriarch.repository.manifest_body import Body, DataObject, Details, Encryp
 from matriarch.repository.names import BackupName
 from matriarch.repository.stores.base import Store, clock_warnings
 
-_SHOWN = 10  # bad pages that are named in the manifest's warnings; all are in the map
+_SHOWN = 10  # Number of bad pages that the manifest's warnings name. The map lists all of them.
 
 
 @dataclass(frozen=True, slots=True)
 class _Plan:
-    """What is read: `whole` files, and pages of `deltas`; `same` is inherited as it is."""
+    """What to read: the `whole` files and the pages in `deltas`. The files in `same` are inherited unchanged."""
 
     whole: tuple[DataFile, ...]
     deltas: tuple[Delta, ...] = ()
@@ -63,7 +64,7 @@ class _Plan:
 
 
 async def backup(request: PhysicalBackupRequest) -> OpenedManifest:
-    """Make the backup; returns its manifest, whose warnings say what is not as it should be. Raises MatriarchError."""
+    """Make the backup and return its manifest, which includes any warnings. Raises MatriarchError."""
     if (done := await asyncio.to_thread(_finished, request)) is not None:
         return done
     chosen = request.chosen
@@ -77,14 +78,14 @@ async def backup(request: PhysicalBackupRequest) -> OpenedManifest:
                 reason=Reason.SOURCE_UNAVAILABLE,
             ) from error
     except BaseException:
-        # What a killed process leaves is the sweeper's; what we can take away ourselves goes at once.
+        # Delete this attempt's objects now. If the process is killed instead, the sweep deletes them.
         with contextlib.suppress(MatriarchError):
             await asyncio.shield(in_thread(lambda: discard(request.store, name.id, folder(name.id))))
         raise
 
 
 def _finished(request: PhysicalBackupRequest) -> OpenedManifest | None:
-    """What an earlier attempt completed, whole."""
+    """Return the manifest of an earlier attempt that completed and still has all its objects, or None."""
     chosen, store = request.chosen, request.store
     if chosen is None:
         return None
@@ -126,7 +127,8 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
             data = await in_thread(lambda: crew.read(packs(plan.whole)))
             pages = await in_thread(lambda: crew.read(cut(plan.deltas)))
             request.tracker.step("Completing")
-            # A standby's pg_control says how far replay has to go: after all pages, before the end.
+            # A standby's pg_control holds the minimum recovery point. Read it after all pages and before backup mode
+            # ends.
             control = await asyncio.to_thread(read_control, request.pgdata)
             ended = await end(session, begun, request.pgdata)
             databases = await largest(session, begun.facts, format_lsn(ended.stop_lsn))
@@ -168,7 +170,7 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
 async def _base(
     request: PhysicalBackupRequest, session: Session, begun: BackupStart
 ) -> tuple[ParentBackup | None, Lineage | None]:
-    """What to build on, and what the manifest says of it."""
+    """Return the parent of an incremental backup, if there is one, and the lineage for the manifest."""
     if request.max_increments is None:
         return None, None
     request.tracker.step("Connecting")
@@ -226,7 +228,7 @@ def _contents(name: BackupName, tree: Tree, plan: _Plan, rounds: Iterable[Packed
         if part.piece.size:
             some.append(part.piece)
     deltas = {d.file.path: d for d in plan.deltas}
-    # Of those without a page to read nothing was opened; one that was dropped meanwhile is dropped again by replay.
+    # Files with no pages to read were never opened. If one was dropped in the meantime, replay drops it again.
     found |= {path: d.file for path, d in deltas.items() if not len(d.pages)}
     found |= {path: file for path, (file, _) in plan.same.items()}
     files = []
@@ -234,14 +236,14 @@ def _contents(name: BackupName, tree: Tree, plan: _Plan, rounds: Iterable[Packed
         file, of_it = found[path], tuple(sorted(pieces.get(path, ()), key=lambda p: p.offset))
         made = File(path=path, size=of_it[-1].end if of_it else 0, mtime=file.mtime, mode=file.mode, pieces=of_it)
         if (delta := deltas.get(path)) is not None:
-            # As long as it was found: what was cut off since, replay cuts off again.
+            # Use the size from the directory walk. If the file was truncated since, replay truncates it again.
             made = replace(made, size=file.size, inherits=delta.inherits)
         elif path in plan.same:
             made = replace(made, size=file.size, inherits=file.size, sha256=plan.same[path][1].sha256)
         files.append(made)
     findings = [f for r in rounds for f in r.findings]
     bad = [page for f in findings for page in f.bad]
-    # Only a page that was written during the backup is exempt: one from the future is not that.
+    # Only pages written during the backup are exempt from the checksum. An LSN after its end means corruption.
     bad += [
         f"near {f.newest_in}: a page claims {format_lsn(f.newest)}, after the backup's end"
         for f in findings

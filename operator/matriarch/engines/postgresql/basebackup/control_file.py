@@ -1,7 +1,8 @@
-"""pg_control as bytes: whole or torn.
+"""Validate and edit the raw bytes of pg_control. Pure.
 
-The server rewrites it in place while we read. Its CRC-32C covers everything before itself; where that is differs
-between major versions, so each place is tried: a torn file passes by chance once in 2^25. Pure.
+The server rewrites the file in place, so a concurrent read can be torn. Its CRC-32C covers all bytes before the CRC
+field. The field's offset differs between major versions, so every possible offset is tried. A torn file passes with a
+probability of 1 in 2^25.
 """
 
 from __future__ import annotations
@@ -11,16 +12,16 @@ import struct
 import google_crc32c
 
 SIZE = 8192
-_FIRST, _LAST = 200, 508  # bytes of ControlFileData, which fits into one sector of 512
+_FIRST, _LAST = 200, 508  # Bounds on the size of ControlFileData, which fits in one 512-byte sector.
 
 
 def is_whole(data: bytes) -> bool:
-    """Whether `data` is a complete pg_control."""
+    """Return whether `data` is a complete pg_control with a valid CRC."""
     return _sum_at(data) is not None
 
 
 def with_identifier(data: bytes, identifier: int) -> bytes:
-    """The same with another system identifier, and its sum made right. Raises ValueError for what is not whole."""
+    """Return `data` with another system identifier and an updated CRC. Raises ValueError if `data` is damaged."""
     at = _sum_at(data)
     if at is None:
         raise ValueError("pg_control is damaged")
@@ -43,5 +44,5 @@ def _word(data: bytes, position: int) -> int:
 
 
 def system_identifier(data: bytes) -> str:
-    """The cluster's number, the file's first eight bytes."""
+    """Return the system identifier, which is stored in the first eight bytes."""
     return str(int.from_bytes(data[:8], "little"))

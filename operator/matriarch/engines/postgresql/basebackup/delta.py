@@ -1,15 +1,16 @@
-"""What an incremental backup takes of each file: pages of relations that changed, other files whole when they changed.
+"""Decide what an incremental backup reads: the changed pages of relations, and other changed files in full.
 
-A page counts as changed when a WAL summary names it, and nothing else does:
-- its LSN would not do, for pages that PostgreSQL copies without WAL of their own (CREATE DATABASE by files, extension
-  by zeros, a relation that was dropped and whose file number was taken again) may carry an old one;
-- comparing hashes of pages would mean to read all of them, and to keep as many hashes;
-- hint bits without WAL, on a server without checksums, are missed: PostgreSQL sets them again, and a page that was
-  torn by one is sound either way. With checksums PostgreSQL logs the page first;
-- whatever was written since the parent began is in a summary, so pages that the parent read half written are read anew.
+WAL summaries are the only source for which pages have changed:
 
-Whole files go by their SHA-256: times and sizes lie. All of it is safe only within a system's one line of WAL, which
-`decide/backup/chain.py` sees to.
+- The page LSN is not reliable. Pages written without their own WAL record may have an old LSN, for example after CREATE
+  DATABASE with FILE_COPY, an extension with zeros, or reuse of a dropped relation's file number.
+- Comparing page hashes would require reading every page and storing a hash for each.
+- Without data checksums, hint bit changes are not logged and are missed. That is harmless: PostgreSQL sets them again,
+  and a page torn by such a write is still valid. With checksums, PostgreSQL logs the page first.
+- Every write since the start of the parent is in a summary, so pages that are torn in the parent are read again.
+
+Other files are compared by SHA-256, because modification times and sizes are unreliable. All of this is safe only
+within one WAL history of one database system, which `decide/backup/chain.py` ensures.
 """
 
 from __future__ import annotations
@@ -30,12 +31,12 @@ from matriarch.engines.postgresql.basebackup.page_checksums import PAGE
 from matriarch.engines.postgresql.basebackup.safe_open import open_inside
 from matriarch.engines.postgresql.basebackup.wal_summaries import Changes, Pages
 
-_NEARLY = 0.9  # of a file's pages: then all of it
+_NEARLY = 0.9  # If more than this fraction of a file's pages must be read, the whole file is read.
 
 
 @dataclass(frozen=True, slots=True)
 class ParentFile:
-    """A file as the parent has it. `sha256` None: not known, or a relation's."""
+    """A file in the parent backup. `sha256` is None if the map has no digest of the whole file."""
 
     size: int
     sha256: str | None
@@ -43,7 +44,7 @@ class ParentFile:
 
 @dataclass(frozen=True, slots=True)
 class Delta:
-    """Read `pages` (numbers within the file); of the first `inherits` bytes the rest is the parent's."""
+    """The `pages` to read from a file, by number within it. The rest of its first `inherits` bytes is inherited."""
 
     file: DataFile
     pages: Pages
@@ -65,10 +66,11 @@ def _digest(file: File) -> str | None:
 def of_relation(
     found: DataFile, known: Mapping[str, ParentFile], changes: Changes, segment_blocks: int
 ) -> Delta | None:
-    """The pages to read of a relation's file; None: all of it, or it is none whose pages are logged. Pure.
+    """Return the pages to read from a relation file. Pure.
 
-    What lies behind the fewest pages that the relation had meanwhile, or behind the parent's end of the file, is read
-    whether a summary names it or not: the parent's page of that number is another one.
+    None means that the whole file must be read, or that its changes are not WAL-logged by page. Pages beyond the
+    relation's smallest size since the parent, or beyond the end of the parent's file, are read even if no summary names
+    them. The parent's page with the same number, if any, is a different page.
     """
     part = relation(found.path)
     before = known.get(found.path)
@@ -95,7 +97,7 @@ def of_relation(
 def unchanged(
     root: Path, files: Iterable[DataFile], known: Mapping[str, ParentFile], check: Callable[[], None]
 ) -> dict[str, ParentFile]:
-    """Those of `files` whose content is the parent's, by reading them."""
+    """Read `files` and return those whose content is the same as in the parent."""
     same = {}
     for file in files:
         check()
@@ -122,7 +124,7 @@ def _sha256(root: Path, path: str, size: int) -> str | None:
 
 
 def cut(deltas: Iterable[Delta], limit: int = PACK) -> Iterator[tuple[FileRange, ...]]:
-    """Every page of every delta once, in objects of at most `limit` bytes, a multiple of the page size. Pure."""
+    """Divide the pages of the deltas into packs of at most `limit` bytes, a multiple of the page size. Pure."""
     held: list[FileRange] = []
     room = limit // PAGE
     for delta in deltas:

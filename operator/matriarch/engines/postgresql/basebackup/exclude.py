@@ -1,8 +1,8 @@
-"""Which files of a data directory belong to a backup: the rules of PostgreSQL's own BASE_BACKUP.
+"""Decide which files of a data directory belong in a backup, by the rules of PostgreSQL's BASE_BACKUP. Pure.
 
-Source: the manual, chapter "Making a Base Backup Using the Low Level API", and src/backend/backup/basebackup.c of
-PostgreSQL 17. Beyond it the two signal files are left out, since a restore writes the one it needs, and the socket that
-a copy restored by hand has in its data directory, with its lock: that names a process of another machine. Pure.
+The sources are "Making a Base Backup Using the Low Level API" in the manual, and src/backend/backup/basebackup.c of
+PostgreSQL 17. The two signal files are excluded as well, because a restore writes the one it needs. So are the socket
+that a manually restored copy has in its data directory, and its lock file, which names a process on another machine.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
-# Directories that a server makes anew: the directory itself belongs to the backup, what is in it does not.
+# The server rebuilds the contents of these directories, so they are backed up empty.
 EMPTIED = frozenset(
     {"pg_dynshmem", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots", "pg_stat_tmp", "pg_subtrans", "pg_wal"}
 )
-# pg_wal's own folders, which PostgreSQL expects; its files are taken by name after the backup has ended.
+# Subdirectories of pg_wal that PostgreSQL expects. WAL files are added by name after backup mode has ended.
 WAL_FOLDERS = ("pg_wal/archive_status", "pg_wal/summaries")
 _FILES = frozenset(
     {
@@ -40,7 +40,7 @@ _DATABASE = re.compile(r"base/\d+")
 
 @dataclass(frozen=True, slots=True)
 class Relation:
-    """A file of a relation. `segment` counts from 0."""
+    """One file of a relation. `segment` counts from 0."""
 
     node: str
     fork: str  # main, fsm, vm, init
@@ -48,7 +48,7 @@ class Relation:
 
 
 def relation(path: str) -> Relation | None:
-    """What the file is part of, by its path within the data directory; None for all that is no relation's."""
+    """Parse a path relative to the data directory as a relation file. Return None for any other file."""
     folder, _, name = path.rpartition("/")
     if folder != "global" and not _DATABASE.fullmatch(folder):
         return None
@@ -59,25 +59,25 @@ def relation(path: str) -> Relation | None:
 
 
 def is_logged(path: str) -> bool:
-    """Whether the file is of a relation's main fork, every change of which is in the WAL by its page."""
+    """Return whether the file belongs to a relation's main fork, whose changes are all WAL-logged by page."""
     part = relation(path)
     return part is not None and part.fork == "main"
 
 
 def enters(folder: str) -> bool:
-    """Whether the files in this directory are looked at."""
+    """Return whether the backup includes the contents of this directory."""
     return folder not in EMPTIED and not folder.rpartition("/")[2].startswith("pgsql_tmp")
 
 
 def left_out(path: str, is_there: Callable[[str], bool]) -> bool:
-    """Whether a file stays out. `is_there` tells of another one by its path."""
+    """Return whether a file is excluded. `is_there` reports whether another path exists."""
     folder, _, name = path.rpartition("/")
     if not folder and (name in _FILES or name.startswith(".s.PGSQL.")):
         return True
     if path == CONTROL or name.startswith(("pgsql_tmp", "pg_internal.init")):
-        return True  # pg_control is read by itself, last of all
+        return True  # pg_control is read separately, after all other files.
     if _DATABASE.fullmatch(folder) and _TEMPORARY.fullmatch(name):
         return True
     part = relation(path)
-    # An unlogged relation is made empty by recovery, from its init fork.
+    # Recovery resets an unlogged relation from its init fork.
     return part is not None and part.fork != "init" and is_there(f"{folder}/{part.node}_init")

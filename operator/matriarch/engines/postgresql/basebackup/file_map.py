@@ -1,8 +1,10 @@
-"""The map: every file of a physical backup and where its bytes lie. Stored as an object beside the packs, before the
-manifest, which names the map by its digest. Sizes and offsets in bytes, times in seconds. Pure.
+"""The file map of a physical backup, which lists every file and where its bytes are stored. Pure.
 
-An incremental backup's map is of version 2: its files may inherit from the same file of the parent, and a piece may
-hold pages that do not follow each other. Full ones stay at version 1, so that older programs read them.
+The map is stored beside the packs. It is written before the manifest, which records its digest. Sizes and offsets are
+in bytes, and times are in seconds.
+
+An incremental backup uses version 2, in which a file may inherit data from the same file in the parent, and a piece may
+hold non-consecutive pages. Full backups stay at version 1, so that older releases can read them.
 """
 
 from __future__ import annotations
@@ -27,10 +29,10 @@ VERSION, INCREMENTAL = 1, 2
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Piece:
-    """A part of a file: `size` bytes at `at` of the pack's plain bytes belong at `offset` of the file.
+    """A part of a file. The `size` bytes at `at` in the pack's plaintext belong at `offset` in the file.
 
-    With `runs` it is pages, one after the other, from several places, the first of which is at `offset`: pairs of how
-    many pages to pass and how many follow, counted from `offset`, in decimal with spaces between.
+    With `runs`, the piece is a sequence of pages from several places in the file, the first at `offset`. `runs` holds
+    space-separated decimal pairs, counted from `offset`: how many pages to skip, and how many the piece supplies next.
     """
 
     pack: int
@@ -41,7 +43,7 @@ class Piece:
     runs: str | None = field(default=None, metadata=LEFT_OUT)
 
     def pages(self) -> npt.NDArray[np.int64]:
-        """The number of each page within the file. Raises ValueError for runs that can't be."""
+        """Return the number of each page within the file. Raises ValueError if `runs` is invalid."""
         first, count = self.offset // PAGE, -(-self.size // PAGE)
         if self.runs is None:
             return np.arange(first, first + count)
@@ -49,14 +51,14 @@ class Piece:
 
     @property
     def end(self) -> int:
-        """Behind its last byte in the file."""
+        """Return the file offset just past the piece's last byte."""
         if self.runs is None:
             return self.offset + self.size
         return int(self.pages()[-1]) * PAGE + (self.size - 1) % PAGE + 1
 
 
 def pack_runs(pages: npt.NDArray[np.uint32]) -> str | None:
-    """Ascending page numbers as a piece's `runs`; None when they follow each other."""
+    """Encode ascending page numbers as a piece's `runs`. Return None if they are consecutive."""
     breaks = np.flatnonzero(np.diff(pages) != 1) + 1
     if not len(breaks):
         return None
@@ -68,10 +70,10 @@ def pack_runs(pages: npt.NDArray[np.uint32]) -> str | None:
 
 
 def unpack(runs: str, count: int) -> npt.NDArray[np.int64]:
-    """The `count` page numbers in `runs`, from 0. Raises ValueError."""
+    """Decode `runs` into `count` page numbers, counted from 0. Raises ValueError."""
     numbers = [int(word) for word in runs.split(" ")]
     gaps, lengths = numbers[0::2], numbers[1::2]
-    # Bounded before anything is laid out: a number may be as long as whoever wrote it liked.
+    # Check the bounds before allocating arrays, because the input may contain arbitrarily large numbers.
     fits = len(gaps) == len(lengths) and sum(lengths) == count and max(gaps) < 1 << 32
     if not fits or gaps[0] != 0 or min(gaps[1:], default=1) < 1 or min(lengths) < 1:
         raise ValueError("its pages do not follow each other")
@@ -81,10 +83,11 @@ def unpack(runs: str, count: int) -> npt.NDArray[np.int64]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class File:
-    """`pieces` by offset. What none of them covers was dropped while it was read: zeros, which replay puts right.
+    """A file and its `pieces`, sorted by offset.
 
-    But what they leave of the first `inherits` bytes is as in the same file of the parent. `sha256` is of all of it,
-    where all is inherited and the next backup has to compare.
+    Within the first `inherits` bytes, data that no piece covers comes from the same file in the parent. Any other gap
+    was dropped during the backup. It is restored as zeros, which replay corrects. `sha256` covers the whole file, and
+    is set when the file is inherited in full so that the next backup can compare it.
     """
 
     path: str
@@ -104,7 +107,7 @@ class Directory:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pack:
-    """A data object. `size` is of the files' bytes in it."""
+    """A stored data object. `size` is the number of file bytes in it, before compression."""
 
     path: str
     object_id: str | None
@@ -128,15 +131,16 @@ class FileMap:
 
     @property
     def whole_size(self) -> int:
-        """Of all files as a restore lays them down."""
+        """Return the total size of all files once they are restored."""
         return sum(f.size for f in self.files)
 
     def to_json(self) -> bytes:
-        return canonical(self, default=members)  # not all of it as dictionaries first: there may be very many files
+        # Do not build dictionaries for everything first, because there may be very many files.
+        return canonical(self, default=members)
 
     @classmethod
     def from_json(cls, text: bytes, *, backup: str) -> Self:
-        """Raises Corrupt (ManifestCorrupt) for whatever no backup of ours contains."""
+        """Parse and validate a map. Raises Corrupt (ManifestCorrupt) if it is invalid."""
         try:
             found = decode(cls, json.loads(text))
             found.check(backup)
@@ -145,7 +149,7 @@ class FileMap:
         return found
 
     def check(self, backup: str) -> None:
-        """Raises ValueError: a restore follows the map blindly, so that nothing in it may lead out of its folder."""
+        """Raise ValueError if the map is inconsistent. A restore trusts it, so no path may escape the directory."""
         if self.version not in (VERSION, INCREMENTAL) or self.backup != backup:
             raise ValueError(f"it is version {self.version} of backup {self.backup}")
         folders = {d.path for d in self.directories}
@@ -182,7 +186,7 @@ class FileMap:
             raise ValueError("pg_control, PG_VERSION or backup_label is missing")
 
     def by_pack(self) -> Mapping[int, tuple[tuple[File, Piece], ...]]:
-        """The pieces of each pack in their order."""
+        """Return the pieces of each pack, in their order within the pack."""
         found: dict[int, list[tuple[File, Piece]]] = {}
         for file in self.files:
             for piece in file.pieces:

@@ -1,7 +1,7 @@
-"""One stored object of a physical backup: independent zstd frames in a sealed stream, out and in.
+"""Write and read the objects of a physical backup: independent zstd frames in an optionally encrypted stream.
 
-Every frame holds at most a MiB, so that whoever reads needs no more memory than that, and `zstd -d` reads the whole
-once it is decrypted. Digests of the content are the map's; here is the one of the stored bytes.
+Each frame holds at most 1 MiB, which bounds the reader's memory, and `zstd -d` can read a whole decrypted object. This
+module handles the digest of the stored bytes. The digests of the content are in the file map.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from matriarch.repository.manifest import object_context
 from matriarch.repository.manifest_body import Encryption, Origin
 from matriarch.repository.stores.base import Store
 
-FRAME = 1 << 20  # bytes of plaintext in a frame, at most
+FRAME = 1 << 20  # Maximum bytes of plaintext in a frame.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sealing:
-    """What all objects of one backup share. `dek` None: in the clear."""
+    """The identity and encryption that all objects of one backup share. `dek` is None if it is unencrypted."""
 
     backup_id: str
     origin: Origin
@@ -51,12 +51,12 @@ class Sealing:
 
 
 def folder(backup_id: str) -> str:
-    """Where all objects of a physical backup lie."""
+    """Return the key prefix of all objects of a physical backup."""
     return f"physical/{backup_id}"
 
 
 class ObjectWriter:
-    """Frames → object. Used as a context: leaving it without `finish` aborts the upload and leaves nothing behind."""
+    """Write frames to one object. Leaving the context without `finish` aborts the upload and stores nothing."""
 
     def __init__(
         self,
@@ -85,10 +85,10 @@ class ObjectWriter:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
-        self._upload.abort()  # after `finish` nothing is left to abort
+        self._upload.abort()  # This does nothing after `finish`.
 
     def write(self, frame: bytes | memoryview) -> None:
-        """One frame of at most FRAME bytes."""
+        """Compress and store one frame of at most FRAME bytes."""
         self._size += len(frame)
         packed = self._compressor.compress(frame)
         if self._sealer is None:
@@ -98,7 +98,7 @@ class ObjectWriter:
             self._store(sealed)
 
     def finish(self) -> Pack:
-        """Make it visible. Raises store.Exists."""
+        """Complete the upload, which makes the object visible. Raises ObjectExists."""
         if self._sealer is not None:
             self._store(self._sealer.finish())
         self._upload.finish()
@@ -117,7 +117,7 @@ class ObjectWriter:
 
 
 class _Source:
-    """The stored object as zstandard wants to read it: decrypted, digested on the way."""
+    """A file-like reader for zstandard that hashes and decrypts a stored object as it is read."""
 
     def __init__(self, store: Store, wanted: Pack, sealing: Sealing, role: str) -> None:
         self.digest, self.size = hashlib.sha256(), 0
@@ -153,10 +153,10 @@ class _Source:
 
 
 def read_object(store: Store, wanted: Pack, sealing: Sealing, role: str) -> Iterator[memoryview]:
-    """The object's content in pieces, each authentic, valid until the next one is asked for.
+    """Yield the object's content in chunks, each authenticated and valid until the next one is requested.
 
-    That all of it was there, and nothing else, is known when the iterator ends without an error. Raises Corrupt
-    (ObjectCorrupt, ObjectMissing) that names the object.
+    The object is known to be complete, with no extra data, only when the iterator ends without an error. Raises Corrupt
+    (ObjectCorrupt, ObjectMissing), naming the object.
     """
     source = _Source(store, wanted, sealing, role)
     buffer = memoryview(bytearray(FRAME))
@@ -175,8 +175,8 @@ def read_object(store: Store, wanted: Pack, sealing: Sealing, role: str) -> Iter
         if reason == Reason.OBJECT_MISSING or isinstance(error, DamagedObject):
             raise
         if isinstance(error, Refused) and reason not in (Reason.WRONG_KEY, Reason.VERSION_UNSUPPORTED):
-            raise  # the store's word
-        # The map is authentic and has the right key and version: what contradicts it was altered.
+            raise  # The error came from the store.
+        # The map is authentic and has the right key and version, so an object that contradicts it was altered.
         raise damaged(wanted.path, str(error)) from error
     if source.size != wanted.stored_size:
         raise damaged(wanted.path, f"it has {source.size} bytes in place of {wanted.stored_size}")

@@ -1,7 +1,7 @@
-"""Which object each file goes into: small files together, big ones in segments, every object of about the same size.
+"""Assign files to packs of about equal size, by grouping small files and splitting large ones. Pure.
 
-The files in their order are cut every `PACK` bytes; a file that crosses a cut lies in more than one object, so that all
-workers have the same to do whatever the sizes are. Pure.
+The files are taken in order, up to `PACK` bytes per pack. A file that is larger than that spans several packs, so that
+all workers get a similar load whatever the file sizes are.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from dataclasses import dataclass, field
 import numpy as np
 import numpy.typing as npt
 
-PACK = 64 << 20  # bytes of files in one object
+PACK = 64 << 20  # Maximum bytes of file data in one pack.
 
 
 @dataclass(frozen=True, slots=True)
 class DataFile:
-    """A file as the walk met it. `mtime` in seconds, `mode` the permission bits."""
+    """A file as the directory walk found it. `mtime` is in seconds, and `mode` holds the permission bits."""
 
     path: str
     size: int
@@ -27,9 +27,10 @@ class DataFile:
 
 @dataclass(frozen=True, slots=True)
 class FileRange:
-    """A part of a file for one object; `length` None: as much as there is when it is read (the file is whole in it).
+    """The part of a file that goes into one pack. A `length` of None means the whole file, at its size when read.
 
-    With `pages` (numbers within the file, ascending) it is these alone, and `length` is what they have together.
+    If `pages` is set, only those pages are read, and `length` is their total size. They are ascending page numbers
+    within the file.
     """
 
     file: DataFile
@@ -39,9 +40,9 @@ class FileRange:
 
 
 def packs(files: Iterable[DataFile], limit: int = PACK) -> Iterator[tuple[FileRange, ...]]:
-    """Every byte of every file once, in objects of at most `limit` bytes; a file is only cut when it has to be.
+    """Divide the files into packs of at most `limit` bytes. Only a file that is larger than `limit` is split.
 
-    `limit` has to be a multiple of the page size, so that no page is cut.
+    `limit` must be a multiple of the page size, so that no page is split.
     """
     held: list[FileRange] = []
     room = limit

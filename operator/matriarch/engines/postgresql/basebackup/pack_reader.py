@@ -1,7 +1,8 @@
-"""Stretches of files into one pack: read in place, pages checked, digested, handed on frame by frame.
+"""Read file ranges into one pack, frame by frame, verifying page checksums and computing digests.
 
-A frame is filled straight from the files, big or small, and looked at as a whole: the page check costs the same for
-one page as for a hundred. So relations come before other files (`order`), which would push pages out of step.
+A frame is filled directly from files of any size and checked as a whole, because checking a hundred pages costs about
+the same as checking one. Relation files are therefore read before other files (see `order`), which would break the page
+alignment within a frame.
 """
 
 from __future__ import annotations
@@ -21,8 +22,8 @@ from matriarch.engines.postgresql.basebackup.pack_plan import DataFile, FileRang
 from matriarch.engines.postgresql.basebackup.page_checksums import PAGE, check
 from matriarch.engines.postgresql.basebackup.safe_open import open_inside
 
-_LOOKS = 5  # at a page before it is called bad: the server may be writing it
-_PAUSE = 0.02  # seconds between them; a write of 8 KiB takes far less
+_LOOKS = 5  # Times a page is re-read before it counts as bad. The server may be writing it.
+_PAUSE = 0.02  # Seconds between re-reads. An 8 KiB write takes far less.
 
 
 class Sink(Protocol):
@@ -31,23 +32,23 @@ class Sink(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class PageRule:
-    """How pages are judged; None in its place: the server has no checksums."""
+    """The parameters for verifying pages. None is used instead if the server has no data checksums."""
 
     start_lsn: int
-    segment_blocks: int  # pages in one file of a relation
+    segment_blocks: int  # Pages per relation file.
 
 
 @dataclass(slots=True)
 class PageFindings:
     pages: int = 0
     bad: list[str] = field(default_factory=list)
-    newest: int = 0  # the highest LSN that exempted a page
+    newest: int = 0  # The highest LSN among the pages that were exempt from verification.
     newest_in: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """What was read of one file. `size` 0: there was nothing, or no longer."""
+    """The piece that was read from one file. Its size is 0 if the file was empty or had been truncated."""
 
     file: DataFile
     piece: Piece
@@ -63,17 +64,17 @@ class _Growing:
 
 @dataclass(frozen=True, slots=True)
 class _Span:
-    """A part of the frame: where it came from."""
+    """A part of the current frame, and where it was read from."""
 
     growing: _Growing
     start: int
     size: int
-    position: int  # in the file
-    block: int  # of its first page, -1: not checked
+    position: int  # Offset in the file.
+    block: int  # Block number of the first page, or -1 if the span is not verified.
 
 
 def _runs(fd: int, stretch: FileRange) -> Iterator[tuple[int, int]]:
-    """Offset and length of what is to be read."""
+    """Yield the offset and length of each contiguous range to read."""
     if stretch.pages is None:
         yield stretch.offset, os.fstat(fd).st_size if stretch.length is None else stretch.length
         return
@@ -91,7 +92,7 @@ def order(file: DataFile) -> tuple[bool, str]:
 
 
 class PackReader:
-    """One for each worker: its buffer is used again for every pack."""
+    """The file reader of one worker. Its buffer is reused for every pack."""
 
     def __init__(self, root: Path, rule: PageRule | None, progress: Callable[[int], None]) -> None:
         self._root, self._rule, self._progress = root, rule, progress
@@ -101,7 +102,7 @@ class PackReader:
         self.findings = PageFindings()
 
     def read(self, number: int, stretches: tuple[FileRange, ...], sink: Sink) -> list[Part]:
-        """All stretches into `sink`, as pack `number`. Files that are gone, and ends that were cut off, are passed."""
+        """Read the ranges into `sink` as pack `number`. Deleted files and truncated ends are skipped."""
         self._fill, self._spans = 0, []
         parts, at = [], 0
         for stretch in stretches:
@@ -109,7 +110,7 @@ class PackReader:
             try:
                 fd = open_inside(self._root, stretch.file.path)
             except FileNotFoundError:
-                continue  # dropped since; replay drops it again
+                continue  # Dropped since the walk. Replay drops it again.
             try:
                 at += self._read_one(fd, growing, sink)
             finally:
@@ -146,7 +147,7 @@ class PackReader:
                 room = self._frame[self._fill : self._fill + min(left, FRAME - self._fill)]
                 count = os.preadv(fd, [room], position)
                 if not count:
-                    return total  # it was truncated
+                    return total  # The file was truncated.
                 block = first + position // PAGE if part is not None and position % PAGE == 0 else -1
                 self._spans.append(_Span(growing, self._fill, count, position, block))
                 self._fill += count
@@ -168,7 +169,7 @@ class PackReader:
         self._fill, self._spans = 0, []
 
     def _check_pages(self, rule: PageRule) -> None:
-        """All whole pages of the frame at once."""
+        """Verify all complete pages of the frame in one batch."""
         blocks = [-1] * (self._fill // PAGE)
         owner: dict[int, _Span] = {}
         for span in self._spans:
@@ -187,7 +188,7 @@ class PackReader:
             self._look_again(index, blocks[index], owner[index], rule)
 
     def _look_again(self, index: int, block: int, span: _Span, rule: PageRule) -> None:
-        """Read the page until it is good; what was read last is what the backup gets."""
+        """Re-read a page until it verifies, or else record it as bad. The backup stores the last version read."""
         page = self._frame[index * PAGE : (index + 1) * PAGE]
         position = span.position + index * PAGE - span.start
         path = span.growing.stretch.file.path
@@ -197,7 +198,7 @@ class PackReader:
             try:
                 with os.fdopen(open_inside(self._root, path), "rb", buffering=0) as file:
                     if os.preadv(file.fileno(), [fresh], position) != PAGE:
-                        return  # truncated since: replay does it again
+                        return  # Truncated in the meantime. Replay truncates it again.
             except FileNotFoundError:
                 return
             page[:] = fresh

@@ -1,4 +1,4 @@
-"""The server's files on their way into the store: packs and their map, written by several threads."""
+"""Upload the server's files as packs, in several threads, and write their map."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class PackedFiles:
-    """What one or more rounds of workers put into the store."""
+    """The packs that one or more rounds of workers have stored."""
 
     packs: tuple[Pack, ...]
     parts: tuple[Part, ...]
@@ -36,7 +36,7 @@ class PackedFiles:
 
 
 class PackWorkers:
-    """The workers' side: numbers of packs go on from round to round."""
+    """The worker pool that writes a backup's packs. Pack numbers continue from one round to the next."""
 
     def __init__(
         self, request: PhysicalBackupRequest, sealing: Sealing, begun: BackupStart, gone: Callable[[], bool]
@@ -61,7 +61,7 @@ class PackWorkers:
         )
 
     def write(self, files: dict[str, bytes]) -> PackedFiles:
-        """Files whose content is already here, as one pack."""
+        """Store files whose content is already in memory as one pack."""
         number, at, parts = self._next, 0, []
         with self.writer(number, self._compressor()) as writer:
             for path, data in files.items():
@@ -104,7 +104,7 @@ class PackWorkers:
 
     def _progress(self, count: int) -> None:
         self._request.stop.check()
-        if self._gone():  # backup mode and the slot went with it, and its volume may be wanted on another node
+        if self._gone():  # Backup mode and the slot end with the session, and the volume may be needed on another node.
             raise Unavailable("The server ended the session while its files were read.", reason=Reason.SOURCE_CHANGED)
         self._request.tracker.add(count)
 

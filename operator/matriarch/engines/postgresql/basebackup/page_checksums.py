@@ -1,8 +1,8 @@
-"""PostgreSQL's page checksum over many pages at once, and which pages it finds fault with.
+"""Compute and verify PostgreSQL's page checksums in batches. Pure.
 
-The algorithm is that of storage/checksum_impl.h (FNV-1a in 32 lanes), by native.c where it was compiled and else
-vectorised over the pages of a batch: numpy lets go of the interpreter's lock meanwhile. It reads words as a
-little-endian machine lays them out, as do all platforms that the images are built for. Pure.
+The algorithm is that of storage/checksum_impl.h: FNV-1a in 32 lanes. native.c runs it if it was compiled. Otherwise it
+is vectorized over the pages of a batch with numpy, which releases the GIL. Words are read as little-endian, which is
+the byte order of every platform that the images are built for.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import numpy.typing as npt
 
 from matriarch.engines.postgresql.logical.native import NATIVE
 
-PAGE = 8192  # bytes; another block size is refused before
+PAGE = 8192  # Bytes. A server with another block size is refused before the backup starts.
 _LANES = 32
 _PRIME = np.uint32(16777619)
 _SHIFT = np.uint32(17)
@@ -29,22 +29,22 @@ _OFFSETS = np.array(
     ],
     dtype=np.uint32,
 )  # fmt: skip
-_WITHOUT_CHECKSUM = np.uint32(0xFFFF0000)  # the word that holds pd_checksum (low half) and pd_flags
+_WITHOUT_CHECKSUM = np.uint32(0xFFFF0000)  # Masks the word that holds pd_checksum (low half) and pd_flags.
 
 
 @dataclass(frozen=True, slots=True)
 class PageCheckResult:
-    """What a batch of whole pages showed. `bad` are indices within the batch."""
+    """The result for a batch of pages. `bad` holds indices into the batch."""
 
     pages: int
     bad: tuple[int, ...]
-    newest: int  # the highest LSN that exempted a page, 0 for none: must not lie after the backup's end
+    newest: int  # The highest LSN of an exempt page, or 0. It must not be after the end of the backup.
 
 
 def checksums(
     data: bytes | bytearray | memoryview, blocks: npt.NDArray[np.uint32], library: ctypes.CDLL | None = NATIVE
 ) -> npt.NDArray[np.uint16]:
-    """The checksum each page of `data` should carry; `blocks` are their numbers within their relations."""
+    """Return the expected checksum of each page in `data`. `blocks` are the block numbers within the relations."""
     pages = np.frombuffer(data, dtype=np.uint8)
     if len(pages) != len(blocks) * PAGE:
         raise ValueError(f"{len(pages)} bytes are not {len(blocks)} pages")
@@ -54,9 +54,10 @@ def checksums(
         library.matriarch_checksums(pages.ctypes.data, len(numbers), numbers.ctypes.data, found.ctypes.data)
         return found
     words = pages.view("<u4").reshape(-1, PAGE // 4 // _LANES, _LANES)
-    # Row by row over all pages; pages lie 8 KiB apart, which in place would meet in the same few lines of the cache.
+    # Copy the data so that each row is contiguous across all pages. In place, the 8 KiB stride would hit the same few
+    # cache lines.
     rows = words.transpose(1, 0, 2).copy()
-    rows[0, :, 2] &= _WITHOUT_CHECKSUM  # the field itself counts as zero
+    rows[0, :, 2] &= _WITHOUT_CHECKSUM  # The checksum field itself counts as zero.
     sums = np.tile(_OFFSETS, (words.shape[0], 1))
     shifted = np.empty_like(sums)
     for row in rows:
@@ -73,11 +74,11 @@ def checksums(
 
 
 def check(data: bytes | bytearray | memoryview, blocks: Sequence[int], start_lsn: int) -> PageCheckResult:
-    """Look at whole pages as BASE_BACKUP does; a negative number in `blocks` is no page of a relation and is passed.
+    """Verify pages as BASE_BACKUP does. A negative number in `blocks` marks a non-relation page, which is skipped.
 
-    A page written since the backup began (its LSN is not before `start_lsn`) may be torn: replay writes it again, so it
-    is exempt. A page that was never used is all zeros; PostgreSQL takes pd_upper = 0 for that, we look: where
-    there is more in it, what stands in the place of its LSN excuses nothing.
+    A page written since the backup began (its LSN is at least `start_lsn`) may be torn. Replay rewrites it, so it is
+    exempt. PostgreSQL treats a page with pd_upper = 0 as new. Here such a page must also be all zeros, and is otherwise
+    bad regardless of its LSN field.
     """
     words = np.frombuffer(data, dtype="<u4").reshape(-1, PAGE // 4)
     numbers = np.array(blocks, dtype=np.int64)

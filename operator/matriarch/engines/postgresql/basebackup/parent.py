@@ -1,6 +1,7 @@
-"""The parent of an incremental backup: chosen, still whole, and with WAL summaries for all that happened since.
+"""Choose the parent of an incremental backup.
 
-Whatever is in doubt ends in `FullBackup` with a reason. Only a store that does not answer fails the backup.
+The parent must be intact, and WAL summaries must cover everything since it began. Any doubt results in `FullBackup`
+with a reason. Only an unavailable store fails the backup.
 """
 
 from __future__ import annotations
@@ -41,17 +42,17 @@ from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_body import Lineage
 from matriarch.repository.stores.base import Store
 
-_LOOKED_AT = 5  # of the newest backups, each with its whole chain
-_PATIENCE = 75.0  # seconds without progress: an idle summarizer sleeps for up to 30
+_LOOKED_AT = 5  # Number of newest backups to consider, each with its whole chain.
+_PATIENCE = 75.0  # Seconds to wait without progress. An idle WAL summarizer sleeps for up to 30.
 _AT_MOST = 900.0
 _EVERY = 0.5
 _SOON = 5.0
-_SINCE = 170000  # summarize_wal
+_SINCE = 170000  # The first server version with summarize_wal.
 
 
 @dataclass(frozen=True, slots=True)
 class ParentBackup:
-    """What to build on. `files`: what the parent has, `changes`: what happened to relations since it began."""
+    """The backup to build on. `files` are its files, and `changes` are the relation changes since it began."""
 
     parent: Manifest
     lineage: Lineage
@@ -69,7 +70,7 @@ async def find_base(
     max_increments: int,
     stop: StopFlag,
 ) -> ParentBackup | FullBackup:
-    """Raises Unavailable for the store."""
+    """Return the parent backup, or the reason for a full backup. Raises Unavailable if the store fails."""
     if begun.facts.version_number < _SINCE:
         return FullBackup(f"PostgreSQL {begun.facts.version} has no WAL summaries; they came with 17.")
     with explained():
@@ -130,7 +131,7 @@ def _base(store: Store, manifest: Manifest, key: Kek | None, changes: Changes) -
 
 
 def candidates(store: Store, known: Catalog, keys: Iterable[Kek]) -> list[ParentCandidate]:
-    """The newest physical backups, newest first. For each its whole chain is looked at, but no data read."""
+    """Return the newest physical backups, newest first. Each one's whole chain is checked, but no data is read."""
     keys = tuple(keys)
     physical = [m for m in known.manifests if m.body.physical is not None]
     looks = lineage.ChainInspector(store, known, keys)
@@ -171,7 +172,7 @@ def _line(pgdata: Path, timeline: int) -> tuple[Switch, ...] | FullBackup:
 async def _summaries(
     session: Session, pgdata: Path, wanted: tuple[WalRange, ...], stop: StopFlag
 ) -> list[Path] | FullBackup:
-    """The files that cover `wanted`, once the summarizer has got as far as this backup's beginning."""
+    """Return the summary files that cover `wanted`, waiting for the summarizer to reach the start of this backup."""
     ends, patience, last = time.monotonic() + _AT_MOST, time.monotonic() + _PATIENCE, ""
     while True:
         stop.check()
@@ -179,8 +180,9 @@ async def _summaries(
         found = covering(wanted, there)
         if not isinstance(found, WalRange):
             if found and found[0].start != wanted[0].start:
-                # A summary begins at each checkpoint, and a backup at one, too. Else the server was set back (by a
-                # snapshot of its volume) and has written other WAL up to here: pages of before would be inherited.
+                # Summaries and backups both start at checkpoints. A mismatch means that the server was rolled back, for
+                # example from a volume snapshot, and has since written different WAL. The backup would inherit pages
+                # from the abandoned history.
                 return FullBackup(
                     f"This server has no checkpoint at {format_lsn(wanted[0].start)}, where the parent began."
                 )
@@ -200,9 +202,10 @@ async def _summaries(
 
 
 async def summaries_before(session: Session, begun: BackupStart, pgdata: Path) -> dict[str, str]:
-    """What a later backup is to find again (`summaries.newest`). Nothing where the server has no summaries.
+    """Return the summary digests that a later backup must find again (see `wal_summaries.newest`).
 
-    The one that ends where the backup begins comes right after that checkpoint: it is waited for, but not for long.
+    The result is empty if the server has no summaries. The summary that ends at the start of this backup appears
+    shortly after that checkpoint, so this waits briefly for it.
     """
     ends = time.monotonic() + _SOON
     while True:

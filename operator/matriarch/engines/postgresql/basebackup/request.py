@@ -13,17 +13,20 @@ from matriarch.repository.names import BackupName
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import Store
 
-LEVEL = 1  # of zstd
+LEVEL = 1  # zstd compression level.
 WORKERS = 2
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PhysicalBackupRequest:
-    """`key` None: in the clear, which the caller has asked for. `pgdata` is the server's data directory.
+    """The inputs of a physical backup of the data directory `pgdata`.
 
-    `max_increments` None: a full backup; else an incremental one where a chain with fewer can go on.
-    `primary_only`: a server that is a standby by now is refused (Unavailable, SourceChanged).
-    `chosen` was chosen before: an attempt at it that is complete already is only reported. None: a new one.
+    - `key` is None if the caller asked for an unencrypted backup.
+    - `max_increments` is None for a full backup. Otherwise the backup is incremental, provided that a chain with fewer
+      increments can be continued.
+    - `primary_only` refuses a server that is now a standby, with Unavailable (SourceChanged).
+    - `chosen` is a name chosen in advance. If an attempt under that name is complete, it is returned. With None, a new
+      name is generated.
     """
 
     store: Store
@@ -35,7 +38,7 @@ class PhysicalBackupRequest:
     workers: int = WORKERS
     level: int = LEVEL
     max_increments: int | None = None
-    primary_only: bool = False  # a standby may not have replayed all that was acknowledged
+    primary_only: bool = False  # A standby may not have replayed every acknowledged commit.
     cluster: ClusterIdentity | None = None
     resource: str | None = None
     schedule: str | None = None

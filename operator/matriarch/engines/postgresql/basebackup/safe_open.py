@@ -1,7 +1,7 @@
-"""Opens files of a data directory, and nothing that lies outside of it.
+"""Open files in a data directory without following symbolic links out of it.
 
-Whoever is superuser of the database can put a symbolic link in a folder's place while a backup reads. The Pod that
-reads has a token and keys that the database has not.
+A database superuser can replace a directory with a symbolic link while a backup is reading. The backup Pod has a token
+and keys that the database must not get.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ import os
 from pathlib import Path
 
 _FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
-_FILE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC  # of a pipe nobody has to be the other end
+_FILE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC  # O_NONBLOCK keeps a FIFO from blocking the open.
 _LINKS = (errno.ELOOP, errno.ENOTDIR)
 MAY_BE_LINK = "pg_wal"
-"""The only folder that PostgreSQL itself lets lie elsewhere."""
+"""The only directory that PostgreSQL itself allows to be a link to another location."""
 
 
 def open_inside(root: Path, path: str) -> int:
-    """A file below `root`, by folders none of which is a symbolic link. Raises FileNotFoundError, also for a link."""
+    """Open a file under `root`, following no symbolic link except pg_wal. Any other raises FileNotFoundError."""
     *folders, name = path.split("/")
     with contextlib.ExitStack() as held:
         here = os.open(root, _FOLDER & ~os.O_NOFOLLOW)

@@ -1,7 +1,7 @@
-"""The server's side of a physical backup: from pg_backup_start to pg_backup_stop, in one session.
+"""Control the server during a physical backup, from pg_backup_start to pg_backup_stop, in one session.
 
-The session holds everything: when it ends, for whatever reason, the server leaves backup mode and drops the temporary
-slot that keeps the WAL. So nothing of a failed backup stays in the server.
+All server-side state belongs to that session. When it ends for any reason, the server leaves backup mode and drops the
+temporary slot that retains the WAL, so a failed backup leaves nothing behind on the server.
 """
 
 from __future__ import annotations
@@ -30,11 +30,12 @@ from matriarch.postgres.lsn import parse_lsn
 
 T = TypeVar("T")
 
-_OLDEST = 150000  # pg_backup_start with this signature
-_PATIENCE = 60.0  # seconds in which a standby may cancel a query again and again
-_EVERY = 5.0  # seconds between looks for a checkpoint
-# A snapshot ends with the last transaction that is over. A later one may have its commit in the WAL and wait for a
-# replica's word. age() counts from the next number of all: of a primary to be given, of a standby to be met in the WAL.
+_OLDEST = 150000  # The first server version with this signature of pg_backup_start.
+_PATIENCE = 60.0  # Seconds to keep retrying a query that a standby cancels.
+_EVERY = 5.0  # Seconds between polls for a checkpoint.
+# A snapshot's xmax reflects only completed transactions. A later one may have its commit record in the WAL and still be
+# waiting for a synchronous replica. age() counts from the true next XID: the next one that a primary assigns, or the
+# next one that a standby expects in the WAL.
 _NEXT_XID = """
 SELECT pg_catalog.pg_snapshot_xmax(s)::text::bigint + pg_catalog.age(pg_catalog.pg_snapshot_xmax(s)::xid)
 FROM pg_catalog.pg_current_snapshot() AS s
@@ -44,20 +45,20 @@ _KEPT = ("reserved", "extended", "unreserved")  # pg_replication_slots.wal_statu
 
 @dataclass(frozen=True, slots=True)
 class BackupStart:
-    """LSNs in bytes."""
+    """The server's state at the start of a backup. The LSN is a byte position."""
 
     facts: ServerFacts
     start_lsn: int
     checksums: bool
-    segment_size: int  # of WAL, bytes
-    segment_blocks: int  # pages in one file of a relation
+    segment_size: int  # Bytes per WAL segment.
+    segment_blocks: int  # Pages per relation file.
 
 
 @dataclass(frozen=True, slots=True)
 class BackupStop:
     stop_lsn: int
     label: str
-    next_xid: int  # of 64 bits: no transaction from this one on was committed before stop_lsn
+    next_xid: int  # A 64-bit XID. No transaction from this one onward committed before stop_lsn.
 
 
 @asynccontextmanager
@@ -71,11 +72,11 @@ async def connected(server: Server) -> AsyncIterator[Session]:
 
 
 async def begin(session: Session, pgdata: Path, label: str, waits: Callable[[], None] = lambda: None) -> BackupStart:
-    """Look, then keep the WAL, then start: in this order no segment between slot and start can go.
+    """Check the server, reserve WAL with a slot, and then start backup mode, so that no needed segment is removed.
 
-    `waits` is called while a standby that follows a new timeline has no checkpoint of it.
+    `waits` is called while a standby that follows a new timeline has no checkpoint on it yet.
 
-    Raises Refused (VersionUnsupported, BadSpec, PermissionDenied) and Unavailable (SourceChanged).
+    Raises Refused (VersionUnsupported, BadSpec, PermissionDenied) or Unavailable (SourceChanged).
     """
     with explained():
         facts = await patient(lambda: look(session))
@@ -95,7 +96,7 @@ async def begin(session: Session, pgdata: Path, label: str, waits: Callable[[], 
             raise Refused(f"The server's pages have {init['page']} bytes, not {PAGE}.", reason=Reason.BAD_SPEC)
         await session.execute("SET idle_session_timeout = 0")
         if facts.version_number >= 170000:
-            await session.execute("SET transaction_timeout = 0")  # a checkpoint takes as long as it takes
+            await session.execute("SET transaction_timeout = 0")  # The checkpoint can take arbitrarily long.
         await patient(
             lambda: session.fetch(
                 "SELECT pg_catalog.pg_create_physical_replication_slot($1, true, true)",
@@ -103,20 +104,21 @@ async def begin(session: Session, pgdata: Path, label: str, waits: Callable[[], 
             )
         )
         if facts.role == "standby":
-            # The restartpoint may take long, and here it needs no snapshot for which replay would cancel it.
+            # The restartpoint may take long. Run separately, it holds no snapshot that a recovery conflict could
+            # cancel.
             await _of_its_timeline(session, pgdata, init["wal"], waits)
         start = await patient(lambda: session.fetchval("SELECT pg_catalog.pg_backup_start($1, true)::text", label))
-        # Again: the checkpoint may have brought a standby onto another timeline.
+        # Query again, because the checkpoint may have moved a standby to another timeline.
         facts = await patient(lambda: look(session))
     return BackupStart(facts, parse_lsn(start), init["checksums"] != 0, init["wal"], init["blocks"])
 
 
 async def _of_its_timeline(session: Session, pgdata: Path, segment_size: int, waits: Callable[[], None]) -> None:
-    """A restartpoint, on the timeline that is replayed.
+    """Force restartpoints until the standby has one on the timeline that it is replaying.
 
-    Right after a promotion elsewhere a standby has the old timeline's checkpoint only. A backup from there would end at
-    the switch, without what was committed since. The new primary ends its restartpoint before its first checkpoint, and
-    each of them takes up to checkpoint_timeout.
+    Just after another server is promoted, a standby has only a checkpoint of the old timeline. A backup from there
+    would end at the timeline switch and miss later commits. The new primary finishes its restartpoint before its first
+    checkpoint, and each can take up to checkpoint_timeout.
     """
     limit = await patient(
         lambda: session.fetchval("SELECT setting::int FROM pg_catalog.pg_settings WHERE name = 'checkpoint_timeout'")
@@ -144,7 +146,7 @@ async def _replayed(session: Session) -> str:
 
 
 async def end(session: Session, begun: BackupStart, pgdata: Path) -> BackupStop:
-    """Stop, and see that it still is the server of the start. Raises Unavailable (SourceChanged)."""
+    """End backup mode and check that the role and timeline have not changed. Raises Unavailable (SourceChanged)."""
     with explained():
         (row,) = await patient(
             lambda: session.fetch(
@@ -154,11 +156,11 @@ async def end(session: Session, begun: BackupStart, pgdata: Path) -> BackupStop:
         )
         stop_lsn, follows = parse_lsn(row["lsn"]), None
         if begun.facts.role == "standby":
-            # Its own answer is where the newest page on the disk ends, which may be long before what it has replayed:
-            # nothing that it had shown may be missing in the backup.
+            # A standby returns the LSN of the newest page on disk, which may be far behind its replay position. The
+            # backup must contain everything that the standby has shown to clients.
             replayed = parse_lsn(await _replayed(session))
             stop_lsn = max(stop_lsn, replayed)
-            # pg_control tells of another timeline only after the first restartpoint on it, the files of WAL at once.
+            # pg_control shows a new timeline only after the first restartpoint on it. WAL files show it at once.
             follows = await asyncio.to_thread(wal.timeline_of, pgdata, replayed - 1, begun.segment_size)
         next_xid = await patient(lambda: session.fetchval(_NEXT_XID))
         facts = await patient(lambda: look(session))
@@ -186,14 +188,14 @@ async def end(session: Session, begun: BackupStart, pgdata: Path) -> BackupStop:
             f"The server did not keep the WAL of the backup (slot: {kept}); raise max_slot_wal_keep_size or try again.",
             reason=Reason.SOURCE_CHANGED,
         )
-    # The first was written at the start, the folder is as it is now.
+    # The tablespace map dates from the start of the backup, so check the directory too.
     if (row["spcmapfile"] or "").strip() or await asyncio.to_thread(lambda: any((pgdata / "pg_tblspc").iterdir())):
         raise Refused("A tablespace was made during the backup; they are not supported.", reason=Reason.BAD_SPEC)
     return BackupStop(stop_lsn, row["labelfile"], next_xid)
 
 
 async def patient(ask: Callable[[], Awaitable[T]]) -> T:
-    """A standby cancels whatever has a snapshot when replay has to remove rows: then again, for a while."""
+    """Run a query, retrying for a while if a standby cancels it because replay must remove rows that it can see."""
     end, pause = time.monotonic() + _PATIENCE, 0.0
     while True:
         try:
@@ -210,7 +212,7 @@ def _field(label: str, name: str) -> str:
 
 
 async def _identity(session: Session) -> str:
-    """The server's own lock file: process, directory, time of start. No other server has the same."""
+    """Return the server's postmaster.pid. Its process ID, directory and start time identify the server uniquely."""
     return str(await patient(lambda: session.fetchval("SELECT pg_catalog.pg_read_file('postmaster.pid')")))
 
 
@@ -232,7 +234,7 @@ def _is_its_directory(pgdata: Path, system: str, lock_file: str) -> None:
 
 
 def read_control(pgdata: Path) -> bytes:
-    """pg_control, whole. Raises Unavailable (SourceChanged) when every look finds it half written."""
+    """Read a consistent copy of pg_control. Raises Unavailable (SourceChanged) if every read is torn."""
     for _ in range(50):
         data = (pgdata / CONTROL).read_bytes()
         if len(data) == SIZE and is_whole(data):
@@ -242,7 +244,7 @@ def read_control(pgdata: Path) -> bytes:
 
 @contextmanager
 def explained() -> Iterator[None]:
-    """PostgreSQL's errors as ours."""
+    """Translate PostgreSQL and connection errors into Refused or Unavailable."""
     try:
         yield
     except asyncpg.InsufficientPrivilegeError as error:

@@ -1,4 +1,4 @@
-"""The WAL a backup needs to become consistent: which segments, and whether a file really is the one its name says."""
+"""Find and validate the WAL segments that a backup needs to become consistent."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ from matriarch.engines.postgresql.basebackup.pack_plan import DataFile
 from matriarch.postgres.lsn import segment_name, segment_start
 from matriarch.postgres.timeline import history_file
 
-# XLogLongPageHeaderData: magic, info, timeline, address, length that remains, system, segment size, page size.
+# XLogLongPageHeaderData: magic, info, timeline, page address, remaining length, system, segment size, page size.
 _HEADER = struct.Struct("<HHIQIxxxxQII")
 _LONG = 0x0002  # XLP_LONG_HEADER
 
 
 def segments(timeline: int, start_lsn: int, stop_lsn: int, segment_size: int) -> tuple[str, ...]:
-    """Every file from the one that holds `start_lsn` to the one that holds the byte before `stop_lsn`. Pure."""
+    """Return the names of the segments that hold the WAL from `start_lsn` up to, but excluding, `stop_lsn`. Pure."""
     first, last = start_lsn // segment_size, (stop_lsn - 1) // segment_size
     return tuple(segment_name(timeline, n * segment_size, segment_size) for n in range(first, last + 1))
 
 
 def timeline_of(pgdata: Path, lsn: int, segment_size: int) -> int | None:
-    """The newest timeline with a segment for `lsn`: the one that a standby replays there. None: no such file."""
+    """Return the newest timeline that has a segment for `lsn`, or None. A standby replays that timeline."""
     of_first = segment_name(1, lsn // segment_size * segment_size, segment_size)
     found = [p.name for p in (pgdata / "pg_wal").glob(f"????????{of_first[8:]}")]
     return max((int(name[:8], 16) for name in found), default=None)
 
 
 def fault(head: bytes, name: str, size: int, system_identifier: str, segment_size: int) -> str | None:
-    """What is wrong with a segment whose first bytes are `head`; None for a good one. Pure."""
+    """Return what is wrong with a segment that starts with the bytes `head`, or None if it is valid. Pure."""
     if size != segment_size:
         return f"it has {size} bytes in place of {segment_size}"
     if len(head) < _HEADER.size:
@@ -38,7 +38,7 @@ def fault(head: bytes, name: str, size: int, system_identifier: str, segment_siz
     magic, info, timeline, address, _, system, length, _ = _HEADER.unpack_from(head)
     if magic >> 8 != 0xD1 or not info & _LONG:
         return "it does not begin as WAL does"
-    # A timeline's first segment begins as a copy of its parent's, under the parent's number.
+    # The first segment of a timeline starts as a copy of the parent's, so its header has the parent's timeline.
     if not 1 <= timeline <= int(name[:8], 16):
         return f"it is of timeline {timeline}"
     if address != segment_start(name, segment_size):
@@ -49,7 +49,7 @@ def fault(head: bytes, name: str, size: int, system_identifier: str, segment_siz
 
 
 def find(pgdata: Path, names: tuple[str, ...], system_identifier: str, segment_size: int) -> list[DataFile]:
-    """The segments as files of the backup. Raises Unavailable (SourceChanged) when one is not there in full."""
+    """Return the segments as backup files. Raises Unavailable (SourceChanged) if one is missing or invalid."""
     found = []
     for name in names:
         path = pgdata / "pg_wal" / name
@@ -66,7 +66,7 @@ def find(pgdata: Path, names: tuple[str, ...], system_identifier: str, segment_s
 
 
 def history(pgdata: Path, timeline: int) -> list[DataFile]:
-    """The history of the backup's timeline: none for the first one. Raises Unavailable (SourceChanged)."""
+    """Return the timeline's history file, or nothing for timeline 1. Raises Unavailable (SourceChanged)."""
     if timeline == 1:
         return []
     name = history_file(timeline)

@@ -1,12 +1,13 @@
-"""PostgreSQL's WAL summaries: which pages of which relations WAL of a certain stretch touches.
+"""Parse PostgreSQL's WAL summaries, which list the relation pages that a range of WAL modifies.
 
-A summary is a file in pg_wal/summaries, made by the server with `summarize_wal = on` (17 and later), for the WAL
-between two redo points, which is also where backups begin. The files are read, and not asked for by
-pg_wal_summary_contents(): that function shows nothing of a relation that was truncated, dropped or made anew and then
-not written to, nor of a database that was copied as files. Format: src/common/blkreftable.c of PostgreSQL 17.
+With `summarize_wal = on` (PostgreSQL 17 and later), the server writes a file to pg_wal/summaries for the WAL between
+two redo points. Backups also start at redo points. The format is defined in src/common/blkreftable.c of PostgreSQL 17.
+The files are parsed directly because pg_wal_summary_contents() omits two cases: a relation that was truncated, dropped
+or recreated and not written to afterwards, and a database that was copied as files.
 
-Only main forks are taken from them. The free space map is not logged in full, and a truncation of the visibility map
-is noted in units of the table's pages, so both forks are compared as a whole (delta.py). Pure, but for three functions.
+Only main forks are taken from the summaries. The free space map is not fully logged, and a truncation of the visibility
+map is recorded in heap pages, so both forks are compared as whole files (see delta.py). Only `available`, `newest` and
+`read` do I/O.
 """
 
 from __future__ import annotations
@@ -29,19 +30,19 @@ FOLDER = "pg_wal/summaries"
 _MAGIC = 0x652B137B
 _NAME = re.compile(r"([0-9A-F]{8})([0-9A-F]{16})([0-9A-F]{16})\.summary")
 _ENTRY = struct.Struct("<IIIiII")  # tablespace, database, relation, fork, limit, number of chunks
-_CHUNK = 1 << 16  # pages
-_BITMAP = _CHUNK // 16  # as many entries as this are the words of a bitmap
-_SPARSE = 4096  # page numbers of a chunk that are held as such; more as a bitmap of 8 KiB
-_SHARED, _DEFAULT = 1664, 1663  # pg_global, pg_default: there are no other tablespaces in a backup
+_CHUNK = 1 << 16  # Pages per chunk.
+_BITMAP = _CHUNK // 16  # A chunk with this many 16-bit entries is a bitmap.
+_SPARSE = 4096  # Up to this many pages of a chunk are held as numbers. More are held as an 8 KiB bitmap.
+_SHARED, _DEFAULT = 1664, 1663  # pg_global and pg_default. A backup has no other tablespaces.
 _MAIN = 0
-_TOLD = 8  # summaries whose digests a backup's manifest has
+_TOLD = 8  # Number of summary digests that a manifest records.
 NO_LIMIT = 0xFFFFFFFF
 
 Pages = npt.NDArray[np.uint32]
 
 
 def available(pgdata: Path) -> dict[WalRange, Path]:
-    """What each summary that is there covers. A server that never made one has no folder."""
+    """Return the summary files by the WAL range they cover. The directory is missing if none was ever written."""
     found = {}
     for path in (pgdata / FOLDER).glob("*.summary"):
         if (covered := stretch(path.stem)) is not None:
@@ -50,36 +51,36 @@ def available(pgdata: Path) -> dict[WalRange, Path]:
 
 
 def newest(pgdata: Path, timeline: int, until: int) -> dict[str, str]:
-    """What tells the history before `until` from another one: the SHA-256 of some summaries, by their names.
+    """Return the SHA-256 of the newest summaries up to `until`, by name, to identify this WAL history.
 
-    The same WAL gives the same file on every server. Other WAL gives the same one only where it has as many bytes
-    between the same checkpoints and touches the same pages.
+    The same WAL produces the same summary on every server. Different WAL produces the same summary only if it has the
+    same length between the same checkpoints and modifies the same pages.
     """
     there = sorted((s, path) for s, path in available(pgdata).items() if s.timeline == timeline and s.end <= until)
     found = {}
     for _, path in there[-_TOLD:]:
-        with contextlib.suppress(FileNotFoundError):  # wal_summary_keep_time
+        with contextlib.suppress(FileNotFoundError):  # The server removes files after wal_summary_keep_time.
             found[path.stem] = hashlib.sha256(path.read_bytes()).hexdigest()
     return found
 
 
 def stretch(name: str) -> WalRange | None:
-    """What the summary of this name covers."""
+    """Return the WAL range that a summary's name encodes, or None if the name is invalid."""
     match = _NAME.fullmatch(f"{name}.summary")
     return WalRange(int(match[1], 16), int(match[2], 16), int(match[3], 16)) if match is not None else None
 
 
 @dataclass(slots=True)
 class Fork:
-    """What happened to a relation. `limit`: the fewest pages it had in between; NO_LIMIT: it only grew."""
+    """The changes to a relation's main fork. `limit` is its smallest size in pages, or NO_LIMIT if it only grew."""
 
     limit: int = NO_LIMIT
     _chunks: dict[int, npt.NDArray[np.uint16] | npt.NDArray[np.uint8]] = field(default_factory=dict)
 
     def mark(self, chunk: int, words: npt.NDArray[np.uint16]) -> None:
-        """Touched pages of one chunk, as a summary has them."""
+        """Add the modified pages of one chunk, given in the summary's encoding."""
         held = self._chunks.get(chunk)
-        bitmap = len(words) >= _BITMAP  # by their number alone a summary tells a bitmap from page numbers
+        bitmap = len(words) >= _BITMAP  # Only the entry count distinguishes a bitmap from page numbers.
         if not bitmap and (held is None or held.dtype == np.uint16):
             both = np.unique(words) if held is None else np.union1d(held, words)
             if len(both) <= _SPARSE:
@@ -91,7 +92,7 @@ class Fork:
         self._chunks[chunk] = bits
 
     def pages(self, first: int, stop: int) -> Pages:
-        """Touched pages in [first, stop), ascending."""
+        """Return the modified pages in [first, stop), in ascending order."""
         parts = []
         for chunk in range(first // _CHUNK, (stop + _CHUNK - 1) // _CHUNK):
             held = self._chunks.get(chunk)
@@ -119,22 +120,22 @@ def _bits_of(pages: npt.NDArray[np.uint16] | npt.NDArray[np.uint8]) -> npt.NDArr
 
 
 class Changes:
-    """All that some summaries say, together. A page more than really changed does no harm; one less would."""
+    """The union of several summaries. It may safely include an unchanged page, but must never miss a changed one."""
 
     def __init__(self) -> None:
         self._forks: dict[tuple[int, int], Fork] = {}
         self._databases: set[int] = set()
 
     def is_new(self, database: int) -> bool:
-        """Whether the database was made, or dropped: all of its files count as new. 0: what all databases share."""
+        """Return whether the database was created or dropped, so that all its files are new. 0 means shared files."""
         return database in self._databases
 
     def of(self, database: int, relation: int) -> Fork | None:
-        """None: nothing was written to its main fork."""
+        """Return the changes to a relation's main fork, or None if there were none."""
         return self._forks.get((database, relation))
 
     def add(self, data: bytes) -> None:
-        """One summary's content. Raises ValueError when it is not whole."""
+        """Add the content of one summary file. Raises ValueError if it is damaged."""
         if len(data) < 4 + _ENTRY.size + 4 or int.from_bytes(data[:4], "little") != _MAGIC:
             raise ValueError("it does not begin as a WAL summary does")
         if google_crc32c.value(data[:-4]) != int.from_bytes(data[-4:], "little"):
@@ -152,7 +153,7 @@ class Changes:
             raise ValueError("something follows its end")
 
     def _entry(self, data: bytes, at: int, end: int, name: tuple[int, int, int, int], limit: int, chunks: int) -> int:
-        """Take one relation's entry; where the next one begins."""
+        """Parse one relation's entry and return the offset of the next."""
         tablespace, database, node, fork = name
         if at + 2 * chunks > end:
             raise ValueError("it ends too early")
@@ -175,7 +176,11 @@ class Changes:
 
 
 def read(files: list[Path]) -> Changes:
-    """Raises Unavailable when one of them is gone or damaged, without a capital: the reason of a full backup."""
+    """Read and merge the summary files.
+
+    Raises Unavailable if one is missing or damaged. The message starts in lower case and becomes the reason for a full
+    backup.
+    """
     changes = Changes()
     for path in files:
         try:

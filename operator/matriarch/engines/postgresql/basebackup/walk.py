@@ -1,6 +1,6 @@
-"""A data directory as it is now: its folders and files, without what does not belong to a backup.
+"""List the directories and files of a data directory that belong in a backup.
 
-The server goes on meanwhile: a file that is gone when it is looked at was dropped, and replay knows.
+The server keeps running during the walk. A file that disappears was dropped, and replay handles that.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class DataSubdirectory:
 
 @dataclass(frozen=True, slots=True)
 class Tree:
-    """Sorted by path. `skipped` are sentences about what is no regular file."""
+    """The result of a walk, sorted by path. `skipped` holds warnings about entries that are not regular files."""
 
     folders: tuple[DataSubdirectory, ...]
     files: tuple[DataFile, ...]
@@ -37,7 +37,7 @@ class Tree:
 
 
 def walk(root: Path, check: Callable[[], None] = lambda: None) -> Tree:
-    """Read the directory. Raises Refused (BadSpec) for tablespaces, which lie elsewhere. `check` may end it."""
+    """List the data directory. `check` can raise to abort. Raises Refused (BadSpec) if there are tablespaces."""
     folders: list[DataSubdirectory] = []
     files: list[DataFile] = []
     skipped: list[str] = []
@@ -48,7 +48,7 @@ def walk(root: Path, check: Callable[[], None] = lambda: None) -> Tree:
         try:
             entries = {e.name: e for e in os.scandir(root / here)}
         except FileNotFoundError:
-            continue  # a database was dropped
+            continue  # A database was dropped.
         for name, entry in entries.items():
             path = f"{here}/{name}" if here else name
             try:
@@ -62,7 +62,7 @@ def walk(root: Path, check: Callable[[], None] = lambda: None) -> Tree:
                     reason=Reason.BAD_SPEC,
                 )
             mode = stat.S_IMODE(facts.st_mode)
-            if stat.S_ISDIR(facts.st_mode) or path == "pg_wal":  # which may be a link to another volume
+            if stat.S_ISDIR(facts.st_mode) or path == "pg_wal":  # pg_wal may be a link to another volume.
                 if name.startswith("pgsql_tmp"):
                     continue
                 folders.append(DataSubdirectory(path, mode if stat.S_ISDIR(facts.st_mode) else 0o700))

@@ -1,4 +1,4 @@
-"""What is asked of a restored instance: that it holds something, that its files are sound, and the user's questions."""
+"""Check a restored server in a drill: it has tables, pg_amcheck passes, and the user's queries succeed."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from matriarch.engines.postgresql.logical.fingerprint import find_tables, quote
 from matriarch.engines.postgresql.server import Session
 from matriarch.jobs.drill_spec import Amcheck, DrillQuery
 
-OURS = "matriarch"  # schema of records that restores leave in the database postgres
-_SHOWN = 100  # characters of a value in a message
-_AHEAD = 100  # rows of a query that are held at once
-_LET_GO = 10.0  # seconds beyond a query's own limit
+OURS = "matriarch"  # The schema in which restores keep their records, in the database postgres.
+_SHOWN = 100  # Characters of a value that a message shows.
+_AHEAD = 100  # Rows of a query result that are held in memory at once.
+_LET_GO = 10.0  # Seconds to wait beyond a query's own timeout.
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,8 +33,10 @@ class ContentSummary:
 
 
 async def holds(place: TemporaryServer) -> ContentSummary:
-    """Count the user's tables. Raises Corrupt (EmptyBackup) when there is none: an empty server answers every question
-    about its files."""
+    """Count the user's databases and tables.
+
+    Raises Corrupt (EmptyBackup) if there is no table, because an empty server would pass every integrity check.
+    """
     session = await place.server.connect("postgres", name="matriarch drill")
     try:
         names = [
@@ -63,15 +65,15 @@ async def holds(place: TemporaryServer) -> ContentSummary:
 
 
 async def amcheck(place: TemporaryServer, how: Amcheck, stop: StopFlag) -> None:
-    """Every table and B-tree index of every database. Raises Corrupt (VerificationFailed)."""
+    """Run pg_amcheck on every table and B-tree index of every database. Raises Corrupt (VerificationFailed)."""
     options = ["--all", "--install-missing=pg_catalog", *(["--heapallindexed"] if how == "heapallindexed" else [])]
     await pg_amcheck.amcheck(options, place.server.environment(name="matriarch drill"), "what was restored", stop)
 
 
 async def ask(place: TemporaryServer, queries: Sequence[DrillQuery]) -> None:
-    """The user's questions, each in a read-only transaction of a role that may read everything and do nothing else.
+    """Run the user's queries, each in a read-only transaction, as a role that can read everything but not write.
 
-    Raises Refused (QueryFailed) that names the query.
+    Raises Refused (QueryFailed), naming the query.
     """
     if not queries:
         return
@@ -106,7 +108,7 @@ async def _one(place: TemporaryServer, role: str, query: DrillQuery) -> None:
                 server_settings=given,
             )
             async with made.transaction(readonly=True):
-                # Over what a database or a role was given with ALTER … SET.
+                # Override any value that ALTER DATABASE or ALTER ROLE has set.
                 await made.execute(f"SET LOCAL statement_timeout = {limit}")
                 why = await (_compare(made, query) if query.expect is not None else _true(made, query))
     except TimeoutError:
@@ -135,7 +137,7 @@ async def _true(session: Session, query: DrillQuery) -> str | None:
     columns = statement.get_attributes()
     boolean = len(columns) == 1 and columns[0].type.name == "bool"
     rows = 0
-    if not columns:  # nothing that a cursor could read
+    if not columns:  # The statement returns nothing that a cursor could read.
         await statement.fetch()
         return None
     async for row in statement.cursor(prefetch=_AHEAD):

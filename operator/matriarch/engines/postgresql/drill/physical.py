@@ -1,7 +1,7 @@
-"""A physical backup brought back: laid down, then the archived WAL replayed to its end, and the proof that it was.
+"""Restore a physical backup for a drill, replay the archived WAL to its end, and check that replay got there.
 
-The archive is read while the cluster writes to it, by uploads in parallel: a hole at its end may be filled a moment
-later, and counts as one only when it stays.
+The archive is read while the cluster uploads to it in parallel. A gap near its end may be filled moments later, so it
+counts only if it persists.
 """
 
 from __future__ import annotations
@@ -38,15 +38,15 @@ from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.stores.base import Store
 
-CLIENT = "/usr/local/bin/matriarch-wal"  # of the postgres image
-_GAP_EVERY = 5.0  # seconds between looks at a hole
-_FETCH_WITHIN = 360  # seconds that PostgreSQL waits for one file: longer than the fetcher's patience with the store
-_PREFETCH = 128 << 20  # bytes beside the instance
+CLIENT = "/usr/local/bin/matriarch-wal"  # Installed in the postgres image.
+_GAP_EVERY = 5.0  # Seconds between checks of a gap.
+_FETCH_WITHIN = 360  # Seconds that PostgreSQL waits for one file. Longer than the fetcher waits for the store.
+_PREFETCH = 128 << 20  # Bytes of WAL to spool beside the temporary server.
 
 
 @dataclass(frozen=True, slots=True)
 class Replayed:
-    """`newest` is the last commit that replay met; None: there was none."""
+    """Where replay ended. `newest` is the time of the last replayed commit, or None if there was none."""
 
     newest: datetime | None
     end: int
@@ -61,8 +61,11 @@ def find_route(
     stop: StopFlag,
     every: float = _GAP_EVERY,
 ) -> Route:
-    """To the archive's end. Raises Refused (WalMissing) for a hole that stays, and for an end before what the cluster
-    says to have stored; nothing was restored yet."""
+    """Return the WAL route to the end of the archive. This runs before anything is restored.
+
+    Raises Refused (WalMissing) if a gap persists, or if the archive ends before the position that the cluster reports
+    as archived.
+    """
     until, system = time.monotonic() + task.gap_patience, int(opened.body.origin.system_identifier)
     while True:
         stop.check()
@@ -95,7 +98,10 @@ async def lay_down(
     tracker: ProgressTracker,
     stop: StopFlag,
 ) -> Route | None:
-    """The files, and the settings of the recovery. None: without the archive. Raises MatriarchError."""
+    """Restore the files and write the recovery settings.
+
+    Returns the WAL route, or None if the drill does not use the archive. Raises MatriarchError.
+    """
     way = None
     if task.archive:
         way = await in_thread(lambda: find_route(store, opened, keys, task, stop))
@@ -111,7 +117,7 @@ async def lay_down(
     await in_thread(lambda: restore.restore(request))
     client = shutil.which(Path(CLIENT).name) or CLIENT
     command = f"{client} --socket {_socket(place)} --timeout {_FETCH_WITHIN} fetch %f %p" if way is not None else None
-    # In place of the source's own: whatever ALTER SYSTEM had set there has no say here.
+    # Replace the source's file, so that none of its ALTER SYSTEM settings apply.
     text = settings.settings(LATEST, command, way.timeline if way is not None else None)
     await asyncio.to_thread((place.data / "postgresql.auto.conf").write_text, text)
     return way
@@ -124,8 +130,10 @@ def _socket(place: TemporaryServer) -> Path:
 async def replay(
     place: TemporaryServer, spec: JobSpec, way: Route | None, keys: tuple[Kek, ...], stop: StopFlag
 ) -> Replayed:
-    """Start it, with the archive beside it. Raises Corrupt (RestoreFailed, ObjectCorrupt),
-    and Unavailable when the store was away for long."""
+    """Start the server with a WAL fetcher, and replay to the end.
+
+    Raises Corrupt (RestoreFailed, ObjectCorrupt), or Unavailable after a long store outage.
+    """
     said: list[FetchResult] = []
     server: asyncio.Server | None = None
     if way is not None:
@@ -152,9 +160,9 @@ async def _started(start: Callable[[], Awaitable[None]], said: list[FetchResult]
     except Corrupt as error:
         if not said:
             raise
-        # The archive's own words: PostgreSQL only knows that its command failed.
+        # Prefer the WAL fetcher's error. PostgreSQL knows only that restore_command failed.
         message = f"The WAL archive could not be replayed: {said[-1].text}."
-        if not said[-1].reason:  # the store was away for minutes, which says nothing of what is in it
+        if not said[-1].reason:  # The store was unavailable for minutes, which is no evidence of damage.
             raise Unavailable(message, reason=Reason.STORE_UNAVAILABLE) from error
         raise Corrupt(message, reason=Reason.OBJECT_CORRUPT) from error
 
@@ -163,7 +171,7 @@ def _fetcher(
     place: TemporaryServer, spec: JobSpec, keys: tuple[Kek, ...], stop: StopFlag, said: list[FetchResult]
 ) -> Fetcher:
     config = ArchiveConfig(
-        cluster=spec.cluster,  # nothing is stored
+        cluster=spec.cluster,  # Unused, because nothing is archived.
         store=spec.required_store,
         pgdata=str(place.data),
         socket=str(_socket(place)),
@@ -184,7 +192,7 @@ def _fetcher(
 
 
 class _Listening(Fetcher):
-    """Keeps why a file could not be given."""
+    """A Fetcher that records why a file could not be delivered."""
 
     said: list[FetchResult]
 
@@ -196,7 +204,7 @@ class _Listening(Fetcher):
 
 
 async def _look(place: TemporaryServer) -> Replayed:
-    """What recovery left: it keeps its last values as long as the server runs."""
+    """Query where recovery ended. The server keeps these values for as long as it runs."""
     session = await place.server.connect("postgres", name="matriarch drill")
     try:
         (row,) = await session.fetch(

@@ -1,12 +1,13 @@
-"""A drill: a backup is restored where nothing depends on it, replayed, checked, timed, and thrown away.
+"""Run a drill: restore a backup into a temporary server, check and time it, and delete it.
 
-Checking      the manifest; the archive's way to its end
-Restoring     files, or an empty server and SQL
-Replaying     archived WAL (physical), or the comparison with the manifest's counts and hashes (logical)
-Amcheck       pg_amcheck over all of it
-Querying      the user's questions
+    Checking      Check the manifest, and that the WAL archive is complete.
+    Restoring     Restore the files (physical), or create an empty server and load the SQL (logical).
+    Replaying     Replay the archived WAL (physical), or compare counts and hashes with the manifest (logical).
+    Amcheck       Run pg_amcheck on all databases.
+    Querying      Run the user's queries.
 
-Nothing is written but below the task's folder. The store is only read, and the cluster is never asked.
+Apart from its sockets, a drill writes only under the task's directory. It only reads the store, and never contacts the
+cluster.
 """
 
 from __future__ import annotations
@@ -37,14 +38,14 @@ from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.names import timestamp
 from matriarch.repository.stores.base import Store
 
-_CHECKS = ("Comparing", "Amcheck", "Querying")  # steps that a restore in need would leave out
+_CHECKS = ("Comparing", "Amcheck", "Querying")  # Steps that an emergency restore would skip.
 _REPLAYS = ("Roles", "Loading", "Replaying")
 _SWEEPS = 20
 
 
 @dataclass(slots=True)
 class Clock(ProgressTracker):
-    """Also counts the seconds of each step."""
+    """A progress tracker that also records the seconds spent in each step."""
 
     spent: dict[str, float] = field(default_factory=dict)
     _since: float = field(default_factory=time.monotonic)
@@ -54,13 +55,13 @@ class Clock(ProgressTracker):
         ProgressTracker.step(self, name, bytes_total=bytes_total, tables_total=tables_total)
 
     def settle(self) -> None:
-        """Book the time so far on the step that is at work."""
+        """Add the elapsed time to the current step."""
         now = time.monotonic()
         self.spent[self.current] = self.spent.get(self.current, 0.0) + now - self._since
         self._since = now
 
     def parts(self) -> tuple[float, float, float]:
-        """Download, replay, checks."""
+        """Return the seconds spent on download, replay and checks."""
         found = [0.0, 0.0, 0.0]
         for name, seconds in self.spent.items():
             found[2 if name in _CHECKS else 1 if name in _REPLAYS else 0] += seconds
@@ -70,10 +71,10 @@ class Clock(ProgressTracker):
 async def drill(
     spec: JobSpec, task: DrillTask, store: Store, keys: tuple[Kek, ...], clock: Clock, stop: StopFlag
 ) -> DrillResult:
-    """Raises MatriarchError with what is wrong with the backup, or with the drill. Leaves nothing, however it ends."""
-    place = _make_place(task)  # no thread: whoever is told to stop meanwhile would leave its folders
+    """Run the drill and always clean up. Raises MatriarchError for a fault in the backup or in the drill itself."""
+    place = _make_place(task)  # Not in a thread, because a cancellation during the call would leak the directories.
     end = time.monotonic() + task.timeout
-    # Threads look at the flag alone, and the loop waits for them.
+    # Threads check only the stop flag, and the event loop waits for them.
     bell = asyncio.get_running_loop().call_later(task.timeout, stop.set)
     try:
         async with asyncio.timeout(task.timeout):
@@ -88,20 +89,20 @@ async def drill(
         ) from error
     finally:
         bell.cancel()
-        await in_thread(lambda: _throw_away(place))  # also for who is told to stop in this very moment
+        await in_thread(lambda: _throw_away(place))  # This also completes if the task is cancelled right now.
 
 
 def _make_place(task: DrillTask) -> TemporaryServer:
     folder = Path(task.folder)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    # The sockets elsewhere: their paths must be short.
+    # The sockets get a separate directory, because their paths must be short.
     return TemporaryServer(Path(tempfile.mkdtemp(prefix="drill-", dir=folder)), Path(tempfile.mkdtemp(prefix="drill-")))
 
 
 def _throw_away(place: TemporaryServer) -> None:
     place.stop()
     for path in (place.folder, place.sockets):
-        for _ in range(_SWEEPS):  # a file that was being fetched may still arrive
+        for _ in range(_SWEEPS):  # A file that was being fetched may still arrive.
             shutil.rmtree(path, ignore_errors=True)
             if not path.exists():
                 break
@@ -141,7 +142,7 @@ async def _drill(
     clock.step("Querying")
     await checks.ask(place, task.queries)
     clock.settle()
-    # A snapshot holds all that was committed when the backup began; WAL holds what came after it.
+    # The backup holds everything committed before it began. Later commits come from the WAL.
     made = names.parse_timestamp(opened.body.started)
     newest = max(newest or made, made)
     download, replay, checking = clock.parts()
@@ -192,7 +193,7 @@ async def _load(
     clock: Clock,
     stop: StopFlag,
 ) -> checks.ContentSummary:
-    """By the restore's own code, which compares every count and hash with the manifest."""
+    """Load a logical backup with the normal restore code, which compares every count and hash with the manifest."""
     clock.step("Loading")
     await place.create()
     extensions = {name for database in opened.details.databases for name in database.extensions}
@@ -203,7 +204,7 @@ async def _load(
         restore_id=place.folder.name,
         manifest_sha256=opened.manifest.sha256,
         allow_unencrypted=task.allow_unencrypted,
-        amcheck=False,  # of all databases, later
+        amcheck=False,  # The drill runs it later, on all databases.
     )
     done = await restore.restore(
         RestoreRequest(store=store, servers=[place.server], keys=keys, task=wanted, tracker=clock, stop=stop)

@@ -1,4 +1,4 @@
-"""The throwaway instance: made or filled by others, started here on a local socket, stopped without mercy."""
+"""The temporary PostgreSQL server of a drill. It listens only on a Unix socket and is stopped in immediate mode."""
 
 from __future__ import annotations
 
@@ -22,21 +22,24 @@ from matriarch.engines.postgresql.subprocesses import find_tool
 from matriarch.postgres.controldata import parse_controldata
 from matriarch.postgres.restore_marker import unlogged_in_the_way
 
-LOOK_EVERY = 0.2  # seconds
-STOP_WITHIN = 15.0  # seconds for an immediate stop, of a grace period of 60
-_TOOL_WITHIN = 120.0  # seconds for initdb and the like
-_VERSION = 170000  # at least: drill.settings has names that older ones do not know
-_LOG_END = 20_000  # bytes of the log that are looked at
+LOOK_EVERY = 0.2  # Seconds between polls.
+STOP_WITHIN = 15.0  # Seconds allowed for an immediate shutdown, out of a grace period of 60.
+_TOOL_WITHIN = 120.0  # Seconds allowed for initdb and other tools.
+_VERSION = 170000  # The minimum version. drill.settings uses parameters that older servers reject.
+_LOG_END = 20_000  # Bytes to read from the end of the log.
 
 
 @dataclass(slots=True)
 class TemporaryServer:
-    """`folder` holds all of it: data, log, settings. `sockets` is short: a socket's path has at most 107 bytes."""
+    """A temporary server whose data, log and settings are all in `folder`.
+
+    `sockets` must be a short path, because a socket path is limited to 107 bytes.
+    """
 
     folder: Path
     sockets: Path
     _process: subprocess.Popen[bytes] | None = field(default=None, repr=False)
-    _working: subprocess.Popen[str] | None = field(default=None, repr=False)  # initdb or another tool
+    _working: subprocess.Popen[str] | None = field(default=None, repr=False)  # The running initdb or other tool.
     _stopped: bool = False
     _starting: threading.Lock = field(default_factory=threading.Lock, repr=False)
 
@@ -46,20 +49,20 @@ class TemporaryServer:
 
     @property
     def server(self) -> Server:
-        """As the superuser, whatever settings came back with the data."""
+        """Return connection settings for the superuser, which override any settings restored with the data."""
         where = {"host": str(self.sockets), "port": str(PORT), "user": "postgres", "dbname": "postgres"}
         return Server(where, parameters=undisturbed(_VERSION))
 
     async def create(self) -> None:
-        """An empty one, for a logical backup. Raises Unavailable (TargetUnavailable)."""
+        """Create an empty data directory for a logical backup. Raises Unavailable (TargetUnavailable)."""
         arguments = ["-D", str(self.data), "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8", "-k",
                      "--no-instructions"]  # fmt: skip
         await asyncio.to_thread(self._tool, "initdb", arguments)
 
     async def start(self, preload: Sequence[str] = ()) -> None:
-        """Until it takes writes: after its recovery, if it has one. It has no end of its own, so bound it.
+        """Start the server and wait until it accepts writes, after any recovery. The caller must set a timeout.
 
-        Raises Corrupt (RestoreFailed) with PostgreSQL's words when it does not come up.
+        Raises Corrupt (RestoreFailed), with PostgreSQL's error message, if the server does not start.
         """
         try:
             await self._start(preload)
@@ -79,7 +82,7 @@ class TemporaryServer:
         for name, value in chosen.items():
             arguments += ["-c", f"{name}={value}"]
         with (self.folder / "log").open("ab") as log:
-            self._process = subprocess.Popen(  # noqa: ASYNC220 - waited for below, and asyncio's would end with its loop
+            self._process = subprocess.Popen(  # noqa: ASYNC220 - polled below; asyncio's would end with its loop
                 arguments,
                 env={"PATH": os.environ.get("PATH", ""), "LC_ALL": "C", "TZ": "UTC", "HOME": str(self.folder)},
                 stdin=subprocess.DEVNULL,
@@ -118,9 +121,10 @@ class TemporaryServer:
             return "it left no log"
 
     def stop(self) -> None:
-        """Gone when this returns, and nothing starts later; what it wrote is thrown away: nothing is flushed. Blocks.
+        """Stop the server and any running tool, and prevent later starts. Blocks until they have exited.
 
-        A tool is started by a thread that a cancelled task has left behind: it may be about to.
+        Nothing is flushed, because the data is discarded. Later starts must be prevented because a cancelled task can
+        leave behind a thread that is about to start a tool.
         """
         with self._starting:
             self._stopped = True
@@ -151,7 +155,7 @@ class TemporaryServer:
                     stdout=pipe,
                     stderr=pipe,
                     text=True,
-                    start_new_session=True,  # initdb has children of its own
+                    start_new_session=True,  # initdb starts child processes.
                 )
         except OSError as error:
             raise Refused(f"{name} can't be started ({error.strerror}).", reason=Reason.VERSION_UNSUPPORTED) from None

@@ -1,4 +1,4 @@
-"""How PostgreSQL runs in a drill: for nobody but the drill, with nothing of the source's configuration. Pure."""
+"""Build the PostgreSQL settings for a drill: a private server that ignores the source's configuration. Pure."""
 
 from __future__ import annotations
 
@@ -6,18 +6,18 @@ from collections.abc import Iterable, Mapping
 
 from matriarch.postgres.restore_marker import ORIGINS
 
-PORT = 5432  # names the socket; nothing listens on it
-_PREPARED_SPARE = 64  # prepared transactions that WAL may bring beyond what the backup knew
+PORT = 5432  # Used only in the socket's name. Nothing listens on this TCP port.
+_PREPARED_SPARE = 64  # Headroom for prepared transactions in the WAL, beyond the backup's setting.
 
 
 def settings(socket_folder: str, hba: str, ident: str, prepared: int, preload: Iterable[str] = ()) -> Mapping[str, str]:
-    """By the command line, where they go before every file and before ALTER SYSTEM.
+    """Return the settings for the command line, where they override every file and ALTER SYSTEM.
 
-    `prepared` is what pg_control says of max_prepared_transactions: with less the server does not start. `preload` are
-    libraries without which a dump can't be loaded.
+    `prepared` is max_prepared_transactions from pg_control. The server does not start with a lower value. `preload`
+    lists the libraries that are needed to load a dump.
     """
     return {
-        # For nobody: a socket in a folder of this user alone.
+        # Listen only on a socket, in a directory that only this user can enter.
         "listen_addresses": "",
         "port": str(PORT),
         "unix_socket_directories": socket_folder,
@@ -25,7 +25,7 @@ def settings(socket_folder: str, hba: str, ident: str, prepared: int, preload: I
         "hba_file": hba,
         "ident_file": ident,
         "ssl": "off",
-        # Touches nothing outside: no archive, no standby, no subscription, no worker or trigger of the source's.
+        # Affect nothing outside: no archiving, standbys, subscriptions, or workers and triggers from the source.
         "archive_mode": "off",
         "primary_conninfo": "",
         "synchronous_standby_names": "",
@@ -36,10 +36,10 @@ def settings(socket_folder: str, hba: str, ident: str, prepared: int, preload: I
         "session_preload_libraries": "",
         "local_preload_libraries": "",
         "event_triggers": "off",
-        # With it recovery would end where the source had more connections than are allowed here.
+        # With hot standby, recovery would abort if the source allowed more connections than this server.
         "hot_standby": "off",
         "max_prepared_transactions": str(prepared + _PREPARED_SPARE),
-        # Small, and only the drill's own work.
+        # Use few resources, and run only the drill's own work.
         "max_connections": "20",
         "shared_buffers": "64MB",
         "maintenance_work_mem": "64MB",
@@ -49,7 +49,7 @@ def settings(socket_folder: str, hba: str, ident: str, prepared: int, preload: I
         "jit": "off",
         "max_parallel_workers_per_gather": "0",
         "max_parallel_maintenance_workers": "0",
-        # Its log is read for the reason of a failure, and holds no statement: data could be in it.
+        # The log is read to explain a failure. It must not contain statements, which could include data.
         "logging_collector": "off",
         "log_destination": "stderr",
         "log_min_messages": "log",
@@ -61,11 +61,11 @@ def settings(socket_folder: str, hba: str, ident: str, prepared: int, preload: I
 
 
 HBA = "local all all trust\n"
-"""Whoever reaches the socket is this pod's own user: its folder lets nobody else in."""
+"""Trust is safe here, because only this Pod's user can enter the socket's directory."""
 
 
 def last_word(log: str) -> str:
-    """What the server says of its end: its FATAL and PANIC lines, or the last line. For a message, so cut."""
+    """Return the server's last FATAL and PANIC lines, or else its last line, truncated for a message."""
     lines = [line.strip() for line in log.splitlines() if line.strip()]
     ends = [line for line in lines if line.startswith(("FATAL:", "PANIC:")) and "not yet accepting" not in line]
     ends = [line for line in ends if "not accepting connections" not in line and "starting up" not in line]

@@ -1,6 +1,7 @@
-"""Work on pieces in a thread of its own, a few of them behind whoever feeds it.
+"""Process chunks in a background thread, behind a short queue.
 
-A socket holds 200 KiB: without room in between a server writes only while nobody compresses, and the other way round.
+A socket buffers about 200 KiB. Without a queue, the server's sending and our compression would alternate instead of
+running in parallel.
 """
 
 from __future__ import annotations
@@ -16,16 +17,19 @@ _PIECES = 16
 
 
 class BackgroundWriter(Generic[T]):
-    """What fails in the thread is raised to whoever feeds it next; what comes after it is not looked at."""
+    """A worker thread with a bounded queue.
+
+    An error in the thread is raised by the next `put` or `finish`, and the remaining chunks are discarded.
+    """
 
     def __init__(self, work: Callable[[T], None], name: str) -> None:
         self._work = work
         self._pieces: queue.Queue[tuple[T] | None] = queue.Queue(maxsize=_PIECES)
         self._failed: BaseException | None = None
-        self._thread = threading.Thread(target=self._run, name=name, daemon=True)  # begins with the first piece
+        self._thread = threading.Thread(target=self._run, name=name, daemon=True)  # Started by the first chunk.
 
     def put(self, piece: T) -> None:
-        """May wait until there is room."""
+        """Queue a chunk, blocking while the queue is full."""
         if self._failed is not None:
             raise self._failed
         if self._thread.ident is None:
@@ -33,21 +37,21 @@ class BackgroundWriter(Generic[T]):
         self._pieces.put((piece,))
 
     def finish(self) -> None:
-        """All was worked on."""
+        """Wait until all chunks are processed, and raise the thread's error if it had one."""
         self.end()
         if self._failed is not None:
             raise self._failed
 
     def end(self) -> None:
-        """The thread is gone when it returns; may be called again."""
+        """Stop the thread and wait for it to exit. Safe to call more than once."""
         if self._thread.is_alive():
             self._pieces.put(None)
             self._thread.join()
 
     def _run(self) -> None:
         while (held := self._pieces.get()) is not None:
-            if self._failed is None:  # afterwards it only empties the queue, so that nobody waits for ever
+            if self._failed is None:  # After a failure, keep draining the queue so that `put` cannot block forever.
                 try:
                     self._work(held[0])
-                except BaseException as error:  # noqa: BLE001 - raised by whoever feeds
+                except BaseException as error:  # noqa: BLE001 - raised in the producer's thread
                     self._failed = error

@@ -1,8 +1,9 @@
-"""A logical backup from its first look at the store to the manifest that makes it one.
+"""Run a logical backup, from checking the store to writing the manifest.
 
-Order: store and key are looked at before the database, the prefix's owner before anything is written, the data object
-before the manifest, the manifest read back before success. Killed between any two of these there is no manifest, the
-next attempt starts over, and the sweeper finds the rest by its marker.
+The order of the steps matters. The store and key are checked before the database is read, and the owner of the prefix
+before anything is written. The data object is written before the manifest, and the manifest is read back before success
+is reported. A backup that is killed before it writes the manifest does not count: the next attempt starts over, and the
+sweep finds the leftover objects through the backup's marker.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from matriarch.repository.pipeline import Packer
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import PART_OF_MANY, ObjectExists, Store, beginning, clock_warnings
 
-_HEADER = 1 << 20  # bytes: more than an object's header
+_HEADER = 1 << 20  # Bytes to read, enough for any object header.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,7 +55,7 @@ class BackupRequest:
 
 
 async def backup(request: BackupRequest) -> tuple[OpenedManifest, tuple[str, ...]]:
-    """Make the backup; returns its manifest and warnings. A name that is complete already is only reported."""
+    """Make the backup and return its manifest and warnings. If the named backup is already complete, return it."""
     task, store = request.task, request.store
     if task.encryption and request.key is None:
         raise Refused(
@@ -70,7 +71,7 @@ async def backup(request: BackupRequest) -> tuple[OpenedManifest, tuple[str, ...
     try:
         opened = await _try(request, name, version, request.prefer)
     except Unavailable as error:
-        # A standby cancels what stands in the way of replay: the primary does not.
+        # A standby cancels queries that conflict with recovery, so retry on the primary.
         if error.reason != Reason.SOURCE_CHANGED or request.prefer != "standby":
             raise
         request.tracker.note = "the standby interrupted the dump; again from the primary"
@@ -88,8 +89,11 @@ def _name(task: BackupTask) -> BackupName:
 
 
 def _finished(request: BackupRequest, name: BackupName) -> OpenedManifest | None:
-    """The manifest of an earlier attempt, if its object is really the one it names. Raises what is wrong with one that
-    can't be read: its data has the name that the next attempt would clear."""
+    """Return the manifest of an earlier attempt, if the stored data is the data that it describes.
+
+    Raises the error of an unreadable manifest, because a new attempt would delete that manifest's data, which has the
+    same name.
+    """
     store = request.store
     known = catalog.read_catalog(store, lambda backup: backup.startswith(name.id))
     for broken in known.broken:
@@ -100,17 +104,17 @@ def _finished(request: BackupRequest, name: BackupName) -> OpenedManifest | None
             if is_all_there(store, manifest.body):
                 return opened
             if manifest.body.directory is None:
-                catalog.delete_backup(store, manifest)  # of an attempt that lost its object to a later one
+                catalog.delete_backup(store, manifest)  # A later attempt has deleted or replaced its object.
     return None
 
 
 def is_all_there(store: Store, body: Body) -> bool:
-    """The first object is the one that was written, and those beside it have their number and size."""
+    """Return whether the first object is the one that was written, and the others match in number and size."""
     return is_whole(store, body.object) and (body.beside is None or catalog.is_complete(store, Manifest(body, "")))
 
 
 def is_whole(store: Store, wanted: DataObject) -> bool:
-    """Size and object id, without reading it all."""
+    """Return whether the stored object has the expected size and object id. Only its start is read."""
     if store.size(wanted.path) != wanted.stored_size:
         return False
     if wanted.object_id is None:
@@ -123,11 +127,11 @@ def is_whole(store: Store, wanted: DataObject) -> bool:
 async def _try(request: BackupRequest, name: BackupName, version: tuple[int, int], prefer: Prefer) -> OpenedManifest:
     if request.task.form == "plain":
         return await _attempt(request, name, version, prefer)
-    name = names.attempt_of(name)  # a folder of its own: two attempts never meet
+    name = names.attempt_of(name)  # Each attempt gets its own directory, so two attempts never collide.
     try:
         return await _attempt(request, name, version, prefer)
     except BaseException:
-        # What a killed process leaves is the sweeper's; what we can take away ourselves goes at once.
+        # Delete this attempt's objects now. If the process is killed instead, the sweep deletes them.
         with contextlib.suppress(MatriarchError):
             await asyncio.shield(in_thread(lambda: discard(request.store, name.id, f"logical/{name}")))
         raise
@@ -197,12 +201,12 @@ async def _attempt(
         )
 
     async with Marker(store, name.id) as marker:
-        # What an attempt before left under this name; it has no manifest, or we were not here. Looked for first: the
-        # identity that writes may have no right to delete.
+        # Delete what an earlier attempt left under this name. It has no manifest, or this attempt would not have
+        # started. Check that it exists first, because the writer's credentials may not permit deletes.
         if await asyncio.to_thread(store.size, path) is not None:
             await asyncio.to_thread(store.delete, path)
         packer = await in_thread(
-            # Beside others it holds less memory. Parts grow by themselves up to three times what is expected.
+            # With parallel uploads, smaller parts save memory. They grow to fit three times the estimate.
             lambda: pack(path, estimate) if parts is None else pack(path, estimate // 3, PART_OF_MANY),
             undo=Packer.abort,
         )
@@ -269,8 +273,11 @@ async def _attempt(
 
 
 def to_store(size: int, *, compression: bool) -> int:
-    """About the most that comes of databases of `size` bytes: their bytea is two digits a byte in SQL, which gzip takes
-    back but for 8 %. Less does no harm, and more makes parts that the Job has no memory for."""
+    """Estimate the largest stored size of a dump of databases that take `size` bytes.
+
+    bytea takes two hex digits per byte in SQL, and gzip reduces that overhead to 8%. An underestimate is harmless, but
+    an overestimate leads to upload parts that do not fit in the Job's memory.
+    """
     return size if compression else 2 * size
 
 

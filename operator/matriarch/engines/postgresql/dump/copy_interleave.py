@@ -1,8 +1,8 @@
-r"""The rows of several tables in one SQL text: some MiB of one, then of another, each piece in a COPY of its own.
+"""Interleave the rows of several tables in one SQL stream, a few MiB at a time, each run in its own COPY block.
 
-A server writes the rows of a table with one processor, and takes longer to than everything that is done with them
-here. So several sessions ask for a table each, and none has to wait for the end of another's. Rows of the one whose
-turn it is are passed on as they come; another takes the turn over once it has enough.
+The server uses one CPU to output a table, and is slower than all the processing done here. Several sessions therefore
+read one table each, and none has to wait for another's table to finish. The rows of the table with the open COPY block
+pass straight through. Another table takes over once it has buffered enough rows.
 """
 
 from __future__ import annotations
@@ -12,40 +12,40 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Self
 
-PIECE = 4 << 20  # bytes of rows that wait before a turn is taken over; so much of each table is in memory
+PIECE = 4 << 20  # Bytes of rows that a table buffers in memory before it takes over the stream.
 
 
 class InterleavedWriter:
-    """A text that several threads write, one at a time."""
+    """An SQL stream that several threads write to, one at a time."""
 
     def __init__(self, take: Callable[[bytes | memoryview], None]) -> None:
-        """`take` gets the text piece by piece, and keeps none of a memoryview's."""
+        """Write to `take`, which receives the stream in chunks and must not keep a reference to a memoryview."""
         self.take = take
         self.lock = threading.Lock()
-        """Held while a piece or a row is written."""
+        """Held while a chunk or a row is being written."""
         self.open: TableRows | None = None
-        """Whose COPY has no end yet. Written under the lock."""
+        """The table whose COPY block is open. Changed only under the lock."""
         self.size = 0
-        """Bytes of what is around the rows."""
+        """Bytes written other than row data."""
 
     def around(self, text: str) -> None:
-        """While nobody else writes."""
+        """Write SQL other than row data. No other thread may be writing."""
         line = text.encode()
         self.size += len(line)
         self.take(line)
 
     def close(self) -> None:
-        """The end of the COPY that is open. Under the lock, so that no row is cut."""
+        """End the open COPY block, if any. The caller must hold the lock, so that no row is split."""
         if self.open is not None:
             self.open = None
             self.around("\\.\n\n\n")
 
 
 class TableRows:
-    """One table's way there. Leaving it without `finish` lets others write, whatever is missing."""
+    """The writer for one table's rows. Leaving the context without `finish` releases the stream, even mid-row."""
 
     def __init__(self, turns: InterleavedWriter, head: str) -> None:
-        """`head`: the table and its columns."""
+        """Prepare to write the table that `head` names, together with its column list."""
         self._turns, self._head = turns, head
         self._held: list[bytes] = []
         self._size = 0
@@ -59,7 +59,7 @@ class TableRows:
             self._rest()
 
     def take(self, rows: memoryview) -> None:
-        """Whole rows, or a part of a large one, which is passed on as it comes."""
+        """Accept complete rows, or part of a large row, which is streamed as it arrives."""
         if not self._writes:
             if self._size < PIECE and self._turns.open not in (self, None):
                 self._held.append(bytes(rows))
@@ -67,21 +67,21 @@ class TableRows:
                 return
             self._write()
         self._turns.take(rows)
-        if bytes(rows[-1:]) == b"\n":  # else within a row; a line feed in its text is escaped
+        if bytes(rows[-1:]) == b"\n":  # Otherwise keep the lock until the row ends. Line feeds in values are escaped.
             self._rest()
 
     def finish(self) -> None:
-        """All rows came. A table without any is in the text too."""
+        """Write the buffered rows and end the COPY block. An empty table gets a block too."""
         if self._held or not self._spoke:
             self._write()
-        elif not self._writes:  # else the last row has no end, and whoever compares the sizes tells
+        elif not self._writes:  # If the lock is still held, the last row is incomplete. The size check reports that.
             self._lock()
         if self._turns.open is self:
             self._turns.close()
         self._rest()
 
     def _write(self) -> None:
-        """Takes the turn, if it is another's, and writes what waited."""
+        """Take the lock, open this table's COPY block if necessary, and write the buffered rows."""
         self._lock()
         self._spoke = True
         if self._turns.open is not self:
@@ -93,7 +93,7 @@ class TableRows:
             self._turns.take(rows)
 
     def _lock(self) -> None:
-        self._turns.lock.acquire()  # until `_rest`; who fails meanwhile gives it back
+        self._turns.lock.acquire()  # Released by `_rest`, which `__exit__` calls after a failure.
         self._writes = True
 
     def _rest(self) -> None:

@@ -1,11 +1,13 @@
-r"""The rows of big tables, straight from the server: what pg_dump would write of them, without pg_dump in between.
+"""Read the rows of large tables directly from the server, in the same format as pg_dump.
 
-pg_dump reads a row at a time and passes it on by 4 KiB, which keeps one of two processors busy with waking up. Here a
-session with the dump's own snapshot asks for the same `COPY … TO STDOUT`, and what it sends is taken from the socket
-as much at a time as is there. asyncpg makes the session, with all ways to log in; once it is in the snapshot, this
-reads the server's messages itself (PostgreSQL's manual, "Message Formats"): of a COPY they are a row each, and native.c
-takes them out of their envelopes and sums them up (rowsum) while they are in the processor's cache. Without native.c
-every table is left to pg_dump.
+pg_dump reads one row at a time and writes 4 KiB at a time, and the resulting wake-ups keep one of two CPUs busy. Here,
+a session that shares the dump's snapshot runs the same `COPY … TO STDOUT`, and each read takes all the data available
+on the socket.
+
+asyncpg opens the session, so all its authentication methods work. Once the snapshot is imported, this module parses the
+protocol messages itself (see "Message Formats" in the PostgreSQL manual). Each CopyData message holds one row. native.c
+strips the message headers and checksums the rows (see logical/row_checksum.py) while they are in the CPU cache. Without
+native.c, pg_dump reads every table.
 """
 
 from __future__ import annotations
@@ -31,29 +33,30 @@ from matriarch.engines.postgresql.subprocesses import STALL
 T = TypeVar("T")
 
 _BUFFER = 1 << 20
-_GATHER = 128 << 10  # bytes; with less than this at a time it naps
-_ENOUGH = 256 << 10  # bytes of rows that are handed on in one go
-_NAP = 0.0003  # seconds; a socket takes about 200 KiB, which a server writes in half a millisecond
-_LOOK = 0.5  # seconds between looks at whether to go on
-_ENVELOPE = 5  # bytes before a message's content: its kind, its length
-_LARGE = 256 << 10  # bytes of a row that is handed on in pieces, as it comes
+_GATHER = 128 << 10  # Bytes. After a smaller read, the reader sleeps briefly.
+_ENOUGH = 256 << 10  # Bytes of rows to collect before passing them on.
+_NAP = 0.0003  # Seconds. A socket buffers about 200 KiB, which the server writes in half a millisecond.
+_LOOK = 0.5  # Seconds between cancellation checks.
+_ENVELOPE = 5  # Bytes of a message header: type and length.
+_LARGE = 256 << 10  # Bytes. A larger row is passed on in pieces as it arrives.
 _CLOSED = "the server closed the connection during COPY"
 
 
 @dataclass(frozen=True, slots=True)
 class Sink:
-    """Where the text of a database goes, piece by piece, in its order. Nobody keeps a piece."""
+    """Callbacks that receive a database's SQL in order, chunk by chunk. They must not keep a reference to a chunk."""
 
     dump: Callable[[memoryview], None]
-    """What pg_dump wrote, with the rows of its tables."""
+    """Receives pg_dump's output, including the rows that it dumps."""
     rows: Callable[[bytes | memoryview], None]
-    """Rows that are summed up already, and lines of ours around them."""
+    """Receives rows that are already checksummed, and the SQL written around them."""
 
 
 class CopyReader:
-    """A session of its own for the rows, in the event loop of the thread that takes them: it waits where they go.
+    """A dedicated session for reading rows.
 
-    `begin` early, for it locks the tables: later it would queue behind whoever waits to alter one of them.
+    It runs in the event loop of the thread that consumes the rows, so it blocks when the destination does. Call `begin`
+    early, because it locks the tables. Later it could queue behind a session that is waiting to alter one of them.
     """
 
     def __init__(self, server: Server, database: str, label: str, snapshot: str, tables: Sequence[LargeTable]) -> None:
@@ -63,9 +66,9 @@ class CopyReader:
         self.ended = False
 
     async def begin(self, look: Callable[[], None]) -> None:
-        """`look` is called now and then, and ends it by what it raises.
+        """Connect, import the snapshot and lock the tables. `look` is called periodically and can raise to abort.
 
-        Raises Unavailable, Refused (see Server.connect), asyncpg.PostgresError.
+        Raises Unavailable, Refused (see Server.connect) or asyncpg.PostgresError.
         """
         await watched(self._begin(), look)
 
@@ -73,14 +76,14 @@ class CopyReader:
         self._session = session = await self._server.connect(self._database, name=self._label)
         await session.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
         await session.execute(f"SET TRANSACTION SNAPSHOT {fingerprint.literal(self._snapshot)}")
-        await session.execute("SET LOCAL synchronize_seqscans = off")  # rows in the order in which they lie
+        await session.execute("SET LOCAL synchronize_seqscans = off")  # Read the rows in physical order.
         if session.get_server_version() >= (17,):
             await session.execute("SET LOCAL transaction_timeout = 0")
         await fingerprint.lock_tables(session, [one.table for one in self._tables])
 
     @property
     def session(self) -> Session:
-        """Once it has begun."""
+        """Return the session. Valid only after `begin`."""
         assert self._session is not None
         return self._session
 
@@ -91,7 +94,7 @@ class CopyReader:
 
 
 async def watched(work: Awaitable[T], look: Callable[[], None]) -> T:
-    """Its result. `look` is called now and then, and ends it by what it raises."""
+    """Await `work` and return its result. `look` is called periodically and can raise to cancel it."""
     task = asyncio.ensure_future(work)
     try:
         while not (await asyncio.wait((task,), timeout=_LOOK))[0]:
@@ -106,9 +109,10 @@ async def watched(work: Awaitable[T], look: Callable[[], None]) -> T:
 async def copy(
     session: Session, statement: str, rows: RowChecksum, take: Callable[[memoryview], None], look: Callable[[], None]
 ) -> int:
-    """Run one COPY TO STDOUT; `take` gets the rows' text in pieces, and `rows` their sum. How many bytes it has.
+    """Run one COPY TO STDOUT, pass its text to `take` in chunks, update `rows`, and return the size in bytes.
 
-    Raises asyncpg.PostgresError, OSError, Unavailable (SourceChanged, DumpFailed); then the session can only be ended.
+    Raises asyncpg.PostgresError, OSError or Unavailable (SourceChanged, DumpFailed). After an error the session is
+    unusable and must be terminated.
     """
     transport = session.transport
     if transport.is_closing():
@@ -138,7 +142,7 @@ async def copy(
 
 
 class _Reader(asyncio.BufferedProtocol):
-    """The server's messages from a query to ReadyForQuery."""
+    """A parser for the server's response to one query, up to ReadyForQuery."""
 
     def __init__(self, rows: RowChecksum, take: Callable[[memoryview], None]) -> None:
         assert NATIVE is not None
@@ -147,17 +151,17 @@ class _Reader(asyncio.BufferedProtocol):
         self._view = memoryview(self._buffer)
         self._address = ctypes.addressof(ctypes.c_char.from_buffer(self._buffer))
         self._longs = (ctypes.c_uint64 * (2 * _BUFFER // LONG))()
-        self._ready = 0  # bytes of rows at the beginning of the buffer, out of their envelopes
-        self._held = 0  # bytes in the buffer
-        self._left = 0  # bytes of a large row that did not come yet
-        self.size = 0  # bytes of all rows so far
+        self._ready = 0  # Bytes of row data at the start of the buffer, with the message headers removed.
+        self._held = 0  # Total bytes in the buffer.
+        self._left = 0  # Bytes of a large row that have yet to arrive.
+        self.size = 0  # Bytes of all rows so far.
         self._said = ""
         self._error: asyncpg.PostgresError | None = None
         self.heard = time.monotonic()
         self.tag: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        """Of the command, once the server is ready for the next."""
+        """Resolves to the command tag once the server is ready for the next query."""
 
-    # asyncio calls these
+    # Callbacks for asyncio.
 
     def get_buffer(self, _hint: int) -> memoryview:
         return self._view[self._held :]
@@ -168,22 +172,22 @@ class _Reader(asyncio.BufferedProtocol):
         self._held += count
         try:
             self._messages()
-        except Exception as error:  # noqa: BLE001 - raised by whoever waits
+        except Exception as error:  # noqa: BLE001 - raised in the task that awaits the tag
             self.tag.set_exception(error)
             return
         self.heard = time.monotonic()
         if count < _GATHER and not self.tag.done():
-            time.sleep(_NAP)  # what comes now is read in one go
+            time.sleep(_NAP)  # Let data accumulate, so that the next read is larger.
 
     def eof_received(self) -> None:
         self.connection_lost(None)
 
     def connection_lost(self, error: Exception | None) -> None:
-        if not self.tag.done():  # after its last words the server says no more
+        if not self.tag.done():  # The server closes the connection after a fatal error, so prefer that error.
             self.tag.set_exception(self._error or error or ConnectionError(_CLOSED))
 
     def _messages(self) -> None:
-        """All that is whole; of rows that are large also what came of them."""
+        """Process all complete messages in the buffer, and the part of a large row that has arrived."""
         while self._held > self._ready:
             if self._left:
                 self._go_on()
@@ -213,7 +217,7 @@ class _Reader(asyncio.BufferedProtocol):
             self._hand_on()
 
     def _open(self) -> None:
-        """Whole rows come out of their envelopes, behind those that are ready."""
+        """Strip the headers of complete CopyData messages, checksum the rows and append them to the ready data."""
         kept, count, sums = ctypes.c_size_t(), ctypes.c_size_t(), (ctypes.c_uint64 * 4)()
         start = self._ready
         used: int = self._native.matriarch_copydata(
@@ -225,7 +229,7 @@ class _Reader(asyncio.BufferedProtocol):
         self._drop(used - kept.value)
 
     def _go_on(self) -> None:
-        """With a large row. Nothing else is ready."""
+        """Pass on the next piece of a large row. No other rows are ready at this point."""
         piece = self._view[: min(self._left, self._held)]
         self._rows.update(piece)
         self._take(piece)
@@ -241,7 +245,7 @@ class _Reader(asyncio.BufferedProtocol):
             self._drop(size)
 
     def _drop(self, size: int) -> None:
-        """So many bytes behind what is ready."""
+        """Remove the `size` bytes that follow the ready data from the buffer."""
         rest = bytes(self._view[self._ready + size : self._held])
         self._view[self._ready : self._ready + len(rest)] = rest
         self._held -= size
@@ -256,4 +260,4 @@ class _Reader(asyncio.BufferedProtocol):
             if self._error is not None:
                 raise self._error
             self.tag.set_result(self._said)
-        # else: the beginning of the rows and their end, notices, settings
+        # Other messages are ignored: CopyOutResponse, CopyDone, NoticeResponse and ParameterStatus.

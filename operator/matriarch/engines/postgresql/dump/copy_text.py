@@ -1,12 +1,13 @@
-r"""The rows in a plain dump's text: which table a stretch of lines belongs to, and the sum over them.
+r"""Find the COPY blocks in a plain dump and checksum the rows of each table.
 
-    COPY public.orders (id, note) FROM stdin;      a line of its own; names as pg_dump quotes them
-    1\tone                                         COPY's text: a newline or a backslash in a value is escaped
-    \.                                             so this is never a row
+    COPY public.orders (id, note) FROM stdin;      header on its own line, with names quoted as pg_dump does
+    1\tone                                         a row, in which newlines and backslashes are escaped
+    \.                                             end marker, which therefore cannot be a row
 
-A function's body may hold a line that looks like the first one. Then what follows is taken for another table's rows, up
-to an end of rows. Either that is in the body too, and the table comes a second time, or there are lines among the rows
-that begin as the command does: then the table is doubtful, and whoever uses what is found here counts, see dump.
+A function body may contain a line that looks like a header. The lines that follow are then mistaken for rows, up to the
+next end marker. If that marker is in the body too, the table appears twice. Otherwise some of the supposed rows start
+like a COPY command, and the table is marked as doubtful. The caller then counts its rows on the server (see
+database.py).
 """
 
 from __future__ import annotations
@@ -19,13 +20,13 @@ from matriarch.engines.postgresql.logical.row_checksum import RowChecksum
 
 _HEAD = re.compile(rb"^COPY ([^\n]+) FROM stdin;\n", re.MULTILINE)
 _END = b"\\.\n"
-_LINE = 1 << 20  # bytes of a line outside of rows; the names of 1600 columns fit in, a longer one is no COPY
+_LINE = 1 << 20  # Bytes. Enough for a header with 1600 column names, so a longer line is not a COPY header.
 _IDENTIFIER = re.compile(r'[a-z_][a-z0-9_]*|"(?:[^"]|"")+"')
 
 
 @dataclass(frozen=True, slots=True)
 class Rows:
-    """Of one table in the stream. `columns` in the order of its lines."""
+    """The row count and checksum of one table in the stream. `columns` are in the order of the COPY data."""
 
     columns: tuple[str, ...]
     rows: int
@@ -34,12 +35,15 @@ class Rows:
 
 
 class CopyText:
-    """Fed with a dump in UTF-8 in pieces of any size; `tables` by (schema, name), None where one came twice."""
+    """An incremental parser for a UTF-8 dump that arrives in chunks of any size.
+
+    `tables` is keyed by (schema, name). The value is None for a table that appeared twice.
+    """
 
     def __init__(self) -> None:
         self.tables: dict[tuple[str, str], Rows | None] = {}
         self._held = b""
-        self._skipping = False  # the rest of a line that is too long to be one of ours
+        self._skipping = False  # Whether the current line is being skipped, because it is too long for a COPY header.
         self._open: tuple[str, str, tuple[str, ...]] | None = None
         self._sum: RowChecksum | None = None
 
@@ -50,7 +54,7 @@ class CopyText:
             data = self._rows(data) if self._sum is not None else self._other(data)
 
     def _other(self, data: bytes) -> bytes:
-        """Up to the next rows; what follows the line that begins them."""
+        """Skip to the next COPY header and return the data that follows it."""
         if self._skipping:
             at = data.find(b"\n")
             if at < 0:
@@ -66,17 +70,20 @@ class CopyText:
         return data[found.end() :]
 
     def _rows(self, data: bytes) -> bytes:
-        """`data` begins with a line, or goes on with one that `_sum` has the beginning of."""
+        """Checksum rows up to the end marker and return the data that follows it.
+
+        `data` starts at the beginning of a line, or continues a line that `_sum` has begun.
+        """
         assert self._sum is not None
         begins = self._sum.at_line_start
         if begins and data.startswith(_END):
             return self._finish(data[len(_END) :])
-        first = data.find(b"\\")  # one character is looked for six times as fast as four
+        first = data.find(b"\\")  # Searching for one byte is six times faster than searching for four.
         at = data.find(b"\n" + _END, max(first - 1, 0)) if first >= 0 else -1
         if at >= 0:
             self._sum.update(memoryview(data)[: at + 1])
             return self._finish(data[at + 1 + len(_END) :])
-        # The end may be cut in two: its beginning, always at the start of a line, stays here.
+        # The end marker may span two chunks. Hold back a last line that could be its start.
         last = data.rfind(b"\n") + 1
         cut = last if (last or begins) and data[last:] in (b"\\", b"\\.") else len(data)
         self._sum.update(memoryview(data)[:cut])
@@ -94,12 +101,12 @@ class CopyText:
 
 
 def summed(columns: tuple[str, ...], found: RowChecksum) -> Rows:
-    """What is known of a table whose rows were summed up."""
+    """Build a table's Rows from its checksum."""
     return Rows(columns, found.rows, found.digest(), doubtful=found.heads > 0)
 
 
 def _names(head: bytes) -> tuple[str, str, tuple[str, ...]] | None:
-    """Schema, table and columns out of `public.orders (id, note)`; None for what pg_dump does not write."""
+    """Parse `public.orders (id, note)` into schema, table and columns. Return None unless it is pg_dump's syntax."""
     try:
         text = head.decode()
     except UnicodeDecodeError:
@@ -122,7 +129,7 @@ def _unquoted(name: str) -> str:
 
 
 class BackgroundCopyText:
-    """A CopyText in a thread of its own."""
+    """A CopyText that runs in a background thread."""
 
     def __init__(self) -> None:
         self._found = CopyText()
@@ -130,21 +137,21 @@ class BackgroundCopyText:
 
     @property
     def tables(self) -> int:
-        """How many have ended by now."""
+        """Return the number of tables completed so far."""
         return len(self._found.tables)
 
     def update(self, text: bytes) -> None:
-        """May wait. Raises what failed in the thread."""
+        """Queue a chunk, blocking while the queue is full. Raises any error from the thread."""
         self._behind.put(text)
 
     def finish(self) -> None:
-        """After the last piece. Raises what failed in the thread."""
+        """Wait until the last chunk is parsed. Raises any error from the thread."""
         self._behind.finish()
 
     def end(self) -> None:
-        """The thread is gone when it returns; may be called again."""
+        """Stop the thread and wait for it to exit. Safe to call more than once."""
         self._behind.end()
 
     def found(self, schema: str, table: str) -> Rows | None:
-        """Among the text; see CopyText."""
+        """Return the table's Rows, or None if it did not appear in the dump exactly once."""
         return self._found.tables.get((schema, table))

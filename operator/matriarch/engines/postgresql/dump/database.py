@@ -1,9 +1,11 @@
-"""One database into the SQL text: pg_dump and the fingerprint, both in one exported snapshot.
+"""Dump one database and compute its fingerprint, both in the same exported snapshot.
 
-The session that exports the snapshot stays open for the whole dump and holds ACCESS SHARE on every table from before
-pg_dump starts. What pg_dump writes and what the manifest says is therefore one state, or the dump fails; also on a
-standby, and also when that standby is promoted in between. Rows are counted and hashed as they go by (copytext); where
-that is in doubt the session counts the table, or reads it again and hashes it in the server.
+The session that exports the snapshot stays open for the whole dump, and takes ACCESS SHARE locks on every table before
+pg_dump starts. The dump and the manifest therefore describe the same state, or the dump fails. This also holds on a
+standby, even if it is promoted during the dump.
+
+Rows are counted and hashed as they stream past (see copy_text.py). If that result is doubtful, the session counts the
+table's rows, or has the server read and hash the table again.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ from matriarch.repository.pipeline import Packer
 
 T = TypeVar("T")
 
-_REACHED_WITHIN = 15.0  # seconds for pg_dump to show up on our server
+_REACHED_WITHIN = 15.0  # Seconds for pg_dump's session to appear on the server that holds the snapshot.
 
 
 async def dump_database(
@@ -53,11 +55,13 @@ async def dump_database(
     roles_made: set[int],
     warn: Callable[[str], None],
 ) -> Database:
-    """Write the sections `create` and `database` of one database; with `parts`, what has an object of its own there.
-    `roles_made` by the text so far: the database may name others by now, which a section `roles` before it adds.
-    `warn` gets a sentence on each thing that a restore won't bring back as it was.
+    """Write the `create` and `database` sections of one database.
 
-    Raises Unavailable (SourceUnavailable, SourceChanged, DumpFailed, Cancelled), Refused (PermissionDenied, …).
+    With `parts`, large tables and the post-data section go into separate objects. `roles_made` identifies the roles
+    that the SQL creates so far. The database may refer to newer roles, so an extra `roles` section is written for those
+    first. `warn` receives a warning for everything that a restore will not reproduce exactly.
+
+    Raises Unavailable (SourceUnavailable, SourceChanged, DumpFailed, Cancelled) or Refused (PermissionDenied, …).
     """
     label = f"matriarch backup {secrets.token_hex(6)}"
     session = await server.connect(name, name=label)
@@ -114,7 +118,8 @@ async def _dump(
     installed = [r[0] for r in await session.fetch("SELECT extname FROM pg_catalog.pg_extension ORDER BY 1")]
     found = await fingerprint.find_tables(session)
     on_standby = facts.role == "standby"
-    skipped = [t for t in found if t.unlogged and on_standby]  # a standby has none of their rows, pg_dump neither
+    # A standby has no rows of unlogged tables, and pg_dump skips them too.
+    skipped = [t for t in found if t.unlogged and on_standby]
     wanted = [t for t in found if not (t.unlogged and on_standby)]
     tracker.tables_total = (tracker.tables_total or 0) + len(wanted)
     if views := await databases.of_foreign_tables(session):
@@ -131,7 +136,8 @@ async def _dump(
     await in_thread(lambda: packer.write(CURRENCY))
 
     done_before = tracker.tables_done
-    # Tables by rows of the stream. In other encodings it is not known what a comparison after a restore would read.
+    # Checksum the rows in the stream only for UTF-8. With other encodings, the comparison after a restore might read
+    # different bytes.
     aside = BackgroundCopyText() if properties.encoding == "UTF8" else None
 
     start = packer.text_size
@@ -144,7 +150,7 @@ async def _dump(
         tracker.tables_done = min(done_before + seen, tracker.tables_total or 0)
 
     def look_at(piece: bytes | memoryview) -> None:
-        piece = bytes(piece)  # once for both
+        piece = bytes(piece)  # Copy once for both consumers.
         if aside is not None:
             aside.update(piece)
         take(piece)
@@ -217,9 +223,10 @@ async def _dump(
 
 
 def in_stream(table: DumpedTable, rows: Rows | None) -> Table | None:
-    """The table as it went by in the dump. None when the server has to hash it, since the stream may not be understood:
-    a table that came twice (a function's body that looks like COPY) or not at all, or text that a server with other
-    settings writes otherwise.
+    """Return the table's manifest entry from the dump stream, or None if the server must hash the table.
+
+    The stream is unreliable if the table appeared twice (a function body can look like COPY) or not at all, or if its
+    text depends on server settings.
     """
     if rows is None or table.money or set(rows.columns) != set(table.columns):
         return None
@@ -227,7 +234,10 @@ def in_stream(table: DumpedTable, rows: Rows | None) -> Table | None:
 
 
 async def _together(text: Awaitable[None], other: Awaitable[T], *, end: Callable[[], None]) -> T:
-    """Both halves; when one fails the other is ended before the failure goes on. `end()` ends what `text` waits for."""
+    """Run both awaitables and return the result of `other`.
+
+    If one fails, the other is stopped before the error propagates. `end()` stops the work that `text` waits for.
+    """
     one, two = asyncio.ensure_future(text), asyncio.ensure_future(other)
     try:
         done, _ = await asyncio.wait((one, two), return_when=asyncio.FIRST_EXCEPTION)
@@ -242,7 +252,7 @@ async def _together(text: Awaitable[None], other: Awaitable[T], *, end: Callable
 
 
 async def _same_server(session: Session, text: SqlDump) -> None:
-    """See the text's sessions beside ours. Behind a balancer they might have reached another server."""
+    """Check that the dump's sessions are on this session's server. A load balancer could route them to another."""
     waited = 0.0
     seen: set[str] = set()
     while waited < _REACHED_WITHIN and (missing := text.sessions - seen):
@@ -264,7 +274,7 @@ async def _same_server(session: Session, text: SqlDump) -> None:
 
 @contextlib.contextmanager
 def explained() -> Iterator[None]:
-    """Errors of our own session, by what the caller can do."""
+    """Translate the errors of our own session into the error classes that determine whether the caller can retry."""
     try:
         yield
     except asyncpg.InsufficientPrivilegeError as error:

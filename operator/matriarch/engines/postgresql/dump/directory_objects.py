@@ -1,11 +1,11 @@
-"""The objects of a backup in a directory, all below `logical/<name>/`: its SQL, and numbered ones beside it.
+"""Track and read the objects of a directory-format backup, which are stored under `logical/<name>/`.
 
-    before.sql.gz.enc        roles, databases, tables, rows of small ones, sequences: all that plain SQL has before
-                             indexes, in the same sections
-    000001.copy.gz.enc       rows of one big table, or of a stretch of it, as COPY writes them
-    000002.dump.gz.enc       a database's indexes, constraints, triggers, …: pg_dump's archive, for pg_restore
+    before.sql.gz.enc        roles, databases, tables, rows of small tables and sequences: everything that
+                             precedes the indexes in a plain dump, in the same sections
+    000001.copy.gz.enc       the rows of one large table, or of a range of its pages, in COPY text format
+    000002.dump.gz.enc       a pg_dump archive of one database's indexes, constraints, triggers and so on
 
-Which is which is among the manifest's details.
+The manifest's details record what each numbered object contains.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from matriarch.repository.pipeline import Packer, unpack
 from matriarch.repository.stores.base import Store
 
 FIRST = "before.sql"
-MOST = 16  # sessions
-LARGE = 1 << 30  # bytes of a database that several sessions should have read
+MOST = 16  # Maximum number of parallel sessions.
+LARGE = 1 << 30  # Bytes. A database of this size causes a warning if a single session read all its rows.
 
 
 class Parts:
-    """Those beside the first one, while they are written. Several threads may add to them."""
+    """The numbered objects of a backup in progress. Several threads may add to them."""
 
     def __init__(self, pack: Callable[[str, int], Packer], jobs: int) -> None:
-        """`pack` begins an object by its name in the folder, without endings, and about how many bytes it gets."""
+        """Use `pack` to start each object. It takes the file name without suffixes, and the estimated size in bytes."""
         self._pack, self.jobs = pack, jobs
         self._numbers = itertools.count(1)
         self._done: list[Part] = []
@@ -60,21 +60,24 @@ class Parts:
 
 
 def read(store: Store, opened: OpenedManifest, wanted: DataObject) -> Iterator[bytes]:
-    """The content of one of the backup's objects; see pipeline.unpack."""
+    """Return the decoded content of one of the backup's objects. See `unpack`."""
     body = opened.body
     context = object_context(origin=body.origin, backup_id=body.id, path=wanted.path, codec=wanted.codec)
     return unpack(store, wanted, opened.dek, context)
 
 
 def jobs(opened: OpenedManifest, asked: int | None = None) -> int:
-    """At a time: as `asked`, or as it was made; a manifest in the clear may say anything. 1 for a plain one."""
+    """Return the number of parallel jobs: `asked`, or by default the number that wrote the backup.
+
+    The number is clamped, because an unencrypted manifest is not authenticated. It is 1 for a plain backup.
+    """
     if opened.body.directory is None:
         return 1
     return max(1, min(asked or opened.body.directory.jobs, MOST))
 
 
 def check(store: Store, opened: OpenedManifest, tracker: ProgressTracker, stop: StopFlag) -> None:
-    """Read every object beside the first one to its last byte. Raises Corrupt that names it."""
+    """Read and verify every numbered object in full. Raises Corrupt, naming the damaged object."""
 
     def one(_: int, part: Part) -> None:
         for piece in read(store, opened, part.object):

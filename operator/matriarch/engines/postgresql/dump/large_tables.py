@@ -1,4 +1,4 @@
-"""Which tables' rows are read without pg_dump in between (copyout): the big ones, where that can do no harm."""
+"""Select the large tables that can safely be read with a direct COPY (see copy_reader.py) instead of pg_dump."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from matriarch.engines.postgresql.logical.fingerprint import DumpedTable, quote
 from matriarch.engines.postgresql.logical.native import NATIVE
 from matriarch.engines.postgresql.server import Session
 
-LEAST = 8 << 20  # bytes on the disk; for less a second pg_dump does not pay
-MOST = 100  # tables; pg_dump looks for each of them by a query of its own
-_LOCKS = 16  # for each table, in the server's table of locks: eight at most were seen to be taken
+LEAST = 8 << 20  # Minimum bytes on disk. A smaller table does not justify the second pg_dump.
+MOST = 100  # Maximum number of tables. pg_dump runs a separate query to look up each one.
+_LOCKS = 16  # Lock table entries to allow per table. At most eight were observed in use.
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 
 
 @dataclass(frozen=True, slots=True)
 class LargeTable:
-    """A table that is read here. `columns` in the table's order, as pg_dump writes them."""
+    """A table that is read with a direct COPY. `columns` are in table order, as pg_dump writes them."""
 
     table: DumpedTable
     columns: tuple[str, ...]
@@ -33,12 +33,14 @@ class LargeTable:
 
 
 async def apart(session: Session, tables: Sequence[DumpedTable], most: int | None = None) -> list[LargeTable]:
-    """Those of `tables`, which the session has locked, that are worth it. The biggest first, and only they where there
-    are many.
+    """Return the tables to read with a direct COPY, largest first, up to `most` or MOST of them.
 
-    None where that could do harm. The rows of these come after all others, so a CHECK that reads another table by a
-    function (PostgreSQL wants none, and they are there) might miss what it looks for. And every session that locks all
-    tables takes room in the server's table of locks, of which most stays the application's.
+    The session must have locked `tables`. The result is empty in two cases where a direct COPY could do harm:
+
+    - A CHECK constraint calls a user-defined function. PostgreSQL advises against reading other tables there, but
+      applications do it. Large tables are loaded last, so the function might not find their rows.
+    - The server's lock table is too small. Each session that locks all tables uses entries in it, and most of them must
+      stay available to the application.
     """
     plain = [t for t in tables if _is_plain(t)] if NATIVE is not None else []
     if not plain or not await session.fetchval(_HARMLESS, _LOCKS * len(tables)):
@@ -75,8 +77,11 @@ _HARMLESS = """
 
 
 def _is_plain(table: DumpedTable) -> bool:
-    """Money is left to pg_dump: its text depends on a setting. So are names that would break a line of the dump, and
-    rows that it loads by way of a root."""
+    """Return whether a direct COPY can read the table.
+
+    pg_dump keeps tables with money columns, whose text depends on a setting, and tables with names that would break a
+    line of the dump. It also keeps partitions whose rows it loads through the partition root.
+    """
     if not table.columns or table.money or table.moves_within:
         return False
     return not any(_CONTROL.search(name) for name in (table.schema, table.name, *table.columns))

@@ -31,22 +31,22 @@ from matriarch.repository.manifest_body import Part
 
 
 def cut(pages: int, size: int, most: int) -> tuple[tuple[int, int | None], ...]:
-    """Stretches of pages, first and end, of about `most` bytes each; `size` is that of the table with all that is long.
+    """Split a table into (first, end) page ranges of about `most` bytes. `size` includes its TOAST data.
 
-    They cover every page there may ever be, whatever `pages` says: the last one has no end.
+    The last range is open-ended, so the ranges cover every page even if `pages` is out of date.
     """
     number = max(1, min(pages, -(-size // most)))
     edges = [pages * n // number for n in range(number)]
     return tuple(zip(edges, [*edges[1:], None], strict=True))
 
 
-TABLES = 1000  # that have objects of their own, at most; pg_dump looks for each by a query of its own
-STRETCH = 512 << 20  # bytes on the disk that one object holds, about
+TABLES = 1000  # Maximum number of tables with their own objects. pg_dump runs a separate query to look up each one.
+STRETCH = 512 << 20  # Approximate bytes on disk per object.
 
 
 @dataclass(frozen=True, slots=True)
 class PageRange:
-    """Pages of a table from `first` up to `end`; all of it by default."""
+    """The pages of a table from `first` up to, but excluding, `end`. The default is the whole table."""
 
     of: LargeTable
     size: int
@@ -64,7 +64,7 @@ class PageRange:
 
 
 async def stretches(session: Session, apart: Sequence[LargeTable]) -> list[PageRange]:
-    """The biggest first. A row stays on its page for as long as the session has the table locked."""
+    """Split the tables into page ranges, largest first. Rows stay on their pages while the session holds its locks."""
     rows = await session.fetch(_SIZES, [one.table.schema for one in apart], [one.table.name for one in apart])
     sizes = {(r["schema"], r["name"]): (r["pages"], r["size"]) for r in rows}
     found = []
@@ -75,7 +75,8 @@ async def stretches(session: Session, apart: Sequence[LargeTable]) -> list[PageR
     return sorted(found, key=lambda s: -s.size)
 
 
-# Before 14 a server reads all of a table to find some of its pages, and what is no heap may have no pages.
+# Tables with 0 pages are not split. Before PostgreSQL 14, reading a page range scans the whole table, and access
+# methods other than heap may have no pages.
 _SIZES = """
     SELECT n.nspname AS schema, c.relname AS name, pg_catalog.pg_table_size(c.oid) AS size,
            CASE WHEN m.amname = 'heap' AND current_setting('server_version_num')::int >= 140000
@@ -88,7 +89,7 @@ _SIZES = """
 
 
 class ParallelDump(SqlDump):
-    """The SQL goes where that of a plain dump does, everything else to `parts`."""
+    """A directory-format dump. The SQL goes to the sink, as in a plain dump, and everything else goes to `parts`."""
 
     def __init__(
         self,
@@ -110,7 +111,7 @@ class ParallelDump(SqlDump):
     @asynccontextmanager
     async def _begun(self, reader: CopyReader) -> AsyncIterator[Session]:
         async with super()._begun(reader) as session:
-            # Its plan would be for all of the table.
+            # A parallel plan would scan the whole table.
             await session.execute("SET LOCAL max_parallel_workers_per_gather = 0")
             yield session
 

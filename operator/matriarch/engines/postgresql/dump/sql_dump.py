@@ -1,11 +1,12 @@
-r"""The SQL text of one database: by pg_dump, and the rows of big tables by ourselves.
+"""Write the SQL of one database, using pg_dump for everything except the rows of large tables.
 
-    pg_dump --section=pre-data --section=data     all that comes before indexes, without the rows of big tables
-    COPY … FROM stdin; …                          their rows (copyout), of two tables in turns
-    pg_dump --section=post-data                   indexes, constraints, triggers
+    pg_dump --section=pre-data --section=data     everything before the indexes, without the rows of large tables
+    COPY … FROM stdin; …                          those rows (copy_reader.py), two tables at a time, interleaved
+    pg_dump --section=post-data                   indexes, constraints and triggers
 
-All of them begin at once in one snapshot, so that each has its locks and its catalogues before anybody waits in front
-of them to alter a table; the last one then waits until it is read. Where no table is big it is one pg_dump.
+All sessions start at once in the same snapshot, so that each takes its locks and reads the catalogs before a client can
+queue ahead of it to alter a table. The last pg_dump then blocks until its output is read. If there are no large tables,
+a single pg_dump writes everything.
 """
 
 from __future__ import annotations
@@ -31,24 +32,28 @@ from matriarch.engines.postgresql.logical.row_checksum import RowChecksum
 from matriarch.engines.postgresql.server import PATIENT, Server, Session
 from matriarch.engines.postgresql.subprocesses import Subprocess
 
-# What pg_dump leaves to the server's settings, as our own sessions have it (server._SESSION): a restored table is read
-# by those. Every server reads either form. libpq sends PGTZ by itself, which would win over an option.
+# pg_dump takes these settings from the server. They must match our own sessions (server._SESSION), which read the
+# restored tables for comparison. Any server can load either form. The time zone is set through PGTZ, because libpq
+# sends that variable itself and it would override an option.
 _OPTIONS = f"-c bytea_output=hex -c lc_monetary=C -c statement_timeout=0 -c tcp_user_timeout={PATIENT}"
-"""pg_dump lifts the limit itself, but only after its first statements."""
+"""pg_dump disables statement_timeout itself, but only after its first statements."""
 _ZONE = {"PGTZ": "UTC"}
 CURRENCY = b"SET lc_monetary = 'C';\n\n"
-"""Before what it writes: money is read by this setting too, and pg_dump does not say so."""
+"""Precedes pg_dump's output. Parsing money values depends on this setting too, and pg_dump does not set it."""
 
-READERS = 2  # sessions that read rows at the same time, each a table
-_LOOK = 0.5  # seconds between looks at whether to go on
+READERS = 2  # Number of sessions that read rows concurrently, one table each.
+_LOOK = 0.5  # Seconds between cancellation checks.
 _LOCK_WAIT = "60000"  # milliseconds
-_HEAD = 4096  # bytes of a dump that say whether it is restricted
+_HEAD = 4096  # Bytes at the start of a dump that are searched for \restrict.
 
 
 @dataclass(frozen=True, slots=True)
 class DumpSource:
-    """What a dump is of. `label` begins the names of its sessions. `empty`: materialized views, as pg_dump's patterns,
-    that are not to be filled when it is loaded."""
+    """The database and snapshot to dump.
+
+    `label` is the prefix of the sessions' application names. `empty` holds pg_dump patterns for the materialized views
+    that a restore must not refresh.
+    """
 
     server: Server
     database: str
@@ -59,7 +64,10 @@ class DumpSource:
 
 
 class SqlDump:
-    """Begins at once. `sink` gets the text in the thread that `write` is called in, and in others, one at a time."""
+    """A plain dump of one database. The constructor starts pg_dump.
+
+    `sink` is called from the thread that runs `write` and from reader threads, but never concurrently.
+    """
 
     def __init__(
         self,
@@ -69,7 +77,7 @@ class SqlDump:
         stop: StopFlag,
         shares: Sequence[Sequence[str]] = (),
     ) -> None:
-        """`shares`: options of each pg_dump, where they are not to write the usual text."""
+        """Start the pg_dump processes. `shares` overrides the default options, with one list for each process."""
         self._sink, self._stop = sink, stop
         self._ended = StopFlag()
         self._head = b""
@@ -79,7 +87,7 @@ class SqlDump:
         self._lock = threading.Lock()
         self._copied = 0
         self.sums: dict[tuple[str, str], RowChecksum] = {}
-        """Of the tables that are read apart, as far as they were begun."""
+        """Checksums of the large tables whose direct COPY has started."""
         self._waiting = deque[Callable[[Session], Awaitable[None]]](partial(self._read_table, one) for one in apart)
         self._dumps: dict[str, Subprocess] = {}
         try:
@@ -97,9 +105,9 @@ class SqlDump:
         return {label: CopyReader(source.server, source.database, label, source.snapshot, apart) for label in labels}
 
     def write(self) -> None:
-        """The first failure ends all, and is raised when they have ended.
+        """Write the whole dump. The first failure stops all workers, and is raised once they have exited.
 
-        Raises Unavailable, Refused, asyncpg.PostgresError, OSError.
+        Raises Unavailable, Refused, asyncpg.PostgresError or OSError.
         """
         readers = iter(self._readers.values())
         with ThreadPoolExecutor(1, thread_name_prefix="readers") as pool:
@@ -109,7 +117,7 @@ class SqlDump:
                 self._read_dumps(rows)
             except BaseException:
                 if self._ended.is_set():
-                    rows.result()  # raises what has ended this
+                    rows.result()  # A reader failed first, so raise its error.
                 self._ended.set()
                 raise
             rows.result()
@@ -127,7 +135,7 @@ class SqlDump:
         self._read(first, self._took)
         if not self._readers:
             return
-        # psql obeys no command among the rows, which may come from a server that means ill (CVE-2025-8714).
+        # Stop psql from running meta-commands in the rows, which may come from a malicious server (CVE-2025-8714).
         key = secrets.token_hex(32) if self.restricted else ""
         if key:
             self._turns.around(f"\\restrict {key}\n\n")
@@ -164,34 +172,34 @@ class SqlDump:
         self._ended.check()
         for child in self._dumps.values():
             if child.failed:
-                child.wait(self._stop)  # for its last words
+                child.wait(self._stop)  # Wait until its stderr has been read.
                 raise _explain(child.complaint)
 
     @property
     def size(self) -> int:
-        """Bytes that came so far."""
+        """Return the number of bytes received so far."""
         return self._dumped + self._turns.size + self._copied
 
     @property
     def restricted(self) -> bool:
-        """Whether psql obeys no command in what pg_dump wrote. Known once that was read."""
+        """Return whether pg_dump's output disables psql meta-commands. Valid once that output has been read."""
         return re.search(rb"^\\restrict \S+$", self._head, re.MULTILINE) is not None
 
     @property
     def sessions(self) -> set[str]:
-        """Names of those that have not ended."""
+        """Return the application names of the sessions that are still running."""
         dumps = {label for label, child in self._dumps.items() if child.running}
         return dumps | {label for label, reader in self._readers.items() if not reader.ended}
 
     def kill(self) -> None:
-        """`write` ends soon after."""
+        """Abort the dump. A running `write` exits soon afterwards."""
         self._ended.set()
         for child in self._dumps.values():
             child.kill()
 
 
 def _shares(apart: Sequence[LargeTable]) -> list[list[str]]:
-    """What each pg_dump is told to write."""
+    """Return the section and exclusion options for each pg_dump process."""
     if not apart:
         return [[]]
     before = ["--section=pre-data", "--section=data"]

@@ -1,4 +1,4 @@
-"""Threads with a session of the server and an event loop for each of them: they may wait where their work goes."""
+"""Run work in threads that each have their own session and event loop, so that they can block on I/O."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def share(
     do: Callable[[Session, T], Awaitable[None]],
     ended: StopFlag,
 ) -> None:
-    """All items, by `count` threads at most. The first failure sets `ended`, and is raised when all have ended."""
+    """Process all items in at most `count` threads. The first failure sets `ended` and is raised once all exit."""
     failures: list[BaseException] = []
 
     async def run() -> None:
@@ -30,7 +30,7 @@ def share(
             while items and not ended.is_set():
                 try:
                     item = items.popleft()
-                except IndexError:  # another thread was faster
+                except IndexError:  # Another thread took the last item.
                     return
                 await do(session, item)
 

@@ -1,5 +1,8 @@
-"""The sums over restored tables, by as many sessions as loaded them: as dump reads them, and to nothing. A row that is
-larger than the Job's memory comes in pieces, as it did when it was backed up."""
+"""Checksum restored tables, with as many sessions as loaded them.
+
+The rows are read as in a dump and then discarded. A row that is larger than the Job's memory is streamed in pieces, as
+it was during the backup.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +32,10 @@ async def measure(
     stop: StopFlag,
     tracker: ProgressTracker,
 ) -> dict[tuple[str, str], Table]:
-    """Of `tables`, those that are in the database `place` and were summed up as lines: what they are there. Nobody may
-    write to it. Raises as copyout.copy."""
+    """Return the actual row counts and hashes of those `tables` that have a stream hash and exist in database `place`.
+
+    The database must not be written to meanwhile. Raises the same errors as `copy_reader.copy`.
+    """
     if NATIVE is None:
         return {}
     there = {(t.schema, t.name): t for t in await find_tables(session)}

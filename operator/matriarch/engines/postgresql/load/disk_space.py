@@ -1,8 +1,8 @@
-"""Room on the volume of the server that a restore fills.
+"""Abort a restore before it fills the target's volume.
 
-Its agent stops writes shortly before a volume is full, by `default_transaction_read_only`. A restore overrides that, as
-settings of restored databases could say the same and what it made has to be dropped; so it looks by itself, and ends
-before it has taken the room to the last byte.
+The agent stops writes shortly before a volume is full, by setting `default_transaction_read_only`. A restore overrides
+that setting, because a restored database may set it too, and because the restore must be able to drop what it created.
+It therefore polls the setting itself, and aborts before it uses up the remaining space.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.server import Server, Session
 
-_LOOK = 1.0  # seconds between looks
-_AGAIN = 30.0  # seconds that an agent has to let writes go on, once what an earlier restore left is gone
+_LOOK = 1.0  # Seconds between polls.
+_AGAIN = 30.0  # Seconds to wait for the agent to allow writes again, after an earlier restore's leftovers were dropped.
 
 
 async def refuse_full(server: Server) -> None:
-    """Raises Refused (NoRoom) where writes are stopped."""
+    """Raise Refused (NoRoom) if writes are stopped on the server and do not resume in time."""
     async with _onlooker(server) as session:
         until = time.monotonic() + _AGAIN
         while await _stopped(session):
@@ -34,7 +34,7 @@ async def refuse_full(server: Server) -> None:
 
 @contextlib.asynccontextmanager
 async def watched(server: Server, stop: StopFlag) -> AsyncIterator[None]:
-    """Have the block end when writes are stopped, by Refused (NoRoom) in the place of what it raises."""
+    """Set `stop` if writes are stopped during the block, and raise Refused (NoRoom) instead of the block's error."""
     full = False
 
     async def watch() -> None:
@@ -62,7 +62,7 @@ async def watched(server: Server, stop: StopFlag) -> AsyncIterator[None]:
 
 
 def _onlooker(server: Server) -> contextlib.AbstractAsyncContextManager[Session]:
-    """A session that overrides nothing, and so hears what holds for clients."""
+    """Open a session without the restore's overrides, so that it sees the settings that apply to clients."""
     return replace(server, parameters={}).session("postgres", name="matriarch restore")
 
 

@@ -1,6 +1,7 @@
-"""The text of a logical backup, which a restore reads twice: to its end first of all, and later into databases.
+"""Read the SQL of a logical backup and load it into databases.
 
-It is cut at the manifest's sections, with one psql for each. Big tables that lie beside it come last.
+A restore reads the backup twice: first in full to verify it, and then to load it. The SQL is split at the manifest's
+sections, and each section is loaded by its own psql. Large tables that are stored as separate objects come last.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ _CONNECTION_LOST = 2  # psql's exit code
 
 
 def check_object(store: Store, opened: OpenedManifest, tracker: ProgressTracker, stop: StopFlag) -> None:
-    """Read, decrypt, decompress and digest all of it. Raises Corrupt that names the object."""
+    """Read, decrypt, decompress and verify the whole backup. Raises Corrupt, naming the damaged object."""
     tracker.step("Checking", bytes_total=opened.body.size)
     for piece in read_text(store, opened):
         stop.check()
@@ -55,8 +56,10 @@ async def load(
     wanted: list[Database],
     made: set[str],
 ) -> None:
-    """Second reading: each section to the psql it is for, then what lies beside. All digests are checked again. The
-    roles that it makes are added to `made` before they are."""
+    """Load each section with psql, then the separate objects of a directory backup. All digests are checked again.
+
+    Roles are added to `made` before they are created.
+    """
     tracker, stop = request.tracker, request.stop
     tracker.step("Loading", bytes_total=opened.body.size)
     by_name = {d.name: d for d in wanted}
@@ -73,7 +76,7 @@ async def load(
         if section.kind == "roles":
             tracker.note = "roles"
             roles_sql, of_all = roles.split_settings(await asyncio.to_thread(splitter.whole, section))
-            # Not all that are new when the restore fails: somebody may have made one meanwhile.
+            # Record the roles now. If the restore fails, other new roles may have been created by another client.
             there = await target.roles(session)
             made |= roles.named(roles_sql) - there.keys()
             if request.task.mode == "new" and await target.is_new(server, session):
@@ -81,16 +84,16 @@ async def load(
                 for_all += of_all
             else:
                 roles_sql = roles.without_grants(roles_sql, there)
-            # Whole or not at all: the next attempt takes roles that are there for the target's own.
+            # Use one transaction, because the next attempt would treat half-created roles as the target's own.
             await _feed(server, "postgres", iter([memoryview(roles_sql)]), stop, "--single-transaction", heard=heard)
         elif section.kind == "database" and database in by_name:
             place = places[database]
             tracker.note = f"database {database}"
             properties = by_name[database].properties
             await session.execute(create_sql(properties, place.temporary, session.get_server_version().major))
-            # Nobody but superusers before it is in its place.
+            # Only superusers may connect until the database has its final name.
             await session.execute(f"ALTER DATABASE {quote(place.temporary)} CONNECTION LIMIT 0")
-            for setting in properties.settings:  # by it a CHECK may judge the rows, as it did at the source
+            for setting in properties.settings:  # A CHECK constraint may depend on the source's time zone.
                 if setting.role is None and setting.name.lower() == "timezone":
                     zone = fingerprint.literal(setting.value)
                     await session.execute(f"ALTER DATABASE {quote(place.temporary)} SET timezone = {zone}")
@@ -102,7 +105,7 @@ async def load(
             await asyncio.to_thread(splitter.skip, section)
     await asyncio.to_thread(splitter.finish)
     if opened.body.directory is not None:
-        # Older tools write nothing that an older server does not know.
+        # Client tools before 17 write nothing that an older server rejects.
         older = session.get_server_version() < (17,) <= tool_version("pg_restore")
         jobs = directory_objects.jobs(opened, request.task.jobs)
         load = ParallelLoad(request.store, opened, server, jobs, tracker, stop, older=older)
@@ -111,7 +114,7 @@ async def load(
             left = await in_thread(partial(load.database, name, into))
             currency = await search_path.currency(session, known.properties)
             await _feed(server, into, search_path.for_rows(iter([memoryview(left)]), currency), stop, heard=heard)
-    for name, place in places.items():  # last: a setting could change how the text is read
+    for name, place in places.items():  # Apply settings last, because they could change how the SQL is interpreted.
         await session.execute(f"ALTER DATABASE {quote(place.temporary)} RESET ALL")
         for statement in properties_sql(by_name[name].properties, place.temporary):
             await session.execute(statement)
@@ -120,7 +123,7 @@ async def load(
 
 
 async def _path_of_rows(session: Session, properties: Properties, for_all: Sequence[str]) -> str:
-    """As searchpath.of_owner, with the settings `for_all` roles in force, which are loaded last."""
+    """Return `search_path.of_owner` as it will be once the `for_all` settings, which are loaded last, apply."""
     trial = session.transaction()
     await trial.start()
     try:
@@ -140,9 +143,10 @@ async def _feed(
     *options: str,
     heard: Callable[[str], None] = lambda _: None,
 ) -> None:
-    """One section through one psql. Raises Corrupt (RestoreFailed) or Unavailable, with psql's words."""
+    """Load one section with one psql. Raises Corrupt (RestoreFailed) or Unavailable, with psql's error message."""
     conninfo, environment = server.libpq(database, name="matriarch restore")
-    # Not in one transaction: a failed restore's database is dropped whole, and thousands of tables need as many locks.
+    # Do not use a single transaction by default. A failed restore drops the whole database anyway, and thousands of
+    # tables would need as many locks.
     arguments = ["psql", "-X", "-q", "-w", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=terse", "-v", "SHOW_CONTEXT=never",
                  *options, "--dbname", conninfo, "-f", "-"]  # fmt: skip
     child = Subprocess(arguments, environment, stdin=True, on_line=heard)
@@ -157,7 +161,7 @@ async def _feed(
     try:
         code = await asyncio.to_thread(work)
     except (asyncio.CancelledError, MatriarchError):
-        # Before its input is closed: psql would take a cut stream for a finished one.
+        # Kill psql before its input is closed, or it would treat the truncated stream as complete.
         await asyncio.to_thread(child.kill)
         raise
     finally:
@@ -170,7 +174,7 @@ async def _feed(
 
 
 class _Splitter:
-    """The text's sections in order, cut at the manifest's offsets."""
+    """Split the SQL stream into its sections, in order, at the manifest's offsets."""
 
     def __init__(self, text: Iterator[bytes], tracker: ProgressTracker) -> None:
         self._text, self._tracker = text, tracker
@@ -194,7 +198,7 @@ class _Splitter:
             yield part
 
     def whole(self, section: Section) -> bytes:
-        """One that is small."""
+        """Return a small section as one bytes object."""
         return b"".join(self.pieces(section))
 
     def skip(self, section: Section) -> None:
@@ -202,6 +206,6 @@ class _Splitter:
             pass
 
     def finish(self) -> None:
-        """Read to the end, where the digests are compared."""
+        """Read to the end of the stream, which triggers the digest check."""
         if self._held or any(True for _ in self._text):
             raise Corrupt("The text is longer than its sections.", reason=Reason.OBJECT_CORRUPT)

@@ -1,7 +1,7 @@
-"""What a backup in a directory has beside its SQL, into databases that have all of that: rows, then what needs them.
+"""Load the numbered objects of a directory backup into databases whose SQL has already been loaded.
 
-Rows go in by COPY, several objects at a time, with no psql in between: nothing in them is a command. Indexes and all
-else are pg_restore's, which knows what depends on what.
+The rows come first. They are loaded with COPY, several objects at a time, without psql, so nothing in them can run as a
+command. pg_restore then creates the indexes and other post-data objects, because it knows their dependencies.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from matriarch.repository.stores.base import Store
 
 _NAME = "matriarch restore"
 _BY_PSQL = re.compile(rb"\d+; \d+ \d+ (MATERIALIZED VIEW DATA|EVENT TRIGGER|COMMENT - EVENT TRIGGER) ")
-"""In an archive's list: what may fail without ending the restore, see searchpath. All of it comes last."""
+"""Archive entries that may fail without failing the restore (see search_path.py). They are all restored last."""
 
 
 def check_tool(opened: OpenedManifest) -> None:
-    """Raises Refused (VersionUnsupported) without a pg_restore that reads the backup's archives."""
+    """Raise Refused (VersionUnsupported) unless the installed pg_restore can read the backup's archives."""
     made = re.search(r"\bpg_dump (\d+)", opened.body.origin.tool_version)
     major, _ = tool_version("pg_restore")
     if made is not None and major < int(made[1]):
@@ -49,11 +49,14 @@ FROM pg_catalog.pg_db_role_setting s JOIN pg_catalog.pg_database d ON d.oid = s.
      unnest(s.setconfig) setting, split_part(setting, '=', 1) name
 WHERE d.datname = current_database() AND s.setrole = 0 AND lower(name) IN ('timezone', 'search_path')
 """
-"""Time zone and search path of the database, by which a CHECK may judge the rows; the session began with others."""
+"""Applies the database's time zone and search path, which CHECK constraints may need. Sessions start with others."""
 
 
 class ParallelLoad:
-    """Into one server. What it raises (Corrupt, Unavailable, asyncpg.PostgresError, OSError) leaves half a database."""
+    """A parallel load into one server.
+
+    An error (Corrupt, Unavailable, asyncpg.PostgresError or OSError) leaves the database partly loaded.
+    """
 
     def __init__(
         self,
@@ -66,16 +69,18 @@ class ParallelLoad:
         *,
         older: bool,
     ) -> None:
-        """`older`: the server is, than PostgreSQL 17."""
+        """Prepare the load. `older` means that the server is older than PostgreSQL 17."""
         self._store, self._opened, self._server = store, opened, server
         self._jobs, self._tracker, self._stop = jobs, tracker, stop
         self._older = older
         self._ended = StopFlag()
 
     def database(self, name: str, place: str) -> bytes:
-        """All that the backup has of database `name`, into the one that is called `place` now. Returns the SQL that
-        is left for psql: it fills materialized views and makes event triggers, of which one that fails is to end no
-        restore, and pg_restore knows only all or none."""
+        """Load the objects of database `name` into the database that is currently called `place`.
+
+        Returns the SQL that is left for psql, which refreshes materialized views and creates event triggers. A failure
+        there must not fail the restore, and pg_restore can only stop on all errors or on none.
+        """
         parts = [part for part in self._opened.details.parts if part.database == name]
         self._tracker.note = f"rows of {name}"
         self._rows([part for part in parts if part.kind == "rows"], place)
@@ -83,12 +88,12 @@ class ParallelLoad:
         return b"".join([self._after(part, place) for part in parts if part.kind == "after"])
 
     def _rows(self, parts: Sequence[Part], place: str) -> None:
-        waiting = deque(parts)  # the biggest table first, and its stretches as they follow each other
+        waiting = deque(parts)  # The largest table comes first, with its page ranges in order.
         share(waiting, self._jobs, partial(self._server.session, place, name=_NAME), self._copy, self._ended)
 
     async def _copy(self, session: Session, part: Part) -> None:
         assert part.table is not None
-        await session.execute("SET xmloption = content")  # a document is content too, as pg_dump has it
+        await session.execute("SET xmloption = content")  # As in pg_dump. This also accepts XML documents.
         await session.execute(_OWN)
         copying = session.copy_to_table(
             part.table, schema_name=part.schema, columns=part.columns, source=self._pieces(part)
@@ -96,7 +101,7 @@ class ParallelLoad:
         await watched(copying, self._look)
 
     async def _pieces(self, part: Part) -> AsyncIterator[bytes]:
-        """The thread is this object's alone: it waits where the store does."""
+        """Yield the object's content. Blocking on the store is safe, because this thread loads no other object."""
         for piece in read(self._store, self._opened, part.object):
             self._look()
             self._tracker.add(len(piece))
@@ -107,10 +112,15 @@ class ParallelLoad:
         self._ended.check()
 
     def _after(self, part: Part, place: str) -> bytes:
-        """pg_restore is parallel with a file only: here one in memory, as big as the text of indexes, triggers, …."""
+        """Restore a post-data archive and return the SQL that is left for psql.
+
+        A parallel pg_restore needs a file, so the archive is held in memory. It contains only definitions, such as
+        those of indexes and triggers.
+        """
         conninfo, _ = self._server.libpq(place, name=_NAME)
         with _in_memory(read(self._store, self._opened, part.object)) as archive:
-            if self._older:  # it refuses the transaction_timeout that pg_restore 17 begins with; searchpath drops it
+            # The server rejects the transaction_timeout that pg_restore 17 sets. search_path.py removes that statement.
+            if self._older:
                 return self._pg_restore(part, archive, "--no-tablespaces", "--file=-")
             listed = self._pg_restore(part, archive, "--list").splitlines(keepends=True)
             with _in_memory(line for line in listed if not _BY_PSQL.match(line)) as wanted:
@@ -120,7 +130,7 @@ class ParallelLoad:
                 return self._pg_restore(part, archive, "--file=-", wanted=wanted)
 
     def _pg_restore(self, part: Part, archive: int, *options: str, wanted: int | None = None) -> bytes:
-        """What it prints. `wanted`: a file with the lines of its list that it is to restore."""
+        """Run pg_restore and return its output. `wanted` is a file that lists the archive entries to restore."""
         _, environment = self._server.libpq(part.database, name=_NAME)
         files = [archive] if wanted is None else [archive, wanted]
         chosen = [] if wanted is None else [f"--use-list=/proc/self/fd/{wanted}"]
@@ -139,7 +149,7 @@ class ParallelLoad:
 
 @contextmanager
 def _in_memory(text: Iterable[bytes]) -> Iterator[int]:
-    """A file, for as long as the block lasts."""
+    """Provide the descriptor of an in-memory file that contains `text`, for the duration of the block."""
     file = os.memfd_create("after")
     try:
         for piece in text:

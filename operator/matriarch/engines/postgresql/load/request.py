@@ -21,4 +21,4 @@ class RestoreRequest:
     tracker: ProgressTracker = field(default_factory=ProgressTracker)
     stop: StopFlag = field(default_factory=StopFlag)
     behind_door: bool = False
-    """Replace nothing unless the server keeps clients out."""
+    """Replace databases only while the connection gate keeps clients out."""

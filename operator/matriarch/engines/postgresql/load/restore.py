@@ -1,10 +1,12 @@
-"""A restore: everything is checked before anything is touched, and compared before anything takes its place.
+"""Restore a logical backup.
 
-Checking   manifest and key; the target; the whole object is read once, decrypted and digested
-Roles      missing ones are made
-Loading    each database into one of a temporary name, by psql
-Comparing  counts, hashes and sequences against the manifest, then pg_amcheck
-Switching  renamed into place in one transaction; replaced databases are dropped or kept
+The backup is verified before the target is changed, and the restored data is compared with the manifest before it
+replaces anything. The steps are:
+
+    Checking   Check the manifest, key and target. Read, decrypt and verify the whole backup once.
+    Loading    Create missing roles. Load each database with psql, under a temporary name.
+    Comparing  Compare row counts, hashes and sequences with the manifest, then run pg_amcheck.
+    Switching  Rename the databases in one transaction. Drop or keep the replaced ones.
 """
 
 from __future__ import annotations
@@ -42,11 +44,11 @@ from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Database, Table
 from matriarch.repository.manifest_reader import find_trusted
 
-# The first minor releases whose psql knows \restrict.
+# The first minor release of each major version whose psql supports \restrict.
 _RESTRICT = {13: 22, 14: 19, 15: 14, 16: 10, 17: 6}
 
-UNDO_FIRST = 30.0  # seconds; the next attempt does what is left
-UNDO_LAST = 600.0  # no attempt follows; each database that is dropped waits for a checkpoint
+UNDO_FIRST = 30.0  # Seconds for cleanup after a retryable error. The next attempt does the rest.
+UNDO_LAST = 600.0  # Seconds for cleanup after a final error. Each DROP DATABASE waits for a checkpoint.
 _UNREACHED = (
     asyncpg.PostgresError,
     asyncpg.InterfaceError,
@@ -58,9 +60,9 @@ _UNREACHED = (
 
 
 async def restore(request: RestoreRequest) -> RestoreResult:
-    """Restore, or tell the result of the attempt that already did; safe to repeat with the same restore_id.
+    """Restore the backup, or return the result of an earlier successful attempt with the same restore_id.
 
-    Raises errors.MatriarchError with the target as it was.
+    Raises errors.MatriarchError, leaving the target as it was.
     """
     task = request.task
     request.tracker.step("Checking")
@@ -80,9 +82,9 @@ async def restore(request: RestoreRequest) -> RestoreResult:
     try:
         facts = await look(session)
         await _check_target(facts, opened)
-        # On a full volume, too, what a restore has made can be dropped.
+        # The restore must be able to drop what it created, even when the volume is full.
         await session.execute("SET default_transaction_read_only = off")
-        if facts.version_number >= 140000:  # it is silent while others load, and keeps the lock meanwhile
+        if facts.version_number >= 140000:  # This session holds the lock and is idle while other sessions load.
             await session.execute("SET idle_session_timeout = 0")
         server = replace(server, parameters=undisturbed(facts.version_number))
         await target.lock(session)
@@ -107,7 +109,7 @@ async def restore(request: RestoreRequest) -> RestoreResult:
             await session.close(timeout=5)
 
 
-# SQLSTATE classes that say nothing about the request: connection, resources, intervention, system, plus locks.
+# SQLSTATE classes of transient errors: connection, resources, operator intervention, system, and locks.
 _PASSING = ("08", "53", "57", "58", "55")
 
 
@@ -133,7 +135,7 @@ def _check_tools(wanted: list[Database], task: RestoreTask) -> None:
     if task.amcheck:
         find_tool("pg_amcheck")
     major, minor = tool_version("psql")
-    first = max(major, min(_RESTRICT))  # older ones never learned it
+    first = max(major, min(_RESTRICT))  # Older major versions never gained \restrict.
     if any(d.restricted for d in wanted) and (major, minor) < (first, _RESTRICT.get(first, 0)):
         raise Refused(
             f"psql {major}.{minor} is too old for this dump; install {first}.{_RESTRICT[first]} or later.",
@@ -188,7 +190,7 @@ async def _check_libraries(session: Session, wanted: list[Database]) -> None:
 async def _places(session: Session, task: RestoreTask, wanted: list[Database]) -> list[TargetDatabase]:
     existing = {r[0] for r in await session.fetch("SELECT datname FROM pg_catalog.pg_database")}
     places = []
-    if "postgres" in (d.name for d in wanted):  # of an older version's backup
+    if "postgres" in (d.name for d in wanted):  # Only a backup from an older release can contain it.
         raise Refused(
             "The database postgres can't be restored: every restore is led from there. Name the others by --database.",
             reason=Reason.BAD_SPEC,
@@ -216,10 +218,10 @@ async def _fill_and_switch(
     *,
     own: bool,
 ) -> RestoreResult:
-    """`own`: the server goes back to data of its own."""
+    """Load, compare and switch the databases. `own` means that the server is restored to its own earlier data."""
     task, tracker = request.task, request.tracker
     temporary = [p.temporary for p in places]
-    made: set[str] = set()  # roles
+    made: set[str] = set()  # Roles that this attempt created.
     await target.drop_unfinished(session, server, temporary)
     await disk_space.refuse_full(server)
     try:
@@ -263,9 +265,9 @@ async def _settled(
     request: RestoreRequest, session: Session, server: Server, places: list[TargetDatabase], result: RestoreResult
 ) -> RestoreResult:
     old = [place.old for place in places]
-    # By hand nobody made a safety backup, and who has the old ones dropped said so.
+    # A manual restore has no safety backup, and its user has chosen whether to drop the replaced databases.
     lacking = await unsaved_objects.find(session, server, old) if request.behind_door else {}
-    keep_all = request.task.keep_old and request.task.mode == "in-place"  # what `new` replaces is empty
+    keep_all = request.task.keep_old and request.task.mode == "in-place"  # Mode `new` replaces only empty databases.
     kept = await target.settle(session, server, places, keep=old if keep_all else lacking)
     left = subscriptions.listed(await subscriptions.with_slots(session, kept))
     return replace(result, kept=kept, left=left, unsaved=unsaved_objects.listed(lacking))
@@ -274,15 +276,17 @@ async def _settled(
 async def _undo(
     session: Session, server: Server, temporary: list[str], made: set[str], within: float, restore_id: str
 ) -> None:
-    """As far as the target can be reached; the next attempt finds the temporary databases by their names.
+    """Drop the temporary databases and new roles, as far as the target is reachable.
 
-    Nothing where the switch counts all the same: who waits for a replica's word can be ended after the commit."""
+    The next attempt finds any remaining temporary databases by name. Nothing is dropped if the switch did commit: a
+    session can be terminated after its commit, while it waits for a synchronous replica.
+    """
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(within):
             with contextlib.suppress(*_UNREACHED):
                 if await target.finished(session, restore_id) is not None:
                     return
-            for name in temporary:  # each by itself: the room that it holds may be all that the server lacks
+            for name in temporary:  # Try each one separately, because its space may be just what the server needs.
                 with contextlib.suppress(*_UNREACHED):
                     await target.drop(session, server, [name])
             with contextlib.suppress(*_UNREACHED):
@@ -309,7 +313,7 @@ async def _compare(
 async def compare_database(
     session: Session, database: Database, tracker: ProgressTracker, known: Mapping[tuple[str, str], Table] | None = None
 ) -> list[Difference]:
-    """The database behind `session` against what the manifest says of `database`. `known`: tables as they are there."""
+    """Compare the session's database with its manifest entry. `known` holds tables that were already measured."""
     done = tracker.tables_done
 
     def progress(tables: int) -> None:
@@ -335,7 +339,7 @@ def different(name: str, differences: list[Difference]) -> Corrupt:
 
 
 async def _amcheck(server: Server, database: Database, place: TargetDatabase, jobs: int, stop: StopFlag) -> None:
-    """pg_amcheck over the new database; its extension is only there for as long as that takes."""
+    """Run pg_amcheck on the restored database. If the amcheck extension is missing, install it only for the check."""
     session = await server.connect(place.temporary, name="matriarch restore")
     try:
         had = await session.fetchval("SELECT true FROM pg_catalog.pg_extension WHERE extname = 'amcheck'")

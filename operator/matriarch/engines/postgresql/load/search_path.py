@@ -1,14 +1,15 @@
-"""Where functions of a database find what they name without its schema, while a restore loads it.
+"""Rewrite a dump during a restore, so that functions can resolve unqualified names.
 
-At the source it was the search path of whoever wrote: `f_unaccent(text)` with the body `SELECT unaccent($1)` worked in
-a CHECK and in a generated column. A dump sets an empty one, and its definitions need that: what they name without a
-schema is of PostgreSQL itself, which any other path may find elsewhere, for an exact match of types wins wherever it
-stands. Rows come into tables whose expressions are bound already. So the path is the database's own for them alone.
+On the source, a function used the search path of the session that wrote the row. For example, `f_unaccent(text)` with
+the body `SELECT unaccent($1)` worked in a CHECK constraint and in a generated column. A dump sets an empty search path,
+and its definitions depend on that. Their unqualified names mean built-in objects, and any other path could resolve them
+differently, because an exact type match wins wherever it is on the path. Rows, however, are loaded into tables whose
+expressions are already bound. The database's own search path is therefore used only for rows.
 
-Definitions that call functions themselves are tried by the dump's path first (`_CALLED`). Materialized views are filled
-without the database's, as since PostgreSQL 17 at the source.
+Definitions that call functions themselves are tried with the dump's path first (see `_CALLED`). Materialized views are
+refreshed without the database's path, as they are on the source since PostgreSQL 17.
 
-What else a target may take amiss in a dump is changed on the way too, see `_made`.
+Other statements that a target might reject are rewritten in the same pass. See `_made`.
 """
 
 from __future__ import annotations
@@ -35,27 +36,28 @@ _ELSEWHERE = """
                     (SELECT setting FROM pg_catalog.pg_file_settings WHERE lower(name) = 'search_path'
                      ORDER BY seqno DESC LIMIT 1))
 """
-"""The session has one of its own, so the server can't be asked for the value that others get."""
+"""Reads the owner's and the server's search path from the catalogs. The session's own setting hides the default."""
 _CURRENCY_OF_ALL = """
     SELECT setting FROM pg_catalog.pg_file_settings WHERE lower(name) = 'lc_monetary' ORDER BY seqno DESC LIMIT 1
 """
 
-_OWN = b"RESET search_path;\n"  # to what the database has, see of_owner
+_OWN = b"RESET search_path;\n"  # Resets to the database's setting. See of_owner.
 _DUMPS = b"SET search_path = '';\n"
 _ROWS = re.compile(rb"COPY .* FROM stdin ;")
-_ATTACH = re.compile(rb"ALTER TABLE .* ATTACH PARTITION ")  # looks into CHECKs, and all that it names has its schema
+# ATTACH PARTITION evaluates CHECK constraints, and all its names are schema-qualified.
+_ATTACH = re.compile(rb"ALTER TABLE .* ATTACH PARTITION ")
 _TABLE = re.compile(rb"CREATE (UNLOGGED |FOREIGN )?TABLE ")
 _CALLING = re.compile(rb"ALTER TABLE .* ADD CONSTRAINT .* (CHECK|EXCLUDE) |CREATE (UNIQUE )?INDEX ")
-"""For every row that is there."""
-_CURRENCY = re.compile(rb"SET lc_monetary ")  # not in older dumps, whose money is as the source showed it
-_ALL_SESSIONS = b"ALTER DATABASE :\"DBNAME\" SET lc_monetary = 'C';\n"  # those of pg_restore too
+"""Statements that evaluate expressions for every existing row."""
+_CURRENCY = re.compile(rb"SET lc_monetary ")  # Absent from older dumps, which have money in the source's format.
+_ALL_SESSIONS = b"ALTER DATABASE :\"DBNAME\" SET lc_monetary = 'C';\n"  # This also covers pg_restore's sessions.
 _TIMEOUT = re.compile(rb"SET transaction_timeout ")
-"""pg_dump 17 writes it for older servers too, which do not know it. Others have it from server.undisturbed."""
+"""pg_dump 17 writes this even for older servers, which reject it. Newer servers get it from server.undisturbed."""
 _COMMENTS = re.compile(rb"\A(?:\s|--[^\n]*\n)*")
 
-# Some definitions call functions. PostgreSQL puts the body of one in SQL in the place of its call when it looks whether
-# a generated column or the key of partitions is immutable, and reads that by the path of the dump. It leaves a function
-# with a path of its own alone.
+# Some definitions call functions. To check that a generated column or partition key is immutable, PostgreSQL inlines
+# SQL functions and parses their bodies with the dump's search path. It does not inline a function that has its own
+# search path, so the statement is retried with one set temporarily on the functions.
 _CALLED = """DO ${0}_$
 DECLARE called oid[];
 BEGIN
@@ -71,9 +73,9 @@ EXCEPTION WHEN undefined_function OR undefined_table OR undefined_object THEN
 END ${0}_$;
 """
 
-# A materialized view may read a server that is out of reach, or rows that its definition fails on since it was filled.
-# PostgreSQL gives some things to superusers alone, and their owner may have been one only when he made them. Each of
-# this is less than a database that can't be restored.
+# Statements that may fail with only a warning, which is better than a database that cannot be restored. A materialized
+# view may read an unreachable server, or its query may fail on rows added since its last refresh. Only superusers may
+# own event triggers and foreign-data wrappers, and the owner may no longer be a superuser.
 _TRIED = re.compile(rb"REFRESH MATERIALIZED VIEW |ALTER (EVENT TRIGGER|FOREIGN DATA WRAPPER) .* OWNER TO ")
 _TRYING = """DO ${0}_$
 DECLARE tried text := ${0}$%s${0}$;
@@ -91,33 +93,41 @@ _SHOWN = """    BEGIN
 
 
 async def of_owner(session: Session, properties: Properties) -> str:
-    """By which an application writes that logs in as the owner of the database; a value of the setting. `session`: a
-    superuser's, at a server that has this role."""
+    """Return the search_path value of an application that logs in as the database's owner.
+
+    `session` must be a superuser's, on a server where the owner's role exists.
+    """
     ((of_role, of_all),) = await session.fetch(_ELSEWHERE, properties.owner)
     return of_database(properties, of_role, of_all)
 
 
 def of_database(properties: Properties, of_role: str | None, of_all: str | None) -> str:
-    """The same, in PostgreSQL's order. Outside of the database its owner has set `of_role`, and the server `of_all`."""
+    """Combine the search paths that apply to the owner, in PostgreSQL's order of precedence.
+
+    `of_role` is the owner's setting for all databases, and `of_all` is the server-wide setting.
+    """
     said = {s.role: s.value for s in properties.settings if s.name.lower() == "search_path"}
-    # The others follow: whoever writes may be another role than the owner, with another path.
+    # Append the lower-priority paths too, because another role with another path may have written the rows.
     paths = ("pg_catalog", said.get(properties.owner), of_role, said.get(None), of_all, _DEFAULT)
     return ", ".join(dict.fromkeys(p for p in paths if p)).replace('"$user"', quote(properties.owner))
 
 
 async def currency(session: Session, properties: Properties) -> str:
-    """lc_monetary of those who read the database: views keep money as text."""
+    """Return the lc_monetary of the database's clients. Materialized views may store money formatted as text."""
     own = next((s.value for s in properties.settings if s.role is None and s.name.lower() == "lc_monetary"), None)
     return own or await session.fetchval(_CURRENCY_OF_ALL) or "C"
 
 
 def for_rows(text: Iterator[memoryview], currency: str = "C") -> Iterator[bytes]:
-    """A dump that loads rows by the path of the database, and makes all else by its own. `currency`: see above."""
+    """Rewrite a dump to load rows with the database's search path, and everything else with the dump's.
+
+    `currency` is the lc_monetary for refreshing materialized views. See the function `currency`.
+    """
     found = Statements(text)
     while True:
         try:
             statement = found.next()
-        except Corrupt:  # then it is loaded as pg_dump wrote it, which suits most databases
+        except Corrupt:  # Load the rest as pg_dump wrote it, which works for most databases.
             yield from found.rest()
             return
         if statement is None:
@@ -133,7 +143,7 @@ def for_rows(text: Iterator[memoryview], currency: str = "C") -> Iterator[bytes]
 
 
 def _made(statement: Statement, currency: str) -> bytes:
-    tag = f"m{secrets.token_hex(16)}"  # nobody who wrote a definition knows where it ends here
+    tag = f"m{secrets.token_hex(16)}"  # A random tag, so that a definition cannot contain the closing dollar quote.
     if _TRIED.match(statement.outline):
         alone = _COMMENTS.sub(b"", statement.text).strip(b";\n")
         shown = _SHOWN % literal(currency) if statement.outline.startswith(b"REFRESH") else ""

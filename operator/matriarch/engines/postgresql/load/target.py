@@ -1,7 +1,7 @@
-"""The server a restore writes to: what it must be like, and the one step in which restored databases take their places.
+"""Check the target server of a restore, and switch the restored databases into place.
 
-Databases are filled under temporary names. The switch renames all of them, and records that this restore is done, in a
-single transaction of the database `postgres`: after a crash it has happened for all databases or for none.
+Databases are loaded under temporary names. The switch renames all of them and records the restore as finished, in a
+single transaction in the `postgres` database. After a crash, either all databases have been switched or none has.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from matriarch.engines.postgresql.server import Server, Session
 from matriarch.jobs.result import RestoreResult
 from matriarch.postgres.config.preload import CLOSED
 
-_LOCK = 0x6D61_7472_6961_7263  # "matriarc": one restore at a time on a server
-_LOCK_WAIT = 100.0  # seconds; a vanished Job's session is gone by then (tcp keepalives)
-_SWITCH_WAIT = 60.0  # seconds to end the application's sessions
+_LOCK = 0x6D61_7472_6961_7263  # Advisory lock key ("matriarc") that allows one restore at a time per server.
+_LOCK_WAIT = 100.0  # Seconds. TCP keepalives end the session of a vanished Job within this time.
+_SWITCH_WAIT = 60.0  # Seconds allowed for terminating the application's sessions.
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,28 +37,29 @@ class TargetDatabase:
 
     name: str
     temporary: str
-    old: str  # the name a replaced database gets
+    old: str  # The name that the replaced database gets.
     replaces: bool
-    last: str  # options of ALTER DATABASE, once it has its name
+    last: str  # ALTER DATABASE options to apply once it has its final name.
 
 
 _UNFINISHED = rf"^{TEMPORARY}[0-9a-f]{{10}}_[0-9]+$"
-"""What names_for makes, and nobody else."""
+"""Matches only the temporary names that names_for generates."""
 
 
 def names_for(restore_id: str, name: str, index: int) -> tuple[str, str]:
-    """Temporary name and the replaced database's name, the same for every attempt of one restore."""
+    """Return the temporary name and the name for the replaced database. They are the same in every attempt."""
     short = hashlib.sha256(restore_id.encode()).hexdigest()[:10]
     room = 63 - len(BEFORE) - len(short)
     kept, own = name, short
-    if len(name.encode()) > room:  # the hash tells names apart that begin alike; others are as older versions made them
+    # Hash the name to distinguish truncated names. Shorter names keep the form that older releases used.
+    if len(name.encode()) > room:
         kept = name.encode()[:room].decode(errors="ignore")
         own = hashlib.sha256(f"{restore_id} {name}".encode()).hexdigest()[:10]
     return f"{TEMPORARY}{short}_{index}", f"{kept}{BEFORE}{own}"
 
 
 async def lock(session: Session) -> None:
-    """Hold the server for one restore, as long as the session lives. Raises Unavailable (TargetUnavailable)."""
+    """Take the server's restore lock for the lifetime of the session. Raises Unavailable (TargetUnavailable)."""
     waited = 0.0
     while not await session.fetchval("SELECT pg_catalog.pg_try_advisory_lock($1)", _LOCK):
         if waited >= _LOCK_WAIT:
@@ -68,7 +69,7 @@ async def lock(session: Session) -> None:
 
 
 async def finished(session: Session, restore_id: str) -> RestoreResult | None:
-    """The result of an attempt that already switched."""
+    """Return the result of an earlier attempt that completed the switch, or None."""
     try:
         text = await session.fetchval("SELECT result::text FROM matriarch.restores WHERE id = $1", restore_id)
     except (asyncpg.UndefinedTableError, asyncpg.InvalidSchemaNameError):
@@ -77,7 +78,7 @@ async def finished(session: Session, restore_id: str) -> RestoreResult | None:
 
 
 async def holds_something(session: Session) -> str | None:
-    """A thing of the user's in this database, for a message; None when it is as good as new."""
+    """Return the name of a user object in this database, for a message, or None if the database is empty."""
     found: str | None = await session.fetchval("""
         SELECT format('%s.%s', n.nspname, c.relname) FROM pg_catalog.pg_class c
         JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
@@ -104,12 +105,12 @@ async def drop(session: Session, server: Server, names: Sequence[str]) -> None:
 
 
 async def drop_unfinished(session: Session, server: Server, own: Sequence[str]) -> None:
-    """What attempts before this one left, also of other restores: whoever holds the lock is the only one at work."""
+    """Drop the temporary databases of earlier attempts, including other restores'. The caller must hold the lock."""
     found = await session.fetch("SELECT datname::text FROM pg_catalog.pg_database WHERE datname ~ $1", _UNFINISHED)
     for (name,) in found:
         try:
             await drop(session, server, [name])
-        except (asyncpg.PostgresError, MatriarchError, TimeoutError):  # such as a publisher that does not answer
+        except (asyncpg.PostgresError, MatriarchError, TimeoutError):  # For example, a publisher is unreachable.
             if name in own:
                 raise
 
@@ -123,11 +124,11 @@ async def switch(
     *,
     behind_door: bool = False,
 ) -> None:
-    """Put every restored database in its place, atomically.
+    """Rename all restored databases into place, atomically.
 
-    No database is closed for it: whoever is killed in here leaves the old or the new one under its name, open for
-    clients. Raises Unavailable (TargetUnavailable) with everything as it was before. `behind_door`: Refused when the
-    door is open, for then somebody may have written since the safety backup.
+    Connections are never disabled for the switch. If the process is killed here, either the old or the new database has
+    the name, and it accepts clients. Raises Unavailable (TargetUnavailable) with nothing changed. With `behind_door`,
+    raises Refused if the connection gate is open, because clients may have written since the safety backup.
     """
     await session.execute(
         "CREATE SCHEMA IF NOT EXISTS matriarch; CREATE TABLE IF NOT EXISTS matriarch.restores "
@@ -135,7 +136,7 @@ async def switch(
     )
     waited = 0.0
     while True:
-        if behind_door:  # before anybody's session is ended
+        if behind_door:  # Check before any client session is terminated.
             await _refuse_open_door(session)
         try:
             async with session.transaction():
@@ -146,11 +147,11 @@ async def switch(
                     restore_id,
                     json.dumps(encode(result)),
                 )
-                if behind_door:  # last: nobody gets in between this look and the commit
+                if behind_door:  # Check again last. No client can connect between this check and the commit.
                     await _refuse_open_door(session)
             return
         except asyncpg.ObjectInUseError as error:
-            waited += 5  # PostgreSQL itself waits for 5 s before it says so
+            waited += 5  # PostgreSQL waits 5 s before it reports this error.
             if waited >= _SWITCH_WAIT:
                 raise Unavailable(
                     f"The database stays in use, so that it can't be replaced: {error}. Its prepared transactions and "
@@ -160,8 +161,11 @@ async def switch(
 
 
 async def _rename(session: Session, places: Sequence[TargetDatabase], restore_id: str) -> None:
-    """PostgreSQL locks a database before it looks who is in it. Whoever comes then waits for the end of the transaction
-    and, by name, never gets into what was replaced."""
+    """Rename the databases inside the caller's transaction.
+
+    PostgreSQL locks a database before it checks for sessions. A client that connects afterwards waits for the
+    transaction to end, so it never reaches the replaced database under the original name.
+    """
     for p in places:
         if p.replaces:
             old = quote(p.old)
@@ -175,8 +179,10 @@ async def _rename(session: Session, places: Sequence[TargetDatabase], restore_id
 
 @contextlib.asynccontextmanager
 async def _sent_away(server: Server, names: list[str]) -> AsyncIterator[None]:
-    """End all sessions in these databases for as long as the block lasts, also of those who come again. It has to end
-    before the commit, for then the names are those of databases in use."""
+    """Keep terminating all sessions in these databases for the duration of the block, including new ones.
+
+    The block must end before the commit, because after it the names refer to live databases.
+    """
 
     async def end(session: Session) -> None:
         while True:
@@ -196,10 +202,12 @@ async def _sent_away(server: Server, names: list[str]) -> AsyncIterator[None]:
 
 
 async def _refuse_open_door(session: Session) -> None:
-    """The cluster's controller opens it when the Restore was deleted, also while a node that nobody hears still runs
-    this Job."""
+    """Raise an error unless the connection gate is closed.
+
+    The controller opens the gate when the Restore is deleted, even if this Job is still running on an unreachable node.
+    """
     door = await session.fetchval("SELECT pg_catalog.pg_read_file($1, 0, 64, true)", CLOSED)
-    if door is not None and door != "closed":  # for the moment, as after a clock that jumped
+    if door is not None and door != "closed":  # Closed only temporarily, for example after a clock jump.
         raise Unavailable("The server has just begun to lead.", reason=Reason.TARGET_UNAVAILABLE)
     if door is None:
         raise Refused(
@@ -210,7 +218,7 @@ async def _refuse_open_door(session: Session) -> None:
 
 
 async def reopen_interrupted(session: Session, names: Sequence[str]) -> None:
-    """What an attempt of an older version left closed."""
+    """Allow connections to databases that an interrupted restore by an older release left closed."""
     rows = await session.fetch(
         "SELECT datname FROM pg_catalog.pg_database WHERE datname = ANY($1) AND NOT datallowconn", list(names)
     )
@@ -221,8 +229,10 @@ async def reopen_interrupted(session: Session, names: Sequence[str]) -> None:
 async def settle(
     session: Session, server: Server, places: Sequence[TargetDatabase], *, keep: Collection[str]
 ) -> tuple[str, ...]:
-    """After the switch: drop the replaced databases but for those to `keep`. Returns the names of those that are still
-    there, as are all that name a slot at a publisher."""
+    """Drop the replaced databases after the switch, and return the names of those that remain.
+
+    A database remains if it is in `keep`, names a slot on a publisher, or cannot be dropped.
+    """
     there: list[str] = []
     for place in places:
         if not await session.fetchval("SELECT true FROM pg_catalog.pg_database WHERE datname = $1", place.old):
@@ -231,7 +241,7 @@ async def settle(
             try:
                 await drop(session, server, [place.old])
                 continue
-            # A replication slot in use, a publisher that does not answer: the restore is none the worse for it.
+            # A replication slot may be in use, or a publisher may be unreachable. The restore has still succeeded.
             except (asyncpg.PostgresError, MatriarchError, TimeoutError):
                 pass
         there.append(place.old)
@@ -239,15 +249,15 @@ async def settle(
 
 
 async def roles(session: Session) -> dict[str, bool]:
-    """Each with whether it is a superuser."""
+    """Return every role name, mapped to whether the role is a superuser."""
     return {r[0]: r[1] for r in await session.fetch("SELECT rolname, rolsuper FROM pg_catalog.pg_roles")}
 
 
 async def drop_roles(session: Session, names: set[str]) -> None:
-    """Those that a failed restore made; whatever they own by now keeps them."""
+    """Drop the roles that a failed restore created. A role that owns something by now is left in place."""
     for name in sorted(names):
         with contextlib.suppress(asyncpg.PostgresError):
-            async with session.transaction():  # a right to a parameter holds a role as a table of its own does
+            async with session.transaction():  # Like owning a table, a parameter privilege prevents DROP ROLE.
                 for revoke in await revoke_parameters(session, name):
                     await session.execute(revoke)
                 await session.execute(f"DROP ROLE {quote(name)}")
@@ -269,7 +279,7 @@ async def held(server: Server, database: str) -> str | None:
 
 
 async def is_new(server: Server, session: Session) -> bool:
-    """No database holds anything yet, so that no other application lives with the roles as they are."""
+    """Return whether all databases are still empty, so that no other application depends on the current roles."""
     found = await session.fetch(
         "SELECT datname, datallowconn FROM pg_catalog.pg_database "
         "WHERE datname NOT IN ('postgres', 'template0', 'template1')"

@@ -1,7 +1,8 @@
-"""What replaced databases have and no logical backup: a restore in place keeps those that have any of it.
+"""Find data in replaced databases that no logical backup contains. An in-place restore keeps those databases.
 
-The safety backup is one without a superuser. It warns of what it lacks and is complete all the same, and after the
-switch nothing else has it. Looked for here and not there: the door is closed, so both see the same data.
+The safety backup runs without a superuser. It warns about what it cannot save but still completes, so after the switch
+the replaced database holds the only copy. The check can run here instead of in the backup, because the connection gate
+is closed and both see the same data.
 """
 
 from __future__ import annotations
@@ -15,11 +16,11 @@ from matriarch.engines.postgresql import databases
 from matriarch.engines.postgresql.logical import extensions
 from matriarch.engines.postgresql.server import Server, Session
 
-_NAMED = 3  # things of a kind, and databases, in a sentence
+_NAMED = 3  # Maximum number of databases, or of objects of one kind, that a message names.
 
 
 async def find(session: Session, server: Server, names: Sequence[str]) -> dict[str, str]:
-    """Those of the databases `names` that are there and that no logical backup has whole, each with what it lacks."""
+    """Map each existing database in `names` that a logical backup cannot fully save to what the backup lacks."""
     there = await session.fetch(
         "SELECT datname::text FROM pg_catalog.pg_database WHERE datname = ANY ($1) ORDER BY 1", list(names)
     )
@@ -29,7 +30,7 @@ async def find(session: Session, server: Server, names: Sequence[str]) -> dict[s
             async with server.session(name, name="matriarch restore") as inside:
                 lacks = await _lacks(inside)
         except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, MatriarchError, OSError):
-            lacks = ["nobody could look into it"]  # so it may have some
+            lacks = ["nobody could look into it"]  # Assume that it has unsaved data.
         if lacks:
             found[name] = ", ".join(lacks)
     return found
@@ -48,12 +49,12 @@ async def _lacks(session: Session) -> list[str]:
 
 
 def listed(found: dict[str, str]) -> str:
-    """For a sentence."""
+    """Format the result of `find` as a short list for a message."""
     return _some([f"{name} ({lacks})" for name, lacks in found.items()])
 
 
 def warnings(names: str) -> tuple[str, ...]:
-    """What a person has to know and do; `names` as `listed` gives them."""
+    """Return the warning about kept databases and what the administrator must do. `names` comes from `listed`."""
     if not names:
         return ()
     kept = (

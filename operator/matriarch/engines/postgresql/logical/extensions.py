@@ -1,4 +1,7 @@
-"""Extensions in a logical backup: pg_dump writes CREATE EXTENSION, and of their tables the rows that they ask for."""
+"""Detect extensions that a logical backup cannot fully save or restore.
+
+pg_dump writes CREATE EXTENSION, and dumps only those rows of an extension's tables that the extension has registered.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +10,14 @@ from collections.abc import Collection
 from matriarch.engines.postgresql.server import Session
 
 BY_NAME = "pg_cron"
-"""Can be made in one database only, the one that cron.database_name has, and a restore fills one of another name."""
+"""pg_cron can be created only in the database named by cron.database_name, but a restore uses a temporary name."""
 
-HINDERING = ("timescaledb", BY_NAME)  # the first has to be told before and after its tables are loaded
+# Extensions that can make a restore fail. TimescaleDB must be notified before and after its tables are loaded.
+HINDERING = ("timescaledb", BY_NAME)
 
 
 def hindering(database: str, installed: Collection[str]) -> list[str]:
-    """A sentence on each extension with which no restore may succeed."""
+    """Return a warning for each installed extension that may make the backup impossible to restore."""
     return [
         f"{database} has the extension {name}, with which a logical backup may not be restorable: take physical ones."
         for name in HINDERING
@@ -22,7 +26,7 @@ def hindering(database: str, installed: Collection[str]) -> list[str]:
 
 
 async def own_rows(session: Session) -> list[str]:
-    """Tables with content that a backup has nothing of, such as the queues of older versions of pgmq."""
+    """Return the non-empty extension tables that pg_dump skips, such as the queues of older pgmq versions."""
     rows = await session.fetch("""
         SELECT format('%s.%s', n.nspname, c.relname) FROM pg_catalog.pg_class c
         JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
@@ -36,7 +40,7 @@ async def own_rows(session: Session) -> list[str]:
 
 
 async def lacking(session: Session, database: str) -> str | None:
-    """A sentence on them."""
+    """Return a warning about the tables that `own_rows` finds, or None if there are none."""
     tables = await own_rows(session)
     if not tables:
         return None

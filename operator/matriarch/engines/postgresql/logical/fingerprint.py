@@ -1,11 +1,13 @@
-"""What a dump saw, in numbers that a restored database must show again: rows, hashes, sequences, large objects.
+"""Fingerprint a database during a dump, and compare a restored database with that fingerprint.
 
-A table's hash is the sum over its rows, modulo 2^64 in each half, of 64-bit hashes of the row's text. It does not
-depend on the order of rows or on how they lie on disk, counts duplicates, and changes with every changed, missing or
-added row. Generated columns are left out, since they are derived and not dumped. There are two kinds: of the lines of
-the dump's own stream (rowsum), and of what the server hashes by itself, for tables whose stream is not understood.
+The fingerprint consists of row counts, table hashes, sequence values and large objects. A table's hash has two halves,
+each the sum modulo 2^64 of a 64-bit hash of every row's text. It is independent of row order and physical layout,
+counts duplicates, and changes when a row is changed, missing or added. Generated columns are excluded, because they are
+derived and not dumped.
 
-The session's settings (see server) fix all text forms: they are the same before a dump and after a restore.
+There are two kinds of hash. One is computed from the lines of the dump stream (see row_checksum.py). The server
+computes the other, for tables whose stream cannot be interpreted reliably. The session settings in server.py keep the
+text form of every value the same before a dump and after a restore.
 """
 
 from __future__ import annotations
@@ -21,12 +23,14 @@ from matriarch.engines.postgresql.server import Session
 from matriarch.repository.manifest_body import LargeObjects, Sequence, Table
 
 _MOD = 1 << 64
-# Seeds of the two halves; hashtextextended is the function of hash partitioning and therefore stable over versions.
+# Each half has its own seed. Hash partitioning uses hashtextextended, so its results are stable across versions.
 _HALVES = "sum(pg_catalog.hashtextextended(t, 0)), sum(pg_catalog.hashtextextended(t, 7046029254386353131))"
 
 LARGEST_WHOLE = 64 << 20
-"""Bytes of a large object that the server hashes in one piece. It needs several times as much memory for that, and
-fails at 512 MiB, whose text would be longer than a value may be."""
+"""Size in bytes of the biggest large object that the server hashes in one piece.
+
+Hashing needs several times that much memory. It fails at 512 MiB, where the text exceeds the maximum size of a value.
+"""
 
 PIECE = 1 << 20
 
@@ -44,20 +48,23 @@ LEAVES_CHANGE = """
             WHERE p.partstrat = 'h' AND EXISTS (
                 SELECT FROM pg_catalog.pg_opclass o WHERE o.oid = ANY (p.partclass::oid[]) AND o.opcname = 'enum_ops'))
 """
-"""Of pg_class c: a leaf by the hash of an enum. Such hashes depend on OIDs, so a restore may put rows elsewhere."""
+"""SQL condition: pg_class row `c` is a partition of a table that is hash-partitioned on an enum.
+
+Enum hashes depend on OIDs, so a restore may route its rows to other partitions.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class DumpedTable:
-    """A table that a dump holds rows of."""
+    """A table whose rows a dump contains."""
 
     schema: str
     name: str
-    columns: tuple[str, ...]  # by name
+    columns: tuple[str, ...]  # Sorted by name.
     unlogged: bool
-    money: bool = False  # a column's text depends on lc_monetary, so the server hashes it
-    moves_within: str = ""  # the root, where a restore may put rows into other leaves of it
-    naming: tuple[str, ...] = ()  # columns of regclass and the like
+    money: bool = False  # Has a column whose text depends on lc_monetary, so the server must hash the table.
+    moves_within: str = ""  # The partition root, if a restore may route the rows to other partitions of it.
+    naming: tuple[str, ...] = ()  # Columns of OID alias types such as regclass.
     xml: tuple[str, ...] = ()
 
     @property
@@ -66,18 +73,18 @@ class DumpedTable:
 
 
 def quote(name: str) -> str:
-    """An SQL identifier, always quoted."""
+    """Return `name` as an SQL identifier, always quoted."""
     return '"' + name.replace('"', '""') + '"'
 
 
 def literal(text: str) -> str:
-    """An SQL string, safe whatever standard_conforming_strings says."""
+    """Return `text` as an SQL string literal that is safe with any standard_conforming_strings setting."""
     quoted = "'" + text.replace("'", "''") + "'"
     return " E" + quoted.replace("\\", "\\\\") if "\\" in text else quoted
 
 
 async def find_tables(session: Session) -> list[DumpedTable]:
-    """Every table whose rows pg_dump writes; leaves of partitioned ones each for themselves. Sorted by name."""
+    """Return the tables whose rows pg_dump writes, sorted by name. Leaf partitions are listed individually."""
     rows = await session.fetch(f"""
         WITH RECURSIVE money(type) AS (
             SELECT 'pg_catalog.money'::regtype::oid
@@ -131,20 +138,23 @@ async def find_tables(session: Session) -> list[DumpedTable]:
 
 
 async def lock_tables(session: Session, tables: list[DumpedTable]) -> None:
-    """ACCESS SHARE until the end: TRUNCATE and rewrites ignore snapshots and must not fall between two readers."""
+    """Lock the tables in ACCESS SHARE mode until the transaction ends.
+
+    TRUNCATE and table rewrites are not MVCC-safe, so they must not run between two reads of the same snapshot.
+    """
     for start in range(0, len(tables), 100):
         names = ", ".join(f"ONLY {t.identifier}" for t in tables[start : start + 100])
         await session.execute(f"LOCK TABLE {names} IN ACCESS SHARE MODE")
 
 
 async def count_rows(session: Session, table: DumpedTable) -> int:
-    """As the session's snapshot has them."""
+    """Count the table's rows in the session's snapshot."""
     count: int = await session.fetchval(f"SELECT count(*) FROM ONLY {table.identifier}")  # noqa: S608 - quoted
     return count
 
 
 async def sum_table(session: Session, wanted: Table) -> Table:
-    """Rows and sum as `wanted` has them from a dump's stream: COPY's text, with the columns in the dump's order."""
+    """Compute a table's row count and stream hash from COPY text, with the columns of `wanted` in the dump's order."""
     found = RowChecksum()
 
     async def take(text: bytes) -> None:
@@ -152,18 +162,20 @@ async def sum_table(session: Session, wanted: Table) -> Table:
 
     if wanted.columns:
         await session.copy_from_table(wanted.name, schema_name=wanted.schema, columns=list(wanted.columns), output=take)
-    else:  # COPY with no columns is one of all
+    else:  # COPY without a column list would copy all columns.
         rows = f"SELECT FROM ONLY {quote(wanted.schema)}.{quote(wanted.name)}"
         await session.copy_from_query(rows, output=take)
     return replace(wanted, rows=found.rows, hash=found.digest())
 
 
 async def nameless(session: Session, table: DumpedTable) -> tuple[str, ...]:
-    """Columns of regclass and the like with an OID that nothing has any more. It is dumped as the number that it is;
-    where that is loaded something else may have it, whose name is shown then."""
+    """Return the OID alias columns, such as regclass, that refer to a dropped object.
+
+    Such a value is dumped as a number. After a restore that OID may belong to another object, whose name is then shown.
+    """
     if not table.naming:
         return ()
-    # By the type's own output: a cast to text may be a function of whoever made the type, and would run as us.
+    # Use the type's output function. A cast to text could be a function of the type's owner, and would run as our role.
     texts = (f"pg_catalog.format('%s', {quote(c)})" for c in table.naming)
     found = ", ".join(f"coalesce(bool_or({text} ~ '(^|[{{,])[0-9]+([,}}]|$)'), false)" for text in texts)
     (row,) = await session.fetch(f"SELECT {found} FROM ONLY {table.identifier}")  # noqa: S608 - quoted identifiers
@@ -171,11 +183,14 @@ async def nameless(session: Session, table: DumpedTable) -> tuple[str, ...]:
 
 
 async def shortened(session: Session, table: DumpedTable) -> tuple[str, ...]:
-    """Columns with xml that is written with a blank line first. PostgreSQL leaves out a declaration that says nothing,
-    and a line break: again each time that what it wrote is loaded."""
+    """Return the xml columns that have a value whose output starts with a blank line.
+
+    PostgreSQL omits a redundant XML declaration and one leading line break on output, so such a value gets shorter each
+    time it is dumped and loaded.
+    """
     if not table.xml:
         return ()
-    blank = r"""'^(\n|\{.*[{,]"\n)'"""  # the second in an array
+    blank = r"""'^(\n|\{.*[{,]"\n)'"""  # The second alternative matches an array element.
     found = ", ".join(f"coalesce(bool_or(pg_catalog.format('%s', {quote(c)}) ~ {blank}), false)" for c in table.xml)
     (row,) = await session.fetch(f"SELECT {found} FROM ONLY {table.identifier}")  # noqa: S608 - quoted identifiers
     return tuple(column for column, has_one in zip(table.xml, row, strict=True) if has_one)
@@ -189,7 +204,7 @@ async def hash_table(session: Session, table: DumpedTable) -> Table:
 
 
 async def measured(session: Session, wanted: Table, there: DumpedTable) -> Table:
-    """Rows and hash of `there`, taken in the way in which those of `wanted` were."""
+    """Compute the row count and hash of table `there` with the method that was used for `wanted`."""
     return await (hash_table(session, there) if wanted.columns is None else sum_table(session, wanted))
 
 
@@ -198,7 +213,7 @@ def _digest(low: int | None, high: int | None) -> str:
 
 
 async def read_sequences(session: Session) -> dict[tuple[str, str], tuple[int, int, bool]]:
-    """(schema, name) → (increment, last value, called), as they stand at this moment: sequences know no snapshot."""
+    """Return (schema, name) → (increment, last_value, is_called) as of now. Sequences ignore snapshots."""
     rows = await session.fetch(f"""
         SELECT n.nspname AS schema, c.relname AS name, s.seqincrement AS increment
         FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
@@ -224,7 +239,7 @@ async def read_sequences(session: Session) -> dict[tuple[str, str], tuple[int, i
 def between(
     first: dict[tuple[str, str], tuple[int, int, bool]], last: dict[tuple[str, str], tuple[int, int, bool]]
 ) -> tuple[Sequence, ...]:
-    """Two readings of the same sequences, around a dump."""
+    """Combine the sequence values read before and after a dump into manifest entries."""
     return tuple(
         Sequence(
             schema=schema,
@@ -241,7 +256,7 @@ def between(
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """One thing that is not as the manifest says."""
+    """A difference between a database and its manifest."""
 
     what: str
     detail: str
@@ -253,12 +268,12 @@ class Difference:
 
 
 async def read_large_objects(session: Session) -> LargeObjects:
-    """In pieces only where one is big: older programs don't know these hashes."""
+    """Count and hash the large objects. Hash in pieces only if one is big, as older releases cannot read that form."""
     count = await session.fetchval("SELECT count(*) FROM pg_catalog.pg_largeobject_metadata")
     if count == 0:
         return LargeObjects(count=0, hash=_digest(0, 0))
     try:
-        async with session.transaction():  # a savepoint: a refusal must not end the snapshot
+        async with session.transaction():  # Use a savepoint, so that a permission error does not abort the snapshot.
             big = await session.fetchval(
                 "SELECT EXISTS (SELECT FROM pg_catalog.pg_largeobject_metadata "  # noqa: S608 - a number
                 f"WHERE length(pg_catalog.lo_get(oid, {LARGEST_WHOLE}, 1)) > 0)"
@@ -270,10 +285,10 @@ async def read_large_objects(session: Session) -> LargeObjects:
 
 
 async def _hash_large_objects(session: Session, piece: int | None) -> str:
-    """`piece`: as in the manifest."""
+    """Hash all large objects, in pieces of `piece` bytes as in the manifest, or whole if it is None."""
     objects = "SELECT ROW(oid, pg_catalog.lo_get(oid))::text AS t FROM pg_catalog.pg_largeobject_metadata"
     if piece is not None:
-        # An empty object has a piece, too. Reading by offset fills holes, which a restore does not leave.
+        # An empty object has one piece too. Reading by offset fills holes, which a restore does not preserve.
         objects = f"""
             WITH RECURSIVE pieces(oid, at) AS (
                 SELECT oid, 0::bigint FROM pg_catalog.pg_largeobject_metadata
@@ -299,7 +314,7 @@ async def _compare_large_objects(session: Session, wanted: LargeObjects) -> list
     except (asyncpg.ProgramLimitExceededError, asyncpg.InternalServerError) as error:
         if isinstance(error, asyncpg.InternalServerError) and "invalid memory alloc request" not in str(error):
             raise
-        found = ""  # one is too big to be read whole, and the backup had none like that
+        found = ""  # An object is too big to read whole, and the backup had none of that size.
     return [] if found == wanted.hash else [Difference("large objects", "have other content than in the backup")]
 
 
@@ -313,13 +328,13 @@ async def compare(
     exact: bool = True,
     progress: Callable[[int], None] = lambda _: None,
 ) -> list[Difference]:
-    """Everything in which the database differs from what was dumped; empty when nothing does.
+    """Return every difference between the database and the fingerprint of its dump.
 
-    `measured_before`: tables as they are there, where that is known.
-    `exact`: also that there is no table more. `progress` gets the number of tables done.
+    `measured_before` holds tables that were already measured in this database. With `exact`, a table that is not in the
+    backup counts as a difference. `progress` receives the number of tables done.
     """
     differences: list[Difference] = []
-    totals: dict[str, tuple[Table, Table]] = {}  # of a root: wanted, actual
+    totals: dict[str, tuple[Table, Table]] = {}  # Partition root → (expected, actual) totals.
     found = {(t.schema, t.name): t for t in await find_tables(session)}
     for done, wanted in enumerate(tables, 1):
         table = found.pop((wanted.schema, wanted.name), None)
@@ -348,7 +363,7 @@ async def compare(
 
 
 def _both(one: Table, other: Table) -> Table:
-    """Rows and hash of the two together."""
+    """Combine the row counts and hashes of two tables."""
     low, high = (sum(int(t.hash[half], 16) for t in (one, other)) for half in (slice(16), slice(16, 32)))
     return replace(one, rows=one.rows + other.rows, hash=_digest(low, high))
 
@@ -374,7 +389,7 @@ def _compare_sequences(
         sign = 1 if sequence.increment > 0 else -1
         first = (sign * sequence.first, sequence.first_called)
         last = (sign * sequence.last, sequence.last_called)
-        if first > last:  # it was set back or began again during the dump: any value may be right
+        if first > last:  # The sequence was reset or wrapped around during the dump, so any value may be correct.
             continue
         if not first <= (sign * value, called) <= last:
             differences.append(

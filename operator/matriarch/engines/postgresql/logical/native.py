@@ -1,6 +1,7 @@
-"""native.c, where it was compiled: in the images, and where there was a compiler when the environment was made.
+"""Load the compiled form of native.c, if there is one.
 
-Callers do the same by numpy where it is None. Calls let go of the interpreter's lock.
+It is built in the images, and in environments that were created with a compiler available. If NATIVE is None, callers
+fall back to numpy. Calls into the library release the GIL.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import hashlib
 import sys
 from pathlib import Path
 
-LONG = 1024  # bytes of a line; a longer one is hashed by SHA-256, whose first 8 bytes count
+LONG = 1024  # Bytes. A longer line is hashed with SHA-256, of which the first 8 bytes are used.
 
 Numbers = ctypes.Array[ctypes.c_uint64]
 
@@ -19,7 +20,7 @@ _SOURCE = Path(__file__).with_suffix(".c")
 
 
 def load(prefix: Path = Path(sys.prefix)) -> ctypes.CDLL | None:
-    """The library of these sources. What other sources made has another name."""
+    """Load the library built from the current native.c, or return None. Its file name contains the source's hash."""
     try:
         made = hashlib.sha256(_SOURCE.read_bytes()).hexdigest()[:12]
         library = ctypes.CDLL(str(prefix / "lib" / "matriarch" / f"native-{made}.so"))

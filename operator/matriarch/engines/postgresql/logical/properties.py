@@ -1,7 +1,7 @@
-"""Properties of a database: what CREATE DATABASE and its ALTERs need.
+"""Read the properties of a database and turn them into CREATE DATABASE and ALTER statements.
 
-pg_dump leaves the properties of a database out unless it also fixes its name. A restore fills a database of a temporary
-name and renames it, so the properties are kept as values and turned into SQL for whichever name is wanted.
+pg_dump includes these properties only together with a fixed database name. A restore loads a database under a temporary
+name and then renames it, so the properties are stored as values and rendered as SQL for any name.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from matriarch.repository.manifest_body import Grant, Properties, Setting
 
 
 async def read_properties(session: Session, name: str, *, version: int) -> Properties:
-    """`version` is server_version_num: the catalogue's columns were renamed in 15, 16 and 17."""
+    """Read a database's properties. `version` is server_version_num: the catalog changed in 15, 16 and 17."""
     locale = "datlocale" if version >= 170000 else "daticulocale" if version >= 150000 else "NULL::text"
     rules = "daticurules" if version >= 160000 else "NULL::text"
     provider = "datlocprovider::text" if version >= 150000 else "'c'"
@@ -67,7 +67,10 @@ async def read_properties(session: Session, name: str, *, version: int) -> Prope
 
 
 def create_sql(properties: Properties, name: str, version: int = 15) -> str:
-    """CREATE DATABASE with the same encoding and locale, from template0. `version`: PostgreSQL's, or an earlier one."""
+    """Return CREATE DATABASE from template0 with the same encoding and locale.
+
+    `version` is the major version of the target server. An earlier version is also safe.
+    """
     p = properties
     options = [
         f"OWNER = {quote(p.owner)}",
@@ -82,13 +85,13 @@ def create_sql(properties: Properties, name: str, version: int = 15) -> str:
             options.append(f"ICU_RULES = {literal(p.icu_rules)}")
     elif p.provider == "b":
         options += ["LOCALE_PROVIDER = builtin", f"BUILTIN_LOCALE = {literal(p.locale or 'C')}"]
-    elif p.provider == "c" and version >= 15:  # before there was no other
+    elif p.provider == "c" and version >= 15:  # Earlier versions have only the libc provider.
         options += ["LOCALE_PROVIDER = libc"]
     return f"CREATE DATABASE {quote(name)} WITH {' '.join(options)};"
 
 
 def properties_sql(properties: Properties, name: str) -> list[str]:
-    """Comment, rights and settings; see `last_options` too."""
+    """Return the statements that set the comment, privileges and settings. See also `last_options`."""
     database = quote(name)
     statements = []
     if properties.comment:
@@ -107,19 +110,22 @@ def properties_sql(properties: Properties, name: str) -> list[str]:
 
 
 def last_options(properties: Properties) -> str:
-    """What a restore sets last: nobody else connects before, and PostgreSQL drops no template when it fails."""
+    """Return the ALTER DATABASE options that a restore sets last.
+
+    Clients must not connect earlier, and a failed restore could not drop a database that is marked as a template.
+    """
     return f"CONNECTION LIMIT {properties.connection_limit} IS_TEMPLATE {str(properties.template).lower()}"
 
 
 def create_section(properties: Properties, name: str) -> str:
-    """The stretch of the SQL text that leads plain psql into a new database of the real name."""
+    """Return the `create` section of the dump, which makes psql create the database by its real name and connect."""
     lines = [f"-- Database {name.splitlines()[0] if name else name}", create_sql(properties, name)]
     lines += properties_sql(properties, name)
     if properties.connection_limit != -1 or properties.template:
         lines.append(f"ALTER DATABASE {quote(name)} {last_options(properties)};")
-    # psql reads a conninfo here, in which a quote or backslash is escaped; then its own argument quoting.
+    # psql parses this as a conninfo. Escape quotes and backslashes for that, then apply psql's argument quoting.
     conninfo = "dbname='" + name.replace("\\", "\\\\").replace("'", "\\'") + "'"
     quoted = '"' + conninfo.replace('"', '""') + '"'
-    # What the database has set for all who come is in force from there on.
+    # The database's own settings apply after connecting, so override those that would break the load.
     freed = ("SET default_transaction_read_only = off;", "SET ROLE NONE;")
     return "\n".join((*lines, f"\\connect -reuse-previous=on {quoted}", *freed, ""))

@@ -1,8 +1,8 @@
-"""Roles as SQL that can be run on any server, again and again: what is missing is made, what is there stays as it is.
+"""Dump roles as idempotent SQL that creates missing roles and leaves existing ones unchanged.
 
-Own text in place of pg_dumpall, which can leave no role out, fails on the first one that exists and would set the
-password of the target's own roles back (docs/decisions/backup-engine.md). A role that exists keeps its password: the
-target's Secrets hold the current one, not the backup's.
+pg_dumpall is not used because it cannot exclude roles, fails on the first role that exists, and would reset the
+passwords of the target's own roles (docs/decisions/backup-engine.md). An existing role keeps its password, because the
+target's Secrets hold the current password and not the one in the backup.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _ROLES = """
     ORDER BY rolname COLLATE "C"
 """
 _HASH = "pg_catalog.hashnameextended(rolname, 0)"
-"""Of a name's bytes: each database reads names by its own encoding, whoever wrote them."""
+"""Hashes the bytes of a role name. Each database interprets names in its own encoding, wherever they were created."""
 _CREATE = re.compile(rb'^ *CREATE ROLE "((?:[^"]|"")+)"', re.MULTILINE)
 _GRANT = re.compile(rb'^GRANT "(?:[^"]|"")+" TO "((?:[^"]|"")+)"(?: WITH [A-Z, ]+)?;\n', re.MULTILINE)
 _FOR_ALL = re.compile(
@@ -36,22 +36,25 @@ _FOR_ALL = re.compile(
 SKIP_MARKER = "passed over: "
 """Starts the warning for a skipped statement. Stored backups contain it in their SQL: do not reword it."""
 PASSED_OVER = re.compile(f"{SKIP_MARKER}.*")
-"""In a line of psql: what the target does not know, or can't do."""
+"""Matches psql's warning about a statement that the target does not support or could not run."""
 
 
 @dataclass(frozen=True, slots=True)
 class RolesText:
     sql: str
-    passwords: bool  # False: this login may not read pg_authid
-    known: frozenset[int]  # the names of all that there were, by _HASH
+    passwords: bool  # False if this login may not read pg_authid.
+    known: frozenset[int]  # The _HASH of every role name that existed.
 
 
 async def dump_roles(session: Session) -> RolesText:
-    """Attributes, password verifiers, settings, comments, rights to parameters, security labels and memberships of
-    every role of the application. `session` is in a transaction with one snapshot: a membership is to name no role that
-    came after the others were read."""
+    """Dump the application's roles.
+
+    This covers attributes, password verifiers, settings, comments, parameter privileges, security labels and
+    memberships. `session` must be in a transaction with a single snapshot, so that no membership refers to a role that
+    was created after the roles were read.
+    """
     try:
-        async with session.transaction():  # a savepoint: a refusal must not end the caller's transaction
+        async with session.transaction():  # Use a savepoint, so that an error does not abort the caller's transaction.
             roles = await session.fetch(_ROLES.format(table="pg_authid", ours=_OURS))
         passwords = True
     except asyncpg.InsufficientPrivilegeError:
@@ -64,8 +67,9 @@ async def dump_roles(session: Session) -> RolesText:
         settings[row["setrole"]] = row["setconfig"]
     granted, labels = await _parameters(session), await _labels(session)
 
-    # Rights were granted to these inside the databases; a server without the operator needs the names to load them.
-    # One whose initdb was told another name lacks postgres too, and event triggers have to be a superuser's.
+    # The databases contain grants to the operator's roles, so a server without the operator needs those roles to load
+    # the dump. A server initialized with another superuser name also lacks postgres, and event triggers must be owned
+    # by a superuser.
     names = await session.fetch("""
         SELECT rolname, CASE WHEN rolname = 'postgres' AND rolsuper THEN 'SUPERUSER ' ELSE '' END AS options
         FROM pg_catalog.pg_roles WHERE rolname ~ '^matriarch_' OR rolname = 'postgres' ORDER BY 1
@@ -89,19 +93,19 @@ async def dump_roles(session: Session) -> RolesText:
 
 
 async def others(session: Session, known: Collection[int]) -> dict[int, str]:
-    """Roles that are not among `known`: a database whose snapshot is younger than these may name them."""
+    """Return the roles that are not in `known`, by hash. A database dumped with a later snapshot may refer to them."""
     late = f"SELECT {_HASH}, rolname FROM pg_catalog.pg_roles WHERE {_HASH} <> ALL ($1::bigint[])"  # noqa: S608 - as above
     return {row[0]: row[1] for row in await session.fetch(f"{late} ORDER BY rolname", list(known))}
 
 
 def names_only(names: Iterable[str]) -> str:
-    """Makes roles that can do nothing, where they are missing: rights that a database gives them need the names."""
+    """Return SQL that creates missing roles without privileges, so that grants to them can be loaded."""
     made = (_if_missing(name, f"CREATE ROLE {quote(name)} NOLOGIN;") for name in names)
     return "\n".join(("-- Roles that came while the backup ran", "SET client_encoding = 'UTF8';", *made)) + "\n"
 
 
 def came_late(names: Sequence[str]) -> str:
-    """A sentence on them."""
+    """Return a warning about roles that were created while the backup ran."""
     more = f" and {len(names) - 5} more" if len(names) > 5 else ""
     return (
         f"Roles that came while the backup ran are restored by their names alone, without login: {', '.join(names[:5])}"
@@ -148,10 +152,10 @@ def _missing(role: str) -> str:
 
 
 def for_new_cluster(text: bytes, there: Iterable[str]) -> bytes:
-    """The text for a cluster whose bootstrap made the roles `there`: they become what they were in the backup.
+    """Rewrite the roles SQL for a new cluster whose bootstrap has already created the roles in `there`.
 
-    Only LOGIN and the password with its end stay: the new cluster's Secret logs in with them. Rewritten here, not by
-    the backup, so that older backups have it too.
+    Those roles are altered to match the backup. They keep only LOGIN, their password and its expiry, because the new
+    cluster's Secret logs in with them. The rewrite happens at restore time, so that it also applies to older backups.
     """
     sql = text.decode()
     for role in there:
@@ -163,21 +167,21 @@ def for_new_cluster(text: bytes, there: Iterable[str]) -> bytes:
 
 
 def named(text: bytes) -> set[str]:
-    """The roles that this text makes where they are missing."""
+    """Return the names of the roles that this SQL creates if they are missing."""
     return {name.decode().replace('""', '"') for name in _CREATE.findall(text)}
 
 
 def without_grants(text: bytes, members: Iterable[str]) -> bytes:
-    """The text without memberships of `members`: what was revoked since the backup is not to come back."""
+    """Remove the memberships of `members` from the SQL, so that those revoked since the backup are not restored."""
     kept = {quote(member)[1:-1].encode() for member in members}
     return _GRANT.sub(lambda found: b"" if found[1] in kept else found[0], text)
 
 
 def split_settings(text: bytes) -> tuple[bytes, list[str]]:
-    """The text without the settings of all roles and what all may set, and these: they could change how the rest of a
-    backup is read.
+    """Split the roles SQL into its main part and the final statements that apply to all roles.
 
-    They are its last statements. Any role can give itself a setting whose value has such a line.
+    Those are ALTER ROLE ALL SET and parameter grants to PUBLIC, which could change how the rest of the backup is
+    loaded. The SQL is split by statement, because any role can give itself a setting whose value contains such a line.
     """
     statements = list(Statements([text]))
     end = len(statements)
@@ -187,7 +191,7 @@ def split_settings(text: bytes) -> tuple[bytes, list[str]]:
 
 
 def do_block(body: str) -> str:
-    """An anonymous block whose quotes nothing inside can end."""
+    """Wrap `body` in a DO block, with a dollar-quote tag that does not occur in the body."""
     tag = "$matriarch$"
     while tag in body:
         tag = tag[:-1] + "_$"
@@ -195,9 +199,10 @@ def do_block(body: str) -> str:
 
 
 async def _parameters(session: Session) -> dict[int, list[str]]:
-    """GRANT … ON PARAMETER for a DO block, by the OID of who has the right; 0: everybody.
+    """Return GRANT … ON PARAMETER statements for a DO block, by grantee OID. 0 stands for PUBLIC.
 
-    The next major version may not have the parameter, nor a newer extension: that fails no restore."""
+    A later version of PostgreSQL or of an extension may lack the parameter. That does not fail the restore.
+    """
     found: dict[int, list[str]] = {}
     for row in await _rights(session):
         to = quote(row["name"]) if row["grantee"] else "PUBLIC"
@@ -208,9 +213,11 @@ async def _parameters(session: Session) -> dict[int, list[str]]:
 
 
 async def _labels(session: Session) -> dict[int, list[str]]:
-    """SECURITY LABEL for a DO block, by the OID of the role. By such ones extensions tell whom they show masked data.
+    """Return SECURITY LABEL statements for a DO block, by role OID.
 
-    A provider that is loaded in the application's database alone, or not at all, fails no restore, and is told."""
+    Extensions use these labels to decide which roles see masked data. If the label provider is not loaded, or is loaded
+    only in the application's database, the restore reports a warning and continues.
+    """
     found: dict[int, list[str]] = {}
     for row in await session.fetch("""
         SELECT oid, rolname, provider, label FROM pg_catalog.pg_shseclabel JOIN pg_catalog.pg_roles ON oid = objoid
@@ -229,7 +236,7 @@ def _tried(statement: str, failures: str) -> str:
 
 
 async def revoke_parameters(session: Session, role: str) -> list[str]:
-    """What takes them from a role, which can't be dropped before."""
+    """Return statements that revoke a role's parameter privileges, which would prevent dropping the role."""
     names = {row["parameter"] for row in await _rights(session) if row["grantee"] and row["name"] == role}
     return [f"REVOKE ALL ON PARAMETER {_parameter(name)} FROM {quote(role)} CASCADE;" for name in sorted(names)]
 
@@ -254,7 +261,7 @@ async def _memberships(session: Session) -> str:
         ORDER BY 1, 2, a.grantor
     """)  # noqa: S608 - made of constants
     merged: dict[tuple[str, str], dict[str, bool]] = {}
-    for row in rows:  # one member may have a role from several grantors: the union is what it can do
+    for row in rows:  # A member may have a role from several grantors. It has the union of their options.
         options = json.loads(row["options"])
         seen = merged.setdefault((row["role"], row["member"]), {})
         for key in ("admin_option", "inherit_option", "set_option"):  # the last two since PostgreSQL 16
@@ -263,20 +270,20 @@ async def _memberships(session: Session) -> str:
     lines = []
     for (role, member), options in sorted(merged.items()):
         words = [f"{key.removesuffix('_option').upper()} {str(value).upper()}" for key, value in options.items()]
-        if list(options) == ["admin_option"]:  # before 16 only the true form exists
+        if list(options) == ["admin_option"]:  # Before PostgreSQL 16, the option has no FALSE form.
             words = ["ADMIN OPTION"] if options["admin_option"] else []
         grant = f"GRANT {quote(role)} TO {quote(member)}"
         lines.append(f"{grant} WITH {', '.join(words)};" if words else f"{grant};")
     return "\n".join(lines)
 
 
-# Values of these are lists: each item is quoted by itself, or `a, b` would become one name.
+# These parameters take lists. Each item is quoted separately, because otherwise `a, b` would become one name.
 _LISTS = {"local_preload_libraries", "search_path", "session_preload_libraries", "shared_preload_libraries",
           "temp_tablespaces", "unix_socket_directories"}  # fmt: skip
 
 
 def assignment(item: str) -> str:
-    """`name=value` of pg_db_role_setting as it stands after SET."""
+    """Convert a `name=value` item of pg_db_role_setting to the clause that follows SET."""
     name, _, value = item.partition("=")
     return f"{_parameter(name)} TO {setting_value(name, value)}"
 
@@ -292,7 +299,7 @@ def _parameter(name: str) -> str:
 
 
 def _split_list(value: str) -> list[str]:
-    """The items of a list parameter: commas between, double quotes around what holds special signs."""
+    """Split the value of a list parameter at its commas. Items with special characters are in double quotes."""
     items: list[str] = []
     current, quoted, was_quoted = "", False, False
     position = 0

@@ -1,10 +1,10 @@
-"""A number for the rows of a table, from their lines in COPY's text: the same for any order of the same rows.
+"""Compute an order-independent checksum of a table's rows from their lines in COPY text format.
 
-A dump's own stream is what is summed up, while it passes: no row is read twice for it. Every line is hashed to 64 bits
-and the sum of all, in two mixtures, is the table's (docs/reference/backup-format.md has it to the bit). It tells of
-faults, of lost, added or changed rows; that nobody altered a backup is what its HMAC says.
+The checksum is computed from the dump stream as it passes, so no row is read twice. Each line is hashed to 64 bits, and
+the table's checksum is the sum of these hashes under two different mixes. docs/reference/backup-format.md gives the
+exact definition. The checksum detects faults that lose, add or change rows. The backup's HMAC detects tampering.
 
-native.c does it where it was compiled, elsewhere numpy (rowvectors).
+native.c does the hashing if it was compiled. Otherwise row_checksum_numpy.py does.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from typing import Any
 
 from matriarch.engines.postgresql.logical.native import LONG, NATIVE, Numbers
 
-BLOCK = 1 << 19  # bytes that are looked at in one go; numpy takes 100 bytes a line, so 50 MiB at the very worst
-SLACK = 8  # bytes behind the text that a word's reading may touch
+BLOCK = 1 << 19  # Bytes processed at a time. numpy needs 100 bytes per line, so 50 MiB in the worst case.
+SLACK = 8  # Bytes past the end of the text that reading a word may touch.
 
 _MASK = (1 << 64) - 1
 _P, _Q, _R = 0x9E3779B97F4A7C15, 0xC2B2AE3D27D4EB4F, 0x165667B19E3779F9
@@ -24,16 +24,16 @@ _HEAD = b"COPY "
 
 
 class RowChecksum:
-    """Fed with text in pieces of any size. Holds at most a block, however long a line is."""
+    """An incremental checksum of text in chunks of any size. It buffers at most one block, however long a line is."""
 
     def __init__(self, library: ctypes.CDLL | None = NATIVE) -> None:
         self.rows = 0
-        self.heads = 0  # lines that begin as a COPY command does
+        self.heads = 0  # Number of lines that start like a COPY command.
         self._library = library
         self._low = self._high = 0
-        self._buffer = bytearray()  # made when it is needed: the sums of a thousand tables are kept
-        self._held = 0  # bytes of a line that has not ended yet
-        self._long: Any = None  # of a line that is longer than LONG and has not ended yet
+        self._buffer = bytearray()  # Allocated on first use, because checksums of a thousand tables may be kept.
+        self._held = 0  # Buffered bytes of an incomplete line.
+        self._long: Any = None  # SHA-256 state of an incomplete line that is longer than LONG.
 
     def update(self, text: bytes | memoryview) -> None:
         view = memoryview(text)
@@ -49,7 +49,7 @@ class RowChecksum:
             self._block(end)
 
     def include(self, other: RowChecksum) -> None:
-        """Other rows of the same table, which came in a stream of their own."""
+        """Add the checksum of other rows of the same table, which were read in a separate stream."""
         self.rows += other.rows
         self.heads += other.heads
         self._low = (self._low + other._low) & _MASK
@@ -60,11 +60,11 @@ class RowChecksum:
         return self._held == 0 and self._long is None
 
     def digest(self) -> str:
-        """32 hex digits. What is held of an unfinished line does not count."""
+        """Return the checksum as 32 hex digits. An incomplete last line is not included."""
         return f"{self._low:016x}{self._high:016x}"
 
     def _go_on(self, view: memoryview) -> memoryview:
-        """With a long line; what follows it."""
+        """Continue hashing a long line, and return the data that follows it."""
         at = bytes(view).find(b"\n")
         if at < 0:
             self._long.update(view)
@@ -75,7 +75,7 @@ class RowChecksum:
         return view[at + 1 :]
 
     def _block(self, end: int) -> None:
-        """All lines of the buffer up to `end`; the rest of it begins the next block, or is a long line's."""
+        """Hash the complete lines in the buffer up to `end`. The remainder starts the next block or a long line."""
         sums, longs, count = (ctypes.c_uint64 * 4)(), (ctypes.c_uint64 * (2 * BLOCK // LONG))(), ctypes.c_size_t()
         if self._library is None:
             from matriarch.engines.postgresql.logical import row_checksum_numpy
@@ -96,13 +96,16 @@ class RowChecksum:
         self._held = left
 
     def add(self, sums: Numbers, text: bytearray | memoryview, longs: Numbers, count: int) -> None:
-        """Lines that native.c looked at: its sums, and where in `text` each of `count` long ones begins and ends."""
+        """Add the sums that native.c computed, and hash the `count` long lines that it skipped.
+
+        `longs` holds the start and end offset in `text` of each long line.
+        """
         self._add_sums(sums)
         if count:
             self._add([_first(hashlib.sha256(text[longs[2 * n] : longs[2 * n + 1]])) for n in range(count)])
 
     def _add(self, hashes: list[int]) -> None:
-        """Of lines."""
+        """Mix line hashes and add them to the sums."""
         sums, some = (ctypes.c_uint64 * 4)(), (ctypes.c_uint64 * len(hashes))(*hashes)
         if self._library is None:
             from matriarch.engines.postgresql.logical import row_checksum_numpy
@@ -123,7 +126,7 @@ def _first(sha: Any) -> int:
 
 
 def plain(lines: list[bytes]) -> str:
-    """The same by its definition, one line after the other: what the tests compare with, and readers may."""
+    """Compute the checksum line by line. This is the reference implementation for tests and for other readers."""
     low = high = 0
     for line in lines:
         if len(line) > LONG:

@@ -1,6 +1,6 @@
-"""What native.c does for the sums over rows (rowsum), by numpy: a step for all lines of a block at once.
+"""Compute row checksums with numpy. This module is imported only if native.c was not compiled.
 
-Numpy lets go of the interpreter's lock for that. Only imported where nothing was compiled.
+Each step processes all lines of a block at once, and numpy releases the GIL while it runs.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from matriarch.engines.postgresql.logical.native import LONG, Numbers
 _MASK = (1 << 64) - 1
 _P, _Q, _R = (np.uint64(n) for n in (0x9E3779B97F4A7C15, 0xC2B2AE3D27D4EB4F, 0x165667B19E3779F9))
 _HALF = np.uint64(32)
-_TAIL = np.array([_MASK, *((1 << 8 * k) - 1 for k in range(1, 8))], dtype=np.uint64)  # by size modulo 8
+# Masks for the last word of a line, indexed by the line's length modulo 8.
+_TAIL = np.array([_MASK, *((1 << 8 * k) - 1 for k in range(1, 8))], dtype=np.uint64)
 _NEWLINE = 10
 _HEAD_WORD, _FIVE = np.uint64(int.from_bytes(b"COPY ", "little")), np.uint64((1 << 40) - 1)
 
@@ -23,14 +24,15 @@ Words = np.ndarray[Any, np.dtype[np.uint64]]
 
 
 def rowsum(text: bytearray, end: int, sums: Numbers, longs: Numbers, count: ctypes.c_size_t) -> int:
-    """As `matriarch_rowsum`. `text` has SLACK bytes more than `end`."""
+    """Do the same as `matriarch_rowsum` in native.c. `text` must extend SLACK bytes beyond `end`."""
     ends = np.flatnonzero(np.frombuffer(text, dtype=np.uint8, count=end) == _NEWLINE)
     if not len(ends):
         return 0
     starts = np.empty_like(ends)
     starts[0], starts[1:] = 0, ends[:-1] + 1
     sizes = ends - starts
-    words: Words = np.ndarray((end,), np.dtype("<u8"), text, 0, (1,))  # every 8 bytes, from every byte on
+    # An overlapping 8-byte word at every byte offset.
+    words: Words = np.ndarray((end,), np.dtype("<u8"), text, 0, (1,))
     sums[3] += int(np.count_nonzero((words[starts] & _FIVE) == _HEAD_WORD))
     short = sizes <= LONG
     for n, edge in enumerate(np.column_stack((starts[~short], ends[~short])).ravel().tolist()):
@@ -42,12 +44,12 @@ def rowsum(text: bytearray, end: int, sums: Numbers, longs: Numbers, count: ctyp
 
 
 def mixed(hashes: Numbers, sums: Numbers) -> None:
-    """As `matriarch_mixed`."""
+    """Do the same as `matriarch_mixed` in native.c."""
     _add(np.frombuffer(bytes(hashes), dtype=np.uint64), sums)
 
 
 def _hash(words: Words, starts: Any, sizes: Any) -> Words:
-    """The longest lines come first, so that those which still have a word are always the first ones."""
+    """Hash the lines. They are sorted longest first, so that the lines with words left always form a prefix."""
     counts = (sizes + 7) >> 3
     order = np.argsort(-counts.astype(np.int16), kind="stable")
     starts, sizes, counts = starts[order], sizes[order], counts[order]
@@ -76,7 +78,7 @@ def _add(hashes: Words, sums: Numbers) -> None:
 
 
 def _mix(h: Words) -> Words:
-    """The end of MurmurHash3 with other factors: every bit of the sum depends on every bit of the line's hash."""
+    """Apply MurmurHash3's finalizer with other constants, so that every output bit depends on every input bit."""
     h = (h ^ (h >> np.uint64(30))) * np.uint64(0xBF58476D1CE4E5B9)
     h = (h ^ (h >> np.uint64(27))) * np.uint64(0x94D049BB133111EB)
     return h ^ (h >> np.uint64(31))

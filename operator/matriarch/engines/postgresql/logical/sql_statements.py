@@ -1,8 +1,8 @@
-r"""SQL text as pg_dump and pg_dumpall write it, cut into its statements.
+"""Split the SQL that pg_dump and pg_dumpall write into statements.
 
-A line in a quoted value, a function's body or a table's rows may look like any statement. So quotes are followed as
-psql and the server follow them, and what can't be told is refused: nobody who decides by a statement's words is to be
-fooled by a value. Any encoding of a server will do, for in all of them ASCII stands for itself.
+A line inside a quoted value, a function body or COPY data can look like any statement. The parser therefore tracks
+quoting as psql and the server do, and rejects what it cannot tokenize, so that a value cannot mislead code that matches
+on keywords. It works with every server encoding, because all of them are ASCII-compatible.
 """
 
 from __future__ import annotations
@@ -33,31 +33,34 @@ _ROWS_END = b"\\.\n"
 @dataclass(frozen=True, slots=True)
 class Statement:
     text: bytes
-    """As it stands there, with the comments before it and the line's end after it."""
+    """The original text, including the comments before it and the line break after it."""
     outline: bytes
-    """What is in no quotes and no parentheses, one blank between: `ALTER TABLE ONLY shop . t ADD CONSTRAINT c CHECK ( )
-    ;`. A value is `'`; a quoted name `""`."""
+    """The tokens outside quotes and parentheses, separated by single spaces.
+
+    An example is `ALTER TABLE ONLY shop . t ADD CONSTRAINT c CHECK ( ) ;`. A string literal appears as `'` and a quoted
+    identifier as `""`.
+    """
 
 
 class Statements:
-    """One after the other, out of pieces of any size. Raises Corrupt (RestoreFailed) for what no dump holds."""
+    """Read statements from chunks of any size. Raises Corrupt (RestoreFailed) for text that is not a valid dump."""
 
     def __init__(self, pieces: Iterable[bytes | memoryview]) -> None:
         self._pieces = iter(pieces)
         self._data = b""
-        self._from = 0  # where the next statement begins
+        self._from = 0  # Offset of the next statement.
 
     def __iter__(self) -> Iterator[Statement]:
         while (statement := self.next()) is not None:
             yield statement
 
     def next(self) -> Statement | None:
-        """None at the end. After a COPY … FROM stdin its `rows` have to be read first."""
+        """Return the next statement, or None at the end. After COPY … FROM stdin, consume `rows` first."""
         outline: list[bytes] = []
         at, depth, bodies = self._from, 0, 0
         while True:
             found = _TOKEN.match(self._data, at)
-            if found is None or found.end() == len(self._data):  # the rest of it may be in the next piece
+            if found is None or found.end() == len(self._data):  # The token may continue in the next chunk.
                 at -= self._from
                 if self._more():
                     continue
@@ -84,21 +87,21 @@ class Statements:
                 return self._cut(at + self._data.startswith(b"\n", at), b" ".join(outline))
 
     def rows(self) -> Iterator[bytes]:
-        """The lines after a COPY … FROM stdin, and the one that ends them."""
+        """Yield the data that follows COPY … FROM stdin, including the end-of-data line."""
         data, at_line_start = self._data[self._from :], True
         self._data, self._from = b"", 0
         while True:
             if at_line_start and data.startswith(_ROWS_END):
                 end = len(_ROWS_END)
             else:
-                first = data.find(b"\\")  # one character is looked for six times as fast as four
+                first = data.find(b"\\")  # Searching for one byte is six times faster than searching for four.
                 end = data.find(b"\n" + _ROWS_END, max(first - 1, 0)) + 1 if first >= 0 else 0
                 end += len(_ROWS_END) if end else 0
             if end:
                 self._data = data[end:]
                 yield data[:end]
                 return
-            cut = max(len(data) - len(_ROWS_END), 0)  # the end may be cut in two
+            cut = max(len(data) - len(_ROWS_END), 0)  # The end-of-data line may span two chunks.
             if cut:
                 yield data[:cut]
                 at_line_start = data.startswith(b"\n", cut - 1)
@@ -108,16 +111,17 @@ class Statements:
             data = data[cut:] + piece
 
     def rest(self) -> Iterator[bytes]:
-        """All from the statement on that `next` did not understand, as it stands there."""
+        """Yield the remaining text unchanged, starting at the statement that `next` could not parse."""
         yield self._data[self._from :]
         self._data, self._from = b"", 0
         yield from map(bytes, self._pieces)
 
     def _more(self) -> bool:
-        """Go on in the text, which begins with the statement from here on; False at its end."""
+        """Read more input and move the current statement to the start of the buffer. Return False at the end."""
         held = self._data[self._from :]
         pieces, size = [held], 0
-        while size <= len(held) and (piece := next(self._pieces, None)) is not None:  # a long one is not read too often
+        # Double the buffer, so that a long statement is not rescanned too often.
+        while size <= len(held) and (piece := next(self._pieces, None)) is not None:
             pieces.append(bytes(piece))
             size += len(piece)
         self._data, self._from = b"".join(pieces), 0
@@ -129,7 +133,7 @@ class Statements:
 
 
 def _opened(outline: list[bytes], bodies: int) -> int:
-    """What the last word does to the number of open bodies, as psql counts: BEGIN ATOMIC … END holds statements."""
+    """Return how the last word changes the nesting depth of BEGIN ATOMIC … END bodies, counted as psql does."""
     word = outline[-1].upper()
     if word not in (b"BEGIN", b"CASE", b"END") or not _FUNCTION.match(b" ".join(outline[:5]).upper()):
         return 0

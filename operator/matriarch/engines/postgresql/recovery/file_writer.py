@@ -1,4 +1,4 @@
-"""Write the files of a physical restore, under temporary names until they are on disk.
+"""Write the files of a physical restore. pg_control has a temporary name until all other files are on disk.
 
 The kernel is asked to start writing each file back while the next ones are downloaded. Otherwise the disk would idle
 until the final sync. This only affects speed and only works on Linux; durability comes from the fsync at the end.
@@ -15,7 +15,7 @@ from matriarch.engines.postgresql.basebackup.exclude import CONTROL
 from matriarch.engines.postgresql.basebackup.file_map import File
 from matriarch.engines.postgresql.recovery.merge import Span
 
-_WRITE = 2  # SYNC_FILE_RANGE_WRITE: starts, does not wait
+_WRITE = 2  # SYNC_FILE_RANGE_WRITE: start writeback without waiting for it.
 
 
 def _find() -> Any:
@@ -31,16 +31,16 @@ _call = _find()
 
 
 def begin(fd: int) -> None:
-    """All of the file that is not on the disk yet. Never raises."""
+    """Start writeback of the file's dirty pages. Never raises."""
     if _call is not None:
         _call(fd, 0, 0, _WRITE)
 
 
-UNFINISHED = ".restoring"  # ending of pg_control until all else is on the disk
+UNFINISHED = ".restoring"  # Suffix of pg_control until all other files are on disk.
 
 
 def name(file: File) -> str:
-    """Below the directory, while it is filled."""
+    """Return the file's path relative to the data directory while the restore is in progress."""
     return file.path + (UNFINISHED if file.path == CONTROL else "")
 
 
@@ -49,14 +49,14 @@ def create(root: Path, file: File) -> None:
 
 
 class Writer:
-    """One piece's place in its file."""
+    """A writer that puts one piece into its place in a file."""
 
     def __init__(self, root: Path, file: File, where: list[Span]) -> None:
         self.fd = _open(root, file)
         self._where, self._next = where, 0
 
     def write(self, data: memoryview, position: int) -> None:
-        """What of `data`, which is at `position` in the piece, belongs into the file. In the piece's order."""
+        """Write the needed parts of `data`, which starts at `position` in the piece. Calls must be in piece order."""
         end = position + len(data)
         while self._next < len(self._where):
             span = self._where[self._next]
@@ -73,7 +73,7 @@ class Writer:
             data, offset = data[count:], offset + count
 
     def close(self, *, good: bool = True) -> None:
-        """Not `good`: it is written once more, so that the disk need not have it yet."""
+        """Close the file. If `good` is False, skip writeback, because the data will be written again."""
         if good:
             begin(self.fd)
         os.close(self.fd)

@@ -46,7 +46,8 @@ def check_recovery(job: Job, task: VerifyTask) -> Result:
         job.tracker.step("Waiting")
         until = task.moment.value if task.moment.kind == "time" else "the restore's beginning"
         job.tracker.note = f"Waits until what was written up to {until} is archived."
-        await_archived(store, job.keys, task.written, job.stop.sleep)  # if it does not come, the check says what lacks
+        # After a timeout, the check reports what is missing.
+        await_archived(store, job.keys, task.written, job.stop.sleep)
         job.tracker.step("Checking")
     way = find_way(
         store,
@@ -61,7 +62,7 @@ def check_recovery(job: Job, task: VerifyTask) -> Result:
     message = f"{way.opened.body.name} and all of its objects are there"
     if way.route is not None:
         message += f", and WAL leads on to {format_lsn(way.route.end)} on timeline {way.route.timeline}"
-    # Room is made by this: an incremental backup takes that of all it inherits.
+    # Volumes are sized from this value, so for an incremental backup it includes all inherited data.
     backup = replace(describe(store, way.opened), size=way.opened.body.restored_size, folder=folder)
     return Result(
         ok=True,

@@ -1,8 +1,8 @@
-"""A chain of backups as one: from which of them each page of each file comes. The newest one that holds it.
+"""Merge a backup chain, so that each page of each file comes from the newest backup that contains it. Pure.
 
-The maps are gone through from the newest to the full one, and every page is given to the first that has it. What is
-kept of each map are the pieces that are needed, and a bit for each page of a file that is not complete yet: a restore
-then reads packs in any order and in threads, writes every page once, and reads no pack of which nothing is left. Pure.
+The maps are processed from the newest backup to the full one, and each page is assigned to the first backup that has
+it. Only the needed pieces of each map are kept, plus one bit per page for files that are still incomplete. A restore
+can then read packs in parallel and in any order, write every page once, and skip packs that are entirely superseded.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ Flags = npt.NDArray[np.bool_]
 
 @dataclass(frozen=True, slots=True)
 class Destination:
-    """Where a piece's bytes go: into `file`, those below `limit` of it, and of its pages those whose bit is set."""
+    """Where a piece is written: into `file`, only below offset `limit`, and only the pages that are set in `bits`."""
 
     file: File
     limit: int
-    bits: bytes | None = None  # None: all
+    bits: bytes | None = None  # None means all pages.
 
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """`size` bytes at `at` of a piece belong at `offset` of the file."""
+    """The `size` bytes at `at` in a piece, which belong at `offset` in the file."""
 
     at: int
     size: int
@@ -41,7 +41,7 @@ class Span:
 
 @dataclass(frozen=True, slots=True)
 class SourcePack:
-    """A pack to be read. `places` by where their piece begins in it; of the other pieces nothing is wanted."""
+    """A pack to read. `places` is keyed by each piece's offset in the pack. Pieces without an entry are not needed."""
 
     sealing: Sealing
     pack: Pack
@@ -50,7 +50,7 @@ class SourcePack:
 
 
 def spans(piece: Piece, place: Destination) -> list[Span]:
-    """What of the piece is written where, in its order."""
+    """Return the parts of the piece to write, with their file offsets, in piece order."""
     if piece.runs is None and place.bits is None:
         return [Span(0, min(piece.size, place.limit - piece.offset), piece.offset)]
     pages = piece.pages()
@@ -61,7 +61,7 @@ def spans(piece: Piece, place: Destination) -> list[Span]:
     breaks = np.flatnonzero((np.diff(index) != 1) | (np.diff(pages) != 1)) + 1
     starts = [0, *breaks.tolist()] if len(index) else []
     found = []
-    for start, stop in pairwise([*starts, len(index)]):  # no pair where nothing is wanted
+    for start, stop in pairwise([*starts, len(index)]):  # There are no pairs if no page is needed.
         at, offset = int(index[start]) * PAGE, int(pages[start]) * PAGE
         size = min((stop - start) * PAGE, piece.size - at, place.limit - offset)
         found.append(Span(at, size, offset))
@@ -69,15 +69,15 @@ def spans(piece: Piece, place: Destination) -> list[Span]:
 
 
 class _Open:
-    """A file that is not complete: of its first `limit` bytes some pages have no source yet."""
+    """An incomplete file. Some pages in its first `limit` bytes have no source yet."""
 
     def __init__(self, file: File) -> None:
         self.file, self.limit = file, file.size
-        self._bits: bytes | None = None  # pages that have one; None: no page
+        self._bits: bytes | None = None  # Bitmap of the pages that have a source, or None if no page has one.
         self._count = -(-file.size // PAGE)
 
     def take(self, piece: Piece) -> Destination | None:
-        """What of the piece is the newest; it has a source from now on."""
+        """Assign to this piece those of its pages that have no source yet. Return None if there are none."""
         if piece.offset >= self.limit:
             return None
         pages = piece.pages()
@@ -91,25 +91,25 @@ class _Open:
         return Destination(self.file, self.limit, None if wanted.all() else _packed(wanted))
 
     def inherit(self, limit: int) -> bool:
-        """Only the first `limit` bytes go on to the parent. Whether anything is left to look for."""
+        """Limit what the parent may supply to the first `limit` bytes. Return whether any page still needs a source."""
         self.limit = min(self.limit, limit)
         count = -(-self.limit // PAGE)
         return count > 0 and (self._bits is None or not _flags(self._bits, self._count)[:count].all())
 
 
 class Merge:
-    """Begins with the newest backup's map; `add` it first, then its parent's and so on."""
+    """A merge in progress. Create it with the newest backup's map, then `add` that map, its parent's, and so on."""
 
     def __init__(self, newest: FileMap) -> None:
         self._open = {f.path: _Open(f) for f in newest.files}
 
     @property
     def is_complete(self) -> bool:
-        """Nothing is left for the parent."""
+        """Return whether every page has a source, so that no further parent is needed."""
         return not self._open
 
     def add(self, sealing: Sealing, contents: FileMap) -> list[SourcePack]:
-        """The packs of this backup that are needed. Raises ValueError when it lacks a file that was built on."""
+        """Return the needed packs of this backup. Raises ValueError if it lacks a file that a later backup inherits."""
         files = {f.path: f for f in contents.files}
         places: dict[int, dict[int, Destination]] = {}
         still = {}
@@ -128,7 +128,7 @@ class Merge:
 
 
 def everything(sealing: Sealing, contents: FileMap) -> list[SourcePack]:
-    """All packs of one backup, to be read and written nowhere."""
+    """Return all packs of one backup with no destinations, for verification."""
     by_pack = contents.by_pack()
     return [SourcePack(sealing, pack, by_pack.get(n, ()), {}) for n, pack in enumerate(contents.packs)]
 

@@ -1,6 +1,7 @@
-"""Which backup, and whether it and the archive lead to the moment: everything that can be refused, before anything is
-changed. Reads the manifests, the maps and the lists of packs of the backup and of those below it, the list of WAL and
-the histories; no data.
+"""Plan a recovery: choose the backup, and check that it and the WAL archive reach the recovery target.
+
+Every check that can refuse a recovery runs here, before anything is changed. It reads the manifests, maps and pack
+listings of the backup chain, the WAL listing and the timeline histories, but no data.
 """
 
 from __future__ import annotations
@@ -26,17 +27,19 @@ from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.stores.base import Store
 
-WAIT = 300.0  # seconds that a source has to archive what it has finished
-HOLE_WAIT = 60.0  # seconds in which a hole at the archive's end may be filled by a slower upload
-_LOOK = 3.0  # seconds
+WAIT = 300.0  # Seconds to wait for the source to archive a completed segment.
+HOLE_WAIT = 60.0  # Seconds during which a slower upload may still fill a gap near the end of the archive.
+_LOOK = 3.0  # Seconds between polls.
 
 
 @dataclass(frozen=True, slots=True)
 class RecoveryPlan:
-    """`route` and `archive` are None when only the backup's own WAL is replayed. LSNs in bytes.
+    """The backup to restore and the WAL to replay. LSNs are byte positions.
 
-    `choice`: what a person should know of why it is this backup, and of an end before the newest WAL. `whole`: LSN
-    before which the archive has whatever was committed up to the target, a time; None where nobody knows that."""
+    `route` and `archive` are None if only the backup's own WAL is replayed. `choice` is a message for the user about
+    why this backup was chosen, or why recovery ends before the newest WAL. For a time target, `whole` is an LSN before
+    which the archive holds every commit up to that time. It is None if that is unknown.
+    """
 
     opened: OpenedManifest
     target: Target
@@ -47,7 +50,7 @@ class RecoveryPlan:
 
     @property
     def wal(self) -> int:
-        """About how many bytes of WAL are replayed."""
+        """Estimate the number of WAL bytes to replay."""
         physical = self.opened.body.physical
         assert physical is not None
         end = parse_lsn(physical.stop_lsn)
@@ -57,7 +60,7 @@ class RecoveryPlan:
 
 
 def target_of(moment: RecoveryTarget) -> Target:
-    """Raises Refused for a value that PostgreSQL would not take."""
+    """Convert a recovery target from the Job spec. Raises Refused for a value that PostgreSQL would reject."""
     try:
         return LATEST if moment.kind == "backup" else Target(moment.kind, moment.value)
     except ValueError as error:
@@ -75,10 +78,12 @@ def find_way(
     written: WalPoint | None = None,
     pause: Callable[[float], None] = time.sleep,
 ) -> RecoveryPlan:
-    """`wanted`: any form of a backup's id; `latest` is the newest good one that ended before the moment. `pause`: for
-    waiting until a hole is filled that an upload may still fill.
+    """Choose the backup and plan its recovery to the target `moment`.
 
-    Raises Refused, Corrupt and Unavailable, each with what to do.
+    `wanted` is any form of a backup id, or `latest` for the newest good backup that ended before the target. `pause` is
+    used to wait for an upload in progress to fill a gap in the archive.
+
+    Raises Refused, Corrupt or Unavailable, each with advice on what to do.
     """
     target = target_of(moment)
     store.check()
@@ -100,7 +105,7 @@ def find_way(
             reason=Reason.SUSPECT,
         )
     _same_version(opened)
-    unpacking.merged(store, opened, keys)  # of an incremental backup also what it builds on
+    unpacking.merged(store, opened, keys)  # This checks the parents of an incremental backup too.
     if moment.kind == "backup":
         return RecoveryPlan(opened, target, None, None)
     known, end = _written(written) if written is not None else None, time.monotonic() + HOLE_WAIT
@@ -110,7 +115,7 @@ def find_way(
         archive = read_archive(store, keys, int(opened.body.origin.system_identifier))
     led = route(base_of(opened.body), archive, target, known, torn=True)
     holds = known is not None and isinstance(led, Route) and led.holds(known, archive)
-    # A source that lives has what is missing, and nothing is given up.
+    # A live source still has the missing WAL, so do not accept losing it.
     way = look_for(archive, opened.body, target, known, torn=known is None or holds)
     if moment.kind == "latest" and known is not None and _is_behind(way, known, archive):
         raise Refused(
@@ -125,7 +130,7 @@ def find_way(
 
 
 def _is_behind(way: Route, source: Written, archive: Archive) -> bool:
-    """Whether the source has WAL that is still to be archived. After a failover that may be all of its timeline."""
+    """Return whether the source has WAL that is not yet archived. After a failover, that may be its whole timeline."""
     if way.timeline == source.timeline:
         return way.end < source.lsn
     return all(timeline < source.timeline for timeline, _ in archive.segments)
@@ -134,8 +139,10 @@ def _is_behind(way: Route, source: Written, archive: Archive) -> bool:
 def _is_filling(
     store: Store, archive: Archive, opened: OpenedManifest, target: Target, written: Written | None
 ) -> bool:
-    """Whether a file that is missing before the archive's end is needed, and may be on its way: several are stored at a
-    time, and a later one may come first."""
+    """Return whether a needed segment is missing before the end of the archive and may still be uploading.
+
+    Several segments are uploaded concurrently, so a later one can appear first.
+    """
     made = base_of(opened.body)
     found = route(made, archive, target, written, torn=written is not None)
     if isinstance(found, Route) and (written is None or found.holds(written, archive)):
@@ -147,7 +154,7 @@ def _is_filling(
 
 
 def ends_early(found: Route, made: BaseBackup) -> str:
-    """For people, where the newest that can be restored is not the end of all that was written; else empty."""
+    """Return a message for the user if recovery cannot reach the end of the written WAL, or else an empty string."""
     if found.lacks:
         return (
             f"{found.lacks} is not in the archive, although later WAL is, which nothing can follow: the newest that "
@@ -164,7 +171,7 @@ def ends_early(found: Route, made: BaseBackup) -> str:
 def await_archived(
     store: Store, keys: tuple[Kek, ...], written: WalPoint, pause: Callable[[float], None], within: float = WAIT
 ) -> bool:
-    """Until the archive has the segment that ends with `written`; False when it did not come in time."""
+    """Wait until the segment that ends at `written` is archived. Return False on timeout."""
     wanted, end = _written(written), time.monotonic() + within
     store.check()
     while (wanted.timeline, (wanted.lsn - 1) // SEGMENT_SIZE) not in read_listing(store).segments:

@@ -1,10 +1,10 @@
-"""PostgreSQL on a restored directory, without network and without clients: replays to its target, is promoted, and is
-stopped in order.
+"""Run PostgreSQL on a restored directory: replay WAL to the recovery target, promote, and shut down cleanly.
 
-Nothing of the source's configuration is in force: it may name files, libraries and memory that are not here. What the
-data itself asks for (`floors`: room for prepared transactions and their locks) comes from pg_control. Commit timestamps
-are kept by having them on: a server without them throws away those that are there. Its subscriptions receive nothing
-here, and are disabled before anybody else starts the copy.
+The server has no network listener and no clients. None of the source's configuration applies, because it may refer to
+files, libraries and memory that are not available here. The minimum settings that the data requires (`floors`, for
+prepared transactions and their locks) come from pg_control. track_commit_timestamp is on, because otherwise the server
+discards the existing commit timestamps. Subscriptions receive nothing during replay, and are disabled before any other
+process starts the copy.
 """
 
 from __future__ import annotations
@@ -41,11 +41,11 @@ from matriarch.postgres.timeline import Switch, parse_history
 log = logging.getLogger(__name__)
 
 CLIENT = "/usr/local/bin/matriarch-wal"
-FETCH_LIMIT = 600  # seconds that one file may take, the store's outage included
-_LOOK = 0.2  # seconds
-_STOP = 1800.0  # seconds for the checkpoint of a large cache on a slow disk
-_BEGINS = 60.0  # seconds for the archive's reader to listen
-_READY = 30.0  # seconds from "ready" to an answer
+FETCH_LIMIT = 600  # Seconds allowed for fetching one file, including any store outage.
+_LOOK = 0.2  # Seconds between polls.
+_STOP = 1800.0  # Seconds allowed for the shutdown checkpoint of a large cache on a slow disk.
+_BEGINS = 60.0  # Seconds allowed for the WAL fetcher to start listening.
+_READY = 30.0  # Seconds allowed for the server to respond once it reports "ready".
 _NOT_REACHED = "recovery ended before configured recovery target was reached"
 _WITHIN_BACKUP = "requested recovery stop point is before consistent recovery point"
 _LAST = re.compile(r"last completed transaction was at log time (\S+ \S+)")
@@ -57,7 +57,11 @@ _REPLAYS = re.compile(rb"recovering ([0-9A-F]{24})")
 
 @dataclass(frozen=True, slots=True)
 class Replayed:
-    """`lsn`: where the copy left the source's line, in bytes. `subscriptions`: those that were disabled, for people."""
+    """The result of a replay.
+
+    `lsn` is the byte position at which the copy's timeline branched off the source's. `subscriptions` lists the
+    disabled subscriptions, for messages.
+    """
 
     timeline: int
     lsn: int
@@ -67,7 +71,7 @@ class Replayed:
 
 
 class NotReached(Refused):
-    """All WAL that there is was replayed, and the target did not come. `last_commit` in PostgreSQL's words."""
+    """All available WAL was replayed without reaching the target. `last_commit` is the time that PostgreSQL logged."""
 
     def __init__(self, last_commit: str) -> None:
         super().__init__(
@@ -83,7 +87,7 @@ def restore_command(socket: Path) -> str:
 
 @asynccontextmanager
 async def serving_wal(config: ArchiveConfig) -> AsyncIterator[None]:
-    """The archive, for the recovery of `config.pgdata`; what it read ahead is removed at the end."""
+    """Run the WAL fetcher for the recovery of `config.pgdata`. Its prefetched files are removed on exit."""
     socket = Path(config.socket)
     fetcher = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "matriarch.archive.main", env={**os.environ, ENVIRONMENT: config.to_json()},
@@ -91,10 +95,10 @@ async def serving_wal(config: ArchiveConfig) -> AsyncIterator[None]:
     )  # fmt: skip
     try:
         for _ in range(int(_BEGINS / _LOOK)):
-            if socket.exists() or fetcher.returncode is not None:  # noqa: ASYNC240 - in memory
+            if socket.exists() or fetcher.returncode is not None:  # noqa: ASYNC240 - the path is in memory
                 break
             await asyncio.sleep(_LOOK)
-        if not socket.exists():  # noqa: ASYNC240 - the same
+        if not socket.exists():  # noqa: ASYNC240 - the path is in memory
             raise Unavailable("The archive's reader did not start; see the Job's log.", reason=Reason.INTERNAL)
         yield
     finally:
@@ -102,17 +106,19 @@ async def serving_wal(config: ArchiveConfig) -> AsyncIterator[None]:
             fetcher.kill()
         await fetcher.wait()
         shutil.rmtree(config.spool, ignore_errors=True)
-        socket.unlink(missing_ok=True)  # noqa: ASYNC240 - the same
+        socket.unlink(missing_ok=True)  # noqa: ASYNC240 - the path is in memory
 
 
 async def replay(
     pgdata: Path, run: Path, floors: Mapping[str, int], begin: int, tracker: ProgressTracker, *, own: bool = False
 ) -> Replayed:
-    """Everything from start to stop. `run`: an empty folder for the socket; `begin`: LSN where the WAL begins; `own`:
-    as subscriptions.disable takes it.
+    """Start the server, replay to the target, promote it and stop it.
 
-    Raises NotReached, Corrupt (RestoreFailed, ObjectCorrupt) and Refused for what no repetition mends, Unavailable for
-    the rest. Whatever comes, no process of it is left.
+    `run` is an empty directory for the socket, `begin` is the LSN at which replay starts, and `own` is passed to
+    subscriptions.disable.
+
+    Raises NotReached, Corrupt (RestoreFailed, ObjectCorrupt) or Refused if a retry cannot help, and Unavailable
+    otherwise. No server process is left running in any case.
     """
     try:
         return await _replay(pgdata, run, floors, begin, tracker, own)
@@ -125,7 +131,7 @@ async def replay(
 async def _replay(
     pgdata: Path, run: Path, floors: Mapping[str, int], begin: int, tracker: ProgressTracker, own: bool
 ) -> Replayed:
-    (run / "pg_hba.conf").write_text("local all all trust\n")  # the folder is this process's alone
+    (run / "pg_hba.conf").write_text("local all all trust\n")  # The directory is private to this process.
     (run / "pg_ident.conf").write_text("")
     (run / "postgresql.conf").write_text("")
     said: deque[str] = deque(maxlen=200)
@@ -154,7 +160,7 @@ async def _replay(
         raise Unavailable("PostgreSQL did not stop in time.", reason=Reason.TARGET_UNAVAILABLE) from None
     finally:
         with contextlib.suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)  # its children are in sessions of their own and end with it
+            os.killpg(process.pid, signal.SIGKILL)  # Its children have their own sessions and exit when it does.
         await process.wait()
         await listening
     if process.returncode != 0:
@@ -163,7 +169,7 @@ async def _replay(
 
 
 def _settings(run: Path, floors: Mapping[str, int]) -> list[str]:
-    """On the command line they count more than any file."""
+    """Return the server's settings as command-line options, which override every configuration file."""
     values = {
         "config_file": str(run / "postgresql.conf"),
         "hba_file": str(run / "pg_hba.conf"),
@@ -176,10 +182,10 @@ def _settings(run: Path, floors: Mapping[str, int]) -> list[str]:
         "session_preload_libraries": "",
         "ssl": "off",
         "archive_mode": "off",
-        # Rows after the target would come in, and the source would never get them.
+        # An apply worker would add rows from after the target, and the source would never receive them.
         "max_logical_replication_workers": "0",
         "max_replication_slots": str(ORIGINS),
-        # Nobody reads meanwhile, so the source's limits need not be reached, and no query holds up the replay.
+        # Without hot standby, the source's limits need not be matched, and no query can delay replay.
         "hot_standby": "off",
         "track_commit_timestamp": "on",
         "shared_buffers": "128MB",
@@ -206,7 +212,7 @@ async def _listen(process: asyncio.subprocess.Process, said: deque[str]) -> None
     while True:
         try:
             line = await process.stderr.readline()
-        except ValueError:  # longer than the buffer
+        except ValueError:  # The line is longer than the buffer.
             continue
         if not line:
             return
@@ -216,7 +222,7 @@ async def _listen(process: asyncio.subprocess.Process, said: deque[str]) -> None
 
 
 def _is_ready(pgdata: Path) -> bool:
-    """The postmaster's own word; without hot standby it says so at the end of the recovery and not before."""
+    """Return whether postmaster.pid reports "ready". Without hot standby, that happens only when recovery ends."""
     try:
         lines = (pgdata / "postmaster.pid").read_text().splitlines()
     except FileNotFoundError:
@@ -225,7 +231,10 @@ def _is_ready(pgdata: Path) -> bool:
 
 
 def _replaying(pgdata: Path) -> int | None:
-    """LSN of the segment that the startup process has in its title; it works in the data directory, as all do."""
+    """Return the start LSN of the segment that the startup process shows in its title, or None.
+
+    The process is identified by its working directory, which is the data directory.
+    """
     for entry in Path("/proc").iterdir():
         if not entry.name.isdecimal():
             continue
@@ -237,7 +246,7 @@ def _replaying(pgdata: Path) -> int | None:
 
 
 async def _look_and_disable(run: Path, own: bool) -> tuple[datetime | None, str]:
-    """The last commit; and subscriptions, which are disabled now."""
+    """Disable all subscriptions. Return the time of the last replayed commit and the list of those subscriptions."""
     try:
         async with asyncio.timeout(_READY):
             session = await asyncpg.connect(
@@ -258,7 +267,7 @@ async def _look_and_disable(run: Path, own: bool) -> tuple[datetime | None, str]
 
 
 def _end(pgdata: Path, last: datetime | None) -> Replayed:
-    """By the newest history, which the promotion wrote."""
+    """Find where replay ended from the newest timeline history file, which the promotion wrote."""
     found: dict[int, tuple[Switch, ...]] = {}
     for path in (pgdata / "pg_wal").glob("*.history"):
         with contextlib.suppress(ValueError):
@@ -276,7 +285,7 @@ def _why(said: deque[str]) -> MatriarchError:
     if _NOT_REACHED in text:
         last = _LAST.findall(text)
         return NotReached(last[-1] if last else "")
-    # The archive's own words: PostgreSQL only knows that its command failed.
+    # Prefer the WAL fetcher's error. PostgreSQL knows only that restore_command failed.
     for why, reason in reversed(_NOT_GIVEN.findall(text)):
         if reason in _DAMAGED:
             told = f"The WAL archive could not be replayed: {why} Take an earlier target."

@@ -1,10 +1,11 @@
-"""The first data of a replica cluster from its source's archive: `python -m matriarch.recovery.copy SYSTEM`.
+"""Bootstrap a replica cluster from its source's archive: `python -m matriarch.recovery.copy SYSTEM`.
 
-Lays the newest physical backup from which the archive leads on into the working folder, which is empty, and ends. What
-comes of it is a standby in the middle of its recovery: the agent starts it with the archive to follow. SYSTEM: the
-database system that it must be of; empty for any.
+The process restores into its empty working directory and exits. It uses the newest physical backup from which the WAL
+archive continues. The result is a standby in mid-recovery, which the agent starts and has follow the archive. SYSTEM is
+the required system identifier, or empty to accept any.
 
-Progress and complaints go to stderr, `1234/5678 kB` as PostgreSQL's own tools write it. It ends with its parent.
+Errors and progress go to stderr, the latter in the `1234/5678 kB` format of PostgreSQL's tools. The process exits when
+its parent does.
 """
 
 from __future__ import annotations
@@ -29,11 +30,11 @@ from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.ownership import OWNER
 from matriarch.repository.stores.factory import open_store
 
-_EVERY = 1.0  # seconds
+_EVERY = 1.0  # Seconds between progress reports.
 
 
 def copy(config: ArchiveConfig, system: str, directory: Path, tracker: ProgressTracker, stop: StopFlag) -> str:
-    """The name of the backup that was laid down. Raises MatriarchError with the directory as empty as it was."""
+    """Restore the backup and return its name. Raises MatriarchError, leaving the directory empty."""
     store = open_store(config.store, stop)
     keys = tuple(Kek.read(Path(config.key_folder) / name) for name in config.keys)
     store.check()

@@ -1,9 +1,11 @@
-"""A physical backup into an empty directory.
+"""Restore a physical backup into an empty directory.
 
-Checking    the directory, the manifest, the map, and that every pack is there; of an incremental one for all its chain
-Restoring   packs in threads: decrypted, decompressed, every digest compared, written where the map says; those whose
-            content another directory has already are not fetched (reuse.py)
-Finishing   settings of recovery, everything synced, pg_control last: without it PostgreSQL starts nothing half restored
+    Checking    Check the directory, the manifest and the map, and that every pack of the backup chain exists.
+    Restoring   Decrypt, decompress and verify the packs in several threads, and write them as the map specifies.
+                Packs whose content is already in another directory are not downloaded (see reuse.py).
+    Finishing   Write the recovery settings, sync everything, and put pg_control in place last.
+
+PostgreSQL does not start without pg_control, so it can never run on a partly restored directory.
 """
 
 from __future__ import annotations
@@ -33,16 +35,21 @@ from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_reader import find_trusted
 from matriarch.repository.stores.base import Store
 
-SYNCING = 8  # files at a time
+SYNCING = 8  # Number of files synced concurrently.
 _AUTO_CONF = "postgresql.auto.conf"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PhysicalRestoreRequest:
-    """`restore_command` None: only the WAL of the backup. `timeline`: that recovery follows, None: the backup's.
-    `accept_suspect`: also one whose pages were bad. `reuse`: another data directory, of whose files what is the same is
-    taken instead of fetched; it is only read, and `tracker.reused` says how much that was. `alone`: for a person who
-    starts it by hand, wherever that is; who does not ask for it starts it with settings of his own.
+    """The inputs of a physical restore.
+
+    - `restore_command` is None to replay only the backup's own WAL.
+    - `timeline` is the timeline that recovery follows, or None for the backup's.
+    - `accept_suspect` allows a backup with pages that failed their checksum.
+    - `reuse` is another data directory, from which identical data is copied instead of downloaded. It is only read, and
+      `tracker.reused` reports how much was copied.
+    - `alone` configures the copy so that a user can start it manually on any machine. Without it, the caller must
+      supply its own settings.
     """
 
     store: Store
@@ -62,7 +69,7 @@ class PhysicalRestoreRequest:
 
 
 def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
-    """Fill the directory. Raises MatriarchError with the directory as empty as it was."""
+    """Restore the backup into the directory. Raises MatriarchError, leaving the directory empty."""
     request.tracker.step("Checking")
     if request.reuse is not None:
         reuse.refuse(request.reuse, request.directory)
@@ -123,17 +130,17 @@ def _refuse_filled(directory: Path) -> None:
 
 
 def _make_directory(directory: Path) -> bool:
-    """Whether it was made by us."""
+    """Create the directory if necessary, and return whether it was created."""
     try:
         directory.mkdir(mode=0o700, parents=True)
     except FileExistsError:
-        directory.chmod(0o700)  # PostgreSQL starts in no other
+        directory.chmod(0o700)  # PostgreSQL refuses to start with loose permissions.
         return False
     return True
 
 
 def _empty(directory: Path, made: bool) -> None:
-    """It was empty, so all that is in it is ours."""
+    """Remove what the restore wrote. The directory was empty before, so that is all of its content."""
     for path in directory.iterdir():
         if path.is_dir():
             shutil.rmtree(path, ignore_errors=True)
@@ -170,7 +177,7 @@ def _fill(request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[
 
 
 def _settle(root: Path, contents: FileMap) -> None:
-    """Sizes, modes and times as they were."""
+    """Restore the files' sizes, modes and modification times."""
     for file in contents.files:
         path = root / file_writer.name(file)
         if path.stat().st_size != file.size:
@@ -180,7 +187,7 @@ def _settle(root: Path, contents: FileMap) -> None:
 
 
 def _sync(root: Path, contents: FileMap, stop: StopFlag) -> None:
-    """One syncfs writes everything out at the disk's speed; then each fsync finds it done, or tells of an error."""
+    """Flush the restored files. One syncfs writes them at disk speed, and the fsync calls then report any errors."""
     fd = os.open(root, os.O_RDONLY | os.O_DIRECTORY)
     try:
         with contextlib.suppress(AttributeError, OSError):
@@ -192,8 +199,8 @@ def _sync(root: Path, contents: FileMap, stop: StopFlag) -> None:
         (_AUTO_CONF, "recovery.signal"),
         (folder.path for folder in contents.directories),
     )
-    # Each fsync makes the disk empty its cache, which it does for several at once in the same time.
-    # One name after the other: a future for each of many files takes more memory than all of the map.
+    # Each fsync flushes the disk's cache, and one flush serves several concurrent calls. The names are passed lazily,
+    # because a future for each of many files would need more memory than the whole map.
     work(names, SYNCING, lambda: lambda _, name: _sync_path(root / name), stop)
     _sync_path(root)
 

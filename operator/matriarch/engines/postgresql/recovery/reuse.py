@@ -1,13 +1,15 @@
-"""What a restore need not fetch: bytes that another data directory has already.
+"""Copy data from an existing data directory instead of downloading it (delta restore).
 
-A pack stays in the store when that directory has every wanted piece of it, by the SHA-256 that the map has: times and
-sizes lie, and a page's LSN is the same on two timelines. The directory may be a running server's, or damaged, and is
-not trusted to stand still. So what is compared is never read a second time: it is the very memory that was written, or,
-where the file system can share the extents of two files, what lies in the new file after it did. What turned out wrong
-is in the new file then, and the pack, fetched after all, overwrites every byte of it.
+A pack is skipped if the directory has every needed piece of it, verified by the SHA-256 in the map. Modification times
+and sizes are unreliable, and a page can have the same LSN on two timelines.
 
-Whatever can't be read there (gone, short, no file, behind a symbolic link, an error of its disk) is fetched. The
-directory is only read.
+The directory may be damaged or belong to a running server, so it can change at any time. Data is therefore never read a
+second time after it has been verified. The digest covers the very buffer that was written or, if the file system can
+clone extents, the content of the new file after cloning. Data that fails the check is already in the new file. The pack
+is then downloaded and overwrites all of it.
+
+Anything unreadable is downloaded too: a missing or short file, a non-regular file, a path with a symbolic link, or a
+disk error. The existing directory is never modified.
 """
 
 from __future__ import annotations
@@ -31,17 +33,17 @@ from matriarch.engines.postgresql.basebackup.objects import FRAME
 from matriarch.engines.postgresql.recovery.file_writer import Writer
 from matriarch.engines.postgresql.recovery.merge import Destination, SourcePack, Span, spans
 
-CLONE = 256 << 10  # bytes from which on extents are shared; many small ones would make a file slow to read
+CLONE = 256 << 10  # Minimum bytes to clone. Many small extents would make a file slow to read.
 
 _ROOT = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _FOLDER = _ROOT | os.O_NOFOLLOW
-_FILE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC  # of a pipe nobody has to be the other end
+_FILE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC  # O_NONBLOCK keeps a FIFO from blocking the open.
 _FICLONERANGE = 0x4020940D  # linux/fs.h
 _NEVER = {errno.EOPNOTSUPP, errno.ENOTTY, errno.ENOSYS, errno.EXDEV, errno.EPERM}
 
 
 def refuse(old: Path, new: Path) -> None:
-    """Raises Refused for a directory that can't be what `new` takes files from."""
+    """Raise Refused unless `old` is a readable directory, and neither of `old` and `new` contains the other."""
     try:
         os.close(os.open(old, _ROOT))
     except OSError as error:
@@ -60,13 +62,13 @@ def refuse(old: Path, new: Path) -> None:
 
 
 class ExistingDirectory:
-    """The other directory."""
+    """The directory from which data is reused."""
 
     def __init__(self, root: int) -> None:
         self._root, self._clones = root, True
 
     def open(self, path: str) -> int | None:
-        """A regular file, by folders none of which is a symbolic link."""
+        """Open a regular file without following symbolic links. Return None if that fails."""
         *folders, name = path.split("/")
         with contextlib.ExitStack() as held:
             here = self._root
@@ -94,13 +96,13 @@ class ExistingDirectory:
             os.close(fd)
 
     def clone(self, fd: int, into: int, span: Span) -> bool:
-        """Share the extents. False where it can't be done: then nothing was."""
+        """Clone the span's extents into the new file. Return False, with nothing cloned, if that is not possible."""
         if not self._clones:
             return False
         try:
             fcntl.ioctl(into, _FICLONERANGE, struct.pack("=qQQQ", fd, span.offset, span.size, span.offset))
         except OSError as error:
-            # Other errors are of this range alone, and an error of the new file shows when it is written.
+            # Other errors affect only this range. A fault in the new file shows up when it is written.
             self._clones = error.errno not in _NEVER
             return False
         return True
@@ -108,7 +110,7 @@ class ExistingDirectory:
 
 @contextlib.contextmanager
 def opened(directory: Path | None) -> Iterator[ExistingDirectory | None]:
-    """None where there is none, also when it went away."""
+    """Open the directory for reuse. Yield None if none was given or it cannot be opened."""
     try:
         root = os.open(directory, _ROOT) if directory is not None else None
     except OSError:
@@ -128,10 +130,10 @@ def take(
     writer: Callable[[Piece, Destination], Writer],
     look: Callable[[int], None],
 ) -> int | None:
-    """Write all that is wanted of the pack; how many bytes. None: fetch it.
+    """Copy the needed pieces of a pack from `old`. Return the bytes copied, or None if the pack must be downloaded.
 
-    `look` gets the size of each piece that was read there, and raises when the restore is to end. Raises OSError of the
-    new directory alone.
+    `look` receives the size of each chunk that is read, and can raise to abort the restore. Only errors in the new
+    directory raise OSError.
     """
     wanted = [(piece, source.places[piece.at]) for _, piece in source.pieces if piece.at in source.places]
     if not all(old.reaches(place.file.path, piece.end) for piece, place in wanted):
@@ -179,7 +181,10 @@ def _take_piece(
 
 
 def _read(fd: int, span: Span, buffer: memoryview) -> Iterator[memoryview]:
-    """Less than the span where the file ends or can't be read: extents that are shared are the other directory's."""
+    """Yield the span's data, stopping early at end of file or on a read error.
+
+    Errors are ignored for the new file too, because its cloned extents are those of the old directory.
+    """
     done = 0
     while done < span.size:
         try:
@@ -194,17 +199,17 @@ def _read(fd: int, span: Span, buffer: memoryview) -> Iterator[memoryview]:
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """Of a piece; `clone`: its extents may be shared."""
+    """A part of a piece. `clone` is True if its extents may be cloned."""
 
     span: Span
     clone: bool
 
 
 def parts(piece: Piece, place: Destination, block: int) -> Iterator[Part]:
-    """All of the piece in its order, for the digest is of all of it, whatever of it is wanted. Pure.
+    """Split a whole piece into parts, in order. The digest covers all of it, even if only some is needed. Pure.
 
-    `block` is the file system's, in bytes. Only whole blocks of pieces that are wanted whole are shared: of the others
-    some pages are another pack's, which may be there already.
+    `block` is the file system's block size in bytes. Only whole blocks of fully needed pieces are cloned. In other
+    pieces, some pages come from another pack, which may have been written already.
     """
     whole = spans(piece, Destination(place.file, sys.maxsize))
     alone = spans(piece, place) == whole

@@ -1,4 +1,4 @@
-"""The settings with which PostgreSQL starts a restored directory. Pure."""
+"""Build the recovery settings for a restored data directory. Pure."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from datetime import datetime
 from matriarch.decide.restore.pitr import Target
 
 _HEADING = "# Written by the restore; `ALTER SYSTEM RESET` takes a line away again."
-# Whatever the source had been told about recovery, replication and its archive is not this server's.
+# The source's recovery, replication and archive settings do not apply to this server.
 _RESET = {
     "primary_conninfo": "",
     "primary_slot_name": "",
@@ -21,30 +21,30 @@ _RESET = {
     "recovery_end_command": "",
     "archive_cleanup_command": "",
     "synchronous_standby_names": "",
-    # A copy of a server would archive its new timeline among the files of the one that it was copied from.
+    # Otherwise the copy would write its new timeline into the source's archive.
     "archive_mode": "off",
 }
 
 
 def settings(target: Target, restore_command: str | None, timeline: int | None = None) -> str:
-    """Lines for the end of postgresql.auto.conf, where the last one of a name counts; otherwise as `wanted`."""
+    """Return the settings of `wanted` as text to append to postgresql.auto.conf, where the last value wins."""
     return "\n".join(("", _HEADING, *lines(wanted(target, restore_command, timeline)), ""))
 
 
 def wanted(target: Target, restore_command: str | None, timeline: int | None = None) -> dict[str, str]:
-    """By name, in the order in which they are to be written.
+    """Return the recovery settings by name, in the order in which they must be written.
 
-    PostgreSQL wants a restore_command for recovery.signal; without an archive one that has nothing stands in.
-    `timeline` None: the backup's own, and no other.
+    recovery.signal requires a restore_command, so without an archive a command that always fails is used. If `timeline`
+    is None, recovery stays on the backup's timeline.
     """
     values = dict(_RESET)
     values["restore_command"] = "false" if restore_command is None else restore_command
     point, value = _point(target)
-    # PostgreSQL reads them in this order, and takes also an empty one after the one that is set for a second target.
+    # The target must come last. PostgreSQL treats even an empty target setting after it as a second target.
     values.pop(point, None)
     values[point] = value
     if target.kind == "lsn":
-        # PostgreSQL would replay the first record that begins there or later, too: perhaps the commit to be undone.
+        # Otherwise PostgreSQL also replays the first record at or after the LSN, which may be the commit to undo.
         values["recovery_target_inclusive"] = "off"
     values["recovery_target_timeline"] = "current" if timeline is None else str(timeline)
     values["recovery_target_action"] = "promote"
@@ -52,7 +52,7 @@ def wanted(target: Target, restore_command: str | None, timeline: int | None = N
 
 
 def lines(values: Mapping[str, str]) -> list[str]:
-    """As PostgreSQL's files have them."""
+    """Format settings as lines of a PostgreSQL configuration file."""
     return [f"{name} = '{_quoted(value)}'" for name, value in values.items()]
 
 
@@ -60,7 +60,8 @@ def _point(target: Target) -> tuple[str, str]:
     if target.kind in ("latest", "immediate"):
         return "recovery_target", "immediate" if target.kind == "immediate" else ""
     if target.kind == "time":
-        # With its offset in digits: PostgreSQL reads this before it knows any abbreviation, and `Z` is one (20.5.5).
+        # Use a numeric UTC offset. PostgreSQL parses this before it loads time zone abbreviations such as `Z` (manual,
+        # section 20.5.5).
         return "recovery_target_time", datetime.fromisoformat(target.value).isoformat(sep=" ")
     return f"recovery_target_{target.kind}", target.value
 

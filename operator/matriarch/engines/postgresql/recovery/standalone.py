@@ -1,10 +1,13 @@
-"""A restored directory that a person's PostgreSQL starts by `postgres -D`, on any machine.
+"""Configure a restored directory so that a user can start it with `postgres -D` on any machine.
 
-The source's configuration is in the backup, and is of no use elsewhere: it names libraries, certificates and folders of
-its image, standbys that commits would wait for, an archive, and memory that is not here. So the last lines of
-postgresql.auto.conf, which count more than every other file, take back what could keep the copy from starting or let it
-reach out; and pg_hba.conf lets in whoever reaches the socket, which is the owner of the directory alone. The reader in
-docs/recovery writes the same, and a test compares the two. Not for instances, which get their settings from the agent.
+The backup contains the source's configuration, which does not work elsewhere. It refers to the libraries, certificates
+and directories of the source's image, to synchronous standbys, to an archive, and to memory that may not be available.
+Lines appended to postgresql.auto.conf, which overrides all other files, reset every setting that could prevent startup
+or let the copy contact other systems. pg_hba.conf trusts all connections on the socket, which only the directory's
+owner can reach.
+
+The standalone reader in docs/recovery writes the same configuration, and a test compares the two. Cluster instances do
+not use this module, because the agent configures them.
 """
 
 from __future__ import annotations
@@ -30,21 +33,21 @@ local all all trust
 """
 
 SETTINGS = {
-    # In the data directory, which nobody else may enter; a path of its own would not be there after a move.
+    # The socket is in the data directory, which only its owner can enter. Another path might not exist after a move.
     "listen_addresses": "",
     "port": "5432",
     "unix_socket_directories": ".",
     "unix_socket_group": "",
     "unix_socket_permissions": "0700",
     "ssl": "off",
-    "default_transaction_read_only": "off",  # as on a full volume
+    "default_transaction_read_only": "off",  # The source may have had a full volume.
     "shared_preload_libraries": "",
     "session_preload_libraries": "",
     "local_preload_libraries": "",
-    # An apply worker would take changes away from the subscriptions of the source.
+    # An apply worker would consume changes that are meant for the source's subscriptions.
     "max_logical_replication_workers": "0",
     "max_wal_senders": "0",
-    # Recovery needs as much room as the source had; without hot standby only for these two.
+    # Recovery needs limits as high as the source's. Without hot standby, that applies only to the two below.
     "hot_standby": "off",
     "max_replication_slots": str(ORIGINS),
     "max_prepared_transactions": "1000",
@@ -52,7 +55,7 @@ SETTINGS = {
     "shared_buffers": "128MB",
     "min_dynamic_shared_memory": "0",
     "huge_pages": "off",
-    # What Linux has and others refuse.
+    # The source may use Linux-only values that other systems reject.
     "dynamic_shared_memory_type": "posix",
     "recovery_init_sync_method": "fsync",
     "effective_io_concurrency": "0",
@@ -63,12 +66,15 @@ SETTINGS = {
 
 
 def settings(recovery: Mapping[str, str]) -> str:
-    """The end of postgresql.auto.conf. `recovery`: what `recovery.wanted` says."""
+    """Return the text to append to postgresql.auto.conf. `recovery` is the result of `settings.wanted`."""
     return _BEGIN + "".join(f"{line}\n" for line in lines({**SETTINGS, **recovery})) + _END
 
 
 def let_in(root: Path) -> None:
-    """The owner, and nobody else. Both files may be missing: Debian's packages keep them outside of the data."""
+    """Write a pg_hba.conf that admits only the directory's owner, and create postgresql.conf if necessary.
+
+    Both files may be missing, because Debian's packages keep them outside the data directory.
+    """
     if not (root / "postgresql.conf").exists():
         (root / "postgresql.conf").touch(mode=0o600)
     rules, before = root / "pg_hba.conf", root / "pg_hba.conf.source"

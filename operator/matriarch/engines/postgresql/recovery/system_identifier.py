@@ -1,9 +1,11 @@
-"""A copy gets a system identifier of its own, as pg_createsubscriber gives one: pg_control is written with it, and
-pg_resetwal begins new WAL behind the old.
+"""Give a recovered copy its own system identifier, as pg_createsubscriber does.
 
-Everything that belongs to a database system goes by that number: its folder in every store, its archive, whom its
-members follow. With its own a copy never writes among its source's files, whatever the two are called, and no member of
-the one takes the other for its primary. Timeline, transactions and all data stay as they are.
+The identifier is written to pg_control, and pg_resetwal then starts new WAL after the old. The timeline, transaction
+IDs and data do not change.
+
+The identifier determines a database system's prefix in every store, its WAL archive, and which primary its members
+follow. With its own identifier, a copy never writes among the source's objects, whatever the two clusters are called,
+and no member of one cluster can mistake the other for its primary.
 """
 
 from __future__ import annotations
@@ -19,21 +21,21 @@ from matriarch.engines.postgresql.basebackup.control_file import system_identifi
 from matriarch.engines.postgresql.basebackup.exclude import CONTROL
 from matriarch.engines.postgresql.subprocesses import find_tool
 
-_LIMIT = 600.0  # seconds; pg_resetwal removes the old WAL
+_LIMIT = 600.0  # Seconds allowed for pg_resetwal, which has to remove the old WAL.
 
 
 def new_identifier() -> int:
-    """As initdb makes one: seconds, microseconds, and 12 bits of the process."""
+    """Generate an identifier as initdb does, from seconds, microseconds and 12 bits of the process ID."""
     now = time.time_ns()
     seconds, micros = now // 10**9, now // 1000 % 10**6
     return seconds << 32 | micros << 12 | os.getpid() & 0xFFF
 
 
 def renew(pgdata: Path, identifier: int) -> str:
-    """The new identifier, in force. The server must have been stopped in order, or pg_resetwal refuses.
+    """Set the new identifier and return it. The server must have been shut down cleanly, or pg_resetwal refuses.
 
-    Not to be repeated after a crash: between its two halves no server starts there. Whoever calls begins anew.
-    Raises Corrupt.
+    This cannot be resumed after a crash, because no server can start between its two steps. The caller must then start
+    the restore over. Raises Corrupt.
     """
     path = pgdata / CONTROL
     try:

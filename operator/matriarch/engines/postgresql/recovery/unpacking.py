@@ -1,4 +1,4 @@
-"""Packs read back, every digest compared: into the files of a restore, or only to see that all is whole."""
+"""Read packs and verify all their digests, either to restore the files or only to check a backup."""
 
 from __future__ import annotations
 
@@ -37,13 +37,14 @@ def verify(
     chain: bool = True,
     known: Catalog | None = None,
 ) -> tuple[str, ...]:
-    """Read every byte and compare every digest, of an incremental backup and of all that it builds on; writes nothing.
+    """Read a backup and its parents in full and verify every digest, without writing anything.
 
-    The names of those below it, the full one last; they are not read without `chain`. `keys` open them; `known`:
-    the store's manifests, where they were read already. Raises Corrupt that names the object, Refused.
+    Returns the names of the parents, with the full backup last. If `chain` is False, their data is not read and no
+    names are returned. `keys` open the parents, and `known` holds the store's manifests if they were already read.
+    Raises Corrupt, naming the object, or Refused.
     """
     tracker.step("Checking")
-    merged(store, opened, keys, known)  # that its parents have what it inherits
+    merged(store, opened, keys, known)  # Check that the parents have everything that it inherits.
     below = []
     for link in lineage.links(store, opened, keys, known) if chain else [opened]:
         if link is not opened:
@@ -57,9 +58,9 @@ def verify(
 def merged(
     store: Store, opened: OpenedManifest, keys: tuple[Kek, ...], known: Catalog | None = None
 ) -> tuple[FileMap, list[SourcePack]]:
-    """What a restore lays down, and the packs it comes from: of a full backup all, of a chain those that are needed.
+    """Return the file map to restore and the packs to read: all of a full backup's, or the needed ones of a chain.
 
-    Every map is read and every pack of the chain is there in its size when this returns. Raises Corrupt, Refused.
+    This reads every map of the chain and checks that every pack exists with the right size. Raises Corrupt or Refused.
     """
     first, newest = read_map(store, opened)
     merge, sources = Merge(newest), list[SourcePack]()
@@ -75,7 +76,7 @@ def merged(
 
 
 def read_map(store: Store, opened: OpenedManifest) -> tuple[Sealing, FileMap]:
-    """The map, and that every object it names is there in its size. Raises Corrupt."""
+    """Read a backup's map and check that every pack it lists exists with the right size. Raises Corrupt."""
     body = opened.body
     sealing = Sealing(backup_id=body.id, origin=body.origin, dek=opened.dek, encryption=body.encryption)
     wanted = body.object
@@ -109,7 +110,7 @@ def read_packs(
     root: Path | None = None,
     old: reuse.ExistingDirectory | None = None,
 ) -> None:
-    """Every pack through `workers` threads, every piece of it to its place below `root`, every digest compared."""
+    """Read the packs in `workers` threads and verify every digest. With `root`, write the pieces to files under it."""
     lock = threading.Lock()
 
     def write(piece: Piece, place: Destination) -> file_writer.Writer:
@@ -126,7 +127,7 @@ def read_packs(
             tracker.add(size)
 
         taken = reuse.take(old, source, write, look)
-        # All of the pack is done, or it is fetched and counted then.
+        # Count the whole pack as done, or undo its progress because the download will count it.
         tracker.count((source.pack.size if taken is not None else 0) - read)
         with lock:
             tracker.reused += taken or 0
@@ -154,13 +155,16 @@ def read_packs(
 
 
 def apart(sources: Sequence[T], workers: int) -> list[T]:
-    """Neighbours hold parts of one file, whose lock only one writer has: each worker begins elsewhere in the list."""
+    """Reorder the packs so that each worker starts in a different part of the list.
+
+    Adjacent packs hold parts of the same file, and only one writer at a time can hold that file's lock.
+    """
     stretch = -(-len(sources) // max(1, workers))
     return [sources[at] for first in range(stretch) for at in range(first, len(sources), stretch)]
 
 
 class _Flow:
-    """The content of a pack, cut into its pieces."""
+    """Split the content of a pack into its pieces, and verify and write each one."""
 
     def __init__(
         self, pack: Pack, pieces: tuple[tuple[File, Piece], ...], writer: Callable[[Piece], file_writer.Writer | None]

@@ -1,13 +1,14 @@
-"""Fills the volume of an instance: of a new cluster's first one, or in place.
+"""Recover a physical backup onto an instance's volume, for a new cluster's first instance or in place.
 
-    lock ▸ pgdata.new emptied ▸ backup laid down ▸ WAL replayed, promoted, stopped ▸ new identifier ▸ mark ▸ renamed
+The steps are to lock the volume, empty `pgdata.new`, restore the backup into it, replay WAL, promote and stop the
+server, set a new system identifier, write a marker that names the Restore, and rename the directory.
 
-`pgdata.new` is what an agent throws away when it starts, and `pgdata` appears whole, by one rename, with the mark
-inside that names the Restore. So a run that is killed anywhere leaves nothing that could pass as data, the next one
-begins with an empty folder, and one that finds the mark of its own Restore tells what the finished run did.
+An agent deletes `pgdata.new` when it starts, and `pgdata` appears atomically with the marker inside. A run that is
+killed at any point therefore leaves nothing that looks like valid data, and the next run starts with an empty
+directory. A run that finds the marker of its own Restore reports the recorded result.
 
-In place there is a `pgdata`, which is read (a delta restore takes from it what is the same) and not touched: what is
-made appears as `pgdata.restored-UID`, and an agent lets it take the place of the other when the Lease says so.
+For an in-place restore, the existing `pgdata` is read to reuse identical data (delta restore), but never modified. The
+result appears as `pgdata.restored-UID`, and the agent swaps it in when the Lease instructs it to.
 """
 
 from __future__ import annotations
@@ -48,13 +49,13 @@ from matriarch.repository.names import timestamp
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import Store
 
-_LOCK_WAIT = 120.0  # seconds: a run before this one may still be ending
+_LOCK_WAIT = 120.0  # Seconds. A previous run may still be exiting.
 _AUTO_CONF = "postgresql.auto.conf"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveryRequest:
-    """`key_folder`: where the keys that `spec` names are files."""
+    """The inputs of a recovery. `key_folder` is the directory that holds the key files named in `spec`."""
 
     spec: JobSpec
     task: RecoverTask
@@ -70,17 +71,17 @@ class RecoveryRequest:
 
     @property
     def pgdata(self) -> Path:
-        """What is there, or nothing yet."""
+        """Return the path of the current data directory, which may not exist yet."""
         return self.volume / "pgdata"
 
     @property
     def made(self) -> Path:
-        """Where what was recovered appears."""
+        """Return the path at which the recovered data directory appears."""
         return self.pgdata.with_name(f"pgdata.{RESTORED}{self.task.restore_id}") if self.task.replaces else self.pgdata
 
 
 async def recover(request: RecoveryRequest) -> RecoverResult:
-    """Fill the volume, or tell what an earlier run of the same Restore put there. Raises MatriarchError."""
+    """Recover onto the volume, or return the result of an earlier run of the same Restore. Raises MatriarchError."""
     async with _locked(request):
         if (done := _done(request)) is not None:
             return done
@@ -95,7 +96,7 @@ async def recover(request: RecoveryRequest) -> RecoverResult:
 
 @asynccontextmanager
 async def _locked(request: RecoveryRequest) -> AsyncIterator[None]:
-    """The lock that an agent's supervisor takes as well: never two at one volume."""
+    """Hold the volume lock, which the agent's supervisor also takes, so that only one of them uses the volume."""
     try:
         lock = VolumeLock(str(request.volume / "lock"))
     except OSError as error:
@@ -114,7 +115,10 @@ async def _locked(request: RecoveryRequest) -> AsyncIterator[None]:
 
 
 def _done(request: RecoveryRequest) -> RecoverResult | None:
-    """Raises Refused for data that is not this Restore's where there should be none: it is never touched."""
+    """Return the result of an earlier run of this Restore, or None.
+
+    Raises Refused if a volume that should be empty holds other data. That data is never modified.
+    """
     try:
         text = (request.made / MARK).read_text()
     except FileNotFoundError:
@@ -148,7 +152,7 @@ def _look(request: RecoveryRequest) -> RecoveryPlan:
 
 
 def _begin_anew(new: Path) -> None:
-    """What a run before this one left: half a backup, or a copy that was not renamed."""
+    """Remove what an earlier run left: a partly restored backup, or a copy that was not renamed."""
     try:
         if new.exists():
             shutil.rmtree(new)
@@ -177,12 +181,12 @@ def _lay_down(request: RecoveryRequest, way: RecoveryPlan, new: Path) -> None:
             stop=request.stop,
         )
     )
-    # What the source's ALTER SYSTEM said is not for this server, nor for the agent's, which writes the file anew.
+    # Discard the source's ALTER SYSTEM settings. They apply neither here nor under the agent, which rewrites the file.
     (new / _AUTO_CONF).write_text(settings(way.target, command, timeline), encoding="utf-8")
 
 
 def _socket(request: RecoveryRequest) -> Path:
-    """Short, and on no volume."""
+    """Return the path of the WAL fetcher's socket. It must be short and must not be on a volume."""
     return Path(tempfile.gettempdir()) / f"wal-{request.task.restore_id[:8]}.sock"
 
 
@@ -204,8 +208,11 @@ async def _replay(request: RecoveryRequest, way: RecoveryPlan, new: Path) -> Rep
 
 
 def _is_own(request: RecoveryRequest, way: RecoveryPlan) -> bool:
-    """Whether a cluster goes back to data of its own. A Restore in place gives it another system identifier, and who
-    deletes and adopts it another uid."""
+    """Return whether the cluster is being restored to its own earlier data.
+
+    Either identity may match, because an in-place Restore changes the system identifier, and deleting and adopting the
+    cluster changes its UID.
+    """
     replaced, origin = request.task.replaced, way.opened.body.origin
     if replaced is None:
         return False
@@ -215,15 +222,18 @@ def _is_own(request: RecoveryRequest, way: RecoveryPlan) -> bool:
 async def _or_to_its_end(
     moment: RecoveryTarget, way: RecoveryPlan, new: Path, run: Callable[[], Awaitable[Replayed]]
 ) -> Replayed:
-    """PostgreSQL knows that it is past a target only by WAL that comes after it, and there may be none.
+    """Replay to the target. If PostgreSQL runs out of WAL first, accept the end of WAL where that is equivalent.
 
-    `immediate` of a server that was idle while it was backed up: there is no WAL after the point at which the copy
-    is consistent. All of that WAL is the same moment. And a time after which nothing was committed, where it is known
-    that the archive is whole up to it. And an LSN behind the last record that there is: the check has seen that WAL
-    reaches it.
+    PostgreSQL recognizes a target only from the WAL that follows it, and there may be none. The end of WAL is
+    equivalent in three cases:
 
-    The second run has no archive but what the first one left in pg_wal, and so ends where that did: a commit after the
-    time that was archived meanwhile would come in otherwise.
+    - The target is `immediate` and the server was idle during the backup. No WAL follows the consistency point, so all
+      of that WAL represents the same state.
+    - The target is a time after the last commit, and the archive is known to be complete up to that time.
+    - The target is an LSN after the last record. The plan has already checked that the WAL reaches it.
+
+    The second run uses only the WAL that the first run left in pg_wal, so it ends at the same point. With the archive,
+    it could replay a commit after the target time that was archived in the meantime.
     """
     try:
         return await run()
@@ -233,7 +243,7 @@ async def _or_to_its_end(
     timeline = way.route.timeline if moment.kind != "immediate" and way.route is not None else None
     await asyncio.to_thread((new / _AUTO_CONF).write_text, settings(LATEST, None, timeline), encoding="utf-8")
     replayed = await run()
-    # The last record before a hole goes on behind it, so that a replay ends a little before an LSN there.
+    # The last record before a gap continues into the missing segment, so replay ends slightly before an LSN there.
     short = moment.kind == "lsn" and way.route is not None and way.route.goes_on_after(replayed.lsn)
     if short or (way.whole is not None and replayed.lsn < way.whole):
         reaches = format_lsn(way.whole) if way.whole is not None else moment.value
@@ -247,7 +257,7 @@ async def _or_to_its_end(
 
 def _archive(request: RecoveryRequest, new: Path) -> ArchiveConfig:
     return ArchiveConfig(
-        cluster=ClusterIdentity(namespace="", name="", uid=""),  # nothing is stored
+        cluster=ClusterIdentity(namespace="", name="", uid=""),  # Unused, because nothing is archived.
         store=request.spec.required_store,
         pgdata=str(new),
         keys=request.spec.keys,
@@ -325,7 +335,7 @@ def _sync(path: Path) -> None:
 
 
 def answered(result: RecoverResult, moment: RecoveryTarget) -> str:
-    """For people."""
+    """Describe the result of a recovery for the user."""
     what = "its end" if moment.kind in ("backup", "latest") else f"{moment.kind} {moment.value}".strip()
     last = f", last commit {result.last_commit}" if result.last_commit else ""
     return f"{result.backup_name} is replayed to {what}: {result.lsn}{last}, timeline {result.timeline}."

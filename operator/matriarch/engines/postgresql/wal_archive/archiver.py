@@ -1,16 +1,16 @@
-"""Stores what PostgreSQL has finished writing, ahead of its asking, and answers when it asks.
+"""Upload completed WAL files before PostgreSQL asks for them, and answer its archive_command.
 
-Nothing that matters is remembered: what `archive_status` says is to be done, and what the store has is done. After a
-kill at any moment the next process looks at both and goes on; a file that was stored and not acknowledged is found
-there with the same content.
+The archiver keeps no essential state. `archive_status` shows what must be archived, and the store shows what has been.
+After a kill at any point, the next process resumes from those two. A file that was uploaded but not acknowledged is
+found in the store with the same content.
 
-A primary stores. A replica keeps its copy of every segment until the primary has stored it, and stores itself what is
-missing once it leads (PostgreSQL runs with archive_mode = always): without that, the segments that an old primary had
-finished and not stored would be missing from the archive after a failover, and nobody would know. What nobody stored
-for STORES_ITSELF a replica stores too: its primary may be a younger copy without that file, or not reach the store.
+The primary uploads. A replica keeps its copy of each segment until the primary has uploaded it, and uploads whatever is
+missing once it is promoted (PostgreSQL runs with archive_mode = always). Otherwise a failover would silently lose the
+segments that the old primary had completed but not uploaded. A replica also uploads a file that is still missing after
+STORES_ITSELF, because its primary may be a newer clone without that file, or unable to reach the store.
 
-Two kinds of files a replica marks in that mode and nobody needs: histories of nothing, and the segment in which a
-timeline was left. They are acknowledged and not stored, the latter once the next timeline's is.
+In that mode a replica marks two kinds of unneeded files as ready: tombstone history files, and the segment in which a
+timeline ended. They are acknowledged without an upload, the latter once the next timeline's segment is stored.
 """
 
 from __future__ import annotations
@@ -38,10 +38,11 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-STORES_ITSELF = 120.0  # seconds
-NEVER_COMES = 300.0  # seconds; a segment that goes on where another ended is there within moments, or was removed
-LOOK_EVERY = 2.0  # seconds; a push makes it look at once
-RESCAN_AFTER = 0.5  # seconds that one listing may be used while a backlog is worked off
+STORES_ITSELF = 120.0  # Seconds that a replica waits for the primary before it uploads a file itself.
+# Seconds. The segment that continues a timeline switch appears almost at once, unless it was removed.
+NEVER_COMES = 300.0
+LOOK_EVERY = 2.0  # Seconds between polls. A push triggers a poll immediately.
+RESCAN_AFTER = 0.5  # Seconds for which a listing is reused while working through a backlog.
 
 _FILE_FAULTS = frozenset(
     {
@@ -59,7 +60,7 @@ _CREDENTIALS = frozenset({"CredentialsRefused", "CredentialsMissing", "KeyMissin
 
 @dataclass(frozen=True, slots=True)
 class ArchiveResponse:
-    """`ok`: it is stored. `no` comes with the reason as a sentence."""
+    """The reply to an archive request: `ok` if the file is stored, or `no` with an error message."""
 
     word: Literal["ok", "no"]
     why: str = ""
@@ -71,7 +72,7 @@ class _State:
     looked_at: float = -1e9
     stored: dict[str, FileId] = field(default_factory=dict)
     histories: set[int] = field(default_factory=set)
-    extra: dict[WalName, float] = field(default_factory=dict)  # histories that PostgreSQL does not ask for
+    extra: dict[WalName, float] = field(default_factory=dict)  # History files that PostgreSQL does not ask to archive.
     pauses: dict[str, Backoff] = field(default_factory=dict)
     errors: dict[str, str] = field(default_factory=dict)
     store: Backoff = field(default_factory=Backoff)
@@ -79,7 +80,7 @@ class _State:
 
 
 class Archiver:
-    """`open_vault` is called once the system identifier is known, in a thread."""
+    """The WAL uploader. `open_vault` is called in a thread, once the system identifier is known."""
 
     def __init__(
         self,
@@ -108,7 +109,7 @@ class Archiver:
         self._failing_since: float | None = None
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Archive WAL until cancelled."""
         while True:
             self._wake.clear()
             try:
@@ -125,7 +126,7 @@ class Archiver:
                 pass
 
     async def push(self, text: str, device: int, inode: int) -> ArchiveResponse:
-        """What PostgreSQL's archive_command is told. `device` and `inode` of the file that it means."""
+        """Wait for a file to be stored, and answer archive_command. `device` and `inode` identify the file."""
         name = parse(text)
         if name is None:
             return ArchiveResponse("no", f"{text} is no name of a file that is archived")
@@ -134,7 +135,7 @@ class Archiver:
         if known is None or (known.device, known.inode) != (device, inode):
             return ArchiveResponse("no", f"{text} is not in the pg_wal that this archiver works for")
         if state.stored.get(text, known) != known:
-            del state.stored[text]  # it was replaced after it had been stored: it is read once more
+            del state.stored[text]  # The file was replaced after it was stored, so read it again.
         if name not in state.ready:
             state.looked_at = -1e9
         self._wake.set()
@@ -152,8 +153,10 @@ class Archiver:
         return ArchiveResponse("ok")
 
     async def store_last(self, text: str, lsn: int) -> ArchiveResponse:
-        """The segment in which this system stopped for good, up to the record at `lsn`: it will never be full, and who
-        follows the archive needs that record to take over."""
+        """Store the final segment of a demoted cluster as a partial segment, up to the shutdown record at `lsn`.
+
+        That segment will never be full, and a cluster that follows the archive needs the record in order to take over.
+        """
         segment, vault = parse(text), self._vault
         if segment is None or segment.kind != "segment" or vault is None:
             return ArchiveResponse("no", f"{text} can't be stored now")
@@ -193,7 +196,7 @@ class Archiver:
 
     async def _turn(self) -> None:
         state = self._state
-        await self._look()  # also while the store is away: what waits then is what a lost volume would cost
+        await self._look()  # Poll even during a store outage. The backlog shows what losing the volume would cost.
         if time.monotonic() < state.store.until:
             return
         if self._vault is None:
@@ -211,7 +214,7 @@ class Archiver:
         return ArchiverState(ready, state.stored, state.running, state.histories, state.pauses, state.store)
 
     async def _look(self) -> None:
-        """A fresh listing, unless the last one is new and still has work."""
+        """List the ready files again, unless the last listing is recent and still has enough work."""
         state = self._state
         left = sum(n.text not in state.stored and n.text not in state.running for n in state.ready)
         if time.monotonic() - state.looked_at < RESCAN_AFTER and left >= self._parallel:
@@ -219,11 +222,11 @@ class Archiver:
         state.ready = await self._in_thread(self._folder.ready)
         state.looked_at = time.monotonic()
         names = {n.text for n in state.ready}
-        for gone in state.stored.keys() - names:  # PostgreSQL has taken note
+        for gone in state.stored.keys() - names:  # PostgreSQL has marked the file as archived.
             del state.stored[gone]
         for name in tuple(state.extra):
-            if await self._in_thread(lambda n=name: self._folder.identify(n)) is None:  # type: ignore[misc]  # bound
-                del state.extra[name]  # its data directory was replaced: whether the archive has it is asked again
+            if await self._in_thread(lambda n=name: self._folder.identify(n)) is None:  # type: ignore[misc] # bound
+                del state.extra[name]  # The data directory was replaced, so check the archive for it again.
         names |= {n.text for n in state.extra}
         state.pauses = {n: p for n, p in state.pauses.items() if n in names}
         state.errors = {n: e for n, e in state.errors.items() if n in names}
@@ -243,7 +246,7 @@ class Archiver:
                 state.histories.add(timeline)
 
     async def _work(self, name: WalName) -> None:
-        """One file. Its outcome is in the state when this ends; nothing is raised."""
+        """Archive one file and record the outcome in the state. Never raises."""
         state = self._state
         try:
             before = await self._in_thread(lambda: self._folder.identify(name))
@@ -268,11 +271,11 @@ class Archiver:
         vault = self._vault
         assert vault is not None
         data = self._folder.read(name)
-        self._folder.own_system()  # after it was read, for it may come from data that was put in place meanwhile
+        self._folder.own_system()  # Check after the read, in case the data directory was replaced meanwhile.
         if self._folder.is_tombstone(name):
             return 0
         if name.kind == "partial" and vault.has(name):
-            return 0  # the one that a demotion stored ends in other padding, and nobody needs a second one
+            return 0  # The copy that a demotion stored has different padding, and one copy is enough.
         waited = time.time() - self._state.ready.get(name, self._state.extra.get(name, time.time()))
         if name.kind == "segment" and (left := self._folder.goes_on_in(name)) is not None:
             after, lsn = left
@@ -282,7 +285,8 @@ class Archiver:
                 raise Unavailable(
                     f"{name} ends in its middle, and {after} is not stored yet", reason=ArchiveReason.NOT_YET
                 )
-            # It went before there was an archive. All WAL since would wait for this one, until the volume is full.
+            # The next timeline's segment was removed before archiving was enabled. Store this one as partial, or all
+            # later WAL would wait for it until the volume is full.
             name, data = _up_to(name, data, lsn)
             if vault.has(name):
                 return 0
@@ -328,7 +332,7 @@ class Archiver:
             return
         state.store = state.store.longer(now)
         if reason in _CREDENTIALS:
-            self._vault = None  # they are files, which a rotation replaces: read them again
+            self._vault = None  # Credentials and keys are files that a rotation replaces, so read them again.
 
     def _fail(self, error: MatriarchError) -> None:
         text = str(error)
@@ -342,5 +346,5 @@ class Archiver:
 
 
 def _up_to(name: WalName, data: bytes | bytearray, lsn: int) -> tuple[WalName, bytes]:
-    """What counts of a segment whose timeline was left at `lsn`, under the name that PostgreSQL gives to such ones."""
+    """Return the `.partial` name and content of a segment whose timeline ended at `lsn`. The rest is zeroed."""
     return WalName(f"{name}.partial", "partial"), bytes(data[: lsn - name.start]).ljust(len(data), b"\0")

@@ -1,4 +1,4 @@
-"""What the archiver is told: the variable MATRIARCH_ARCHIVE, set by the agent or by a restore. No secret is in it."""
+"""The archiver's configuration, which the agent or a restore passes in MATRIARCH_ARCHIVE. It holds no secrets."""
 
 from __future__ import annotations
 
@@ -18,30 +18,35 @@ MIB = 1 << 20
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ArchiveConfig:
-    """`store` without the cluster's own folder when `own_folder` is set: it is known with the data's identity only."""
+    """The settings of one archiver process.
+
+    With `own_folder`, `store` excludes the cluster's own prefix, which is known only once the data's system identifier
+    is.
+    """
 
     cluster: ClusterIdentity
     store: StoreSpec
     pgdata: str
-    keys: tuple[str, ...] = ()  # files in `key_folder`; the first one encrypts, all can decrypt; empty: unencrypted
+    # Files in `key_folder`. The first encrypts and all can decrypt. Empty means unencrypted.
+    keys: tuple[str, ...] = ()
     key_folder: str = KEY_FOLDER
-    own_folder: bool = False  # append <namespace>/<cluster>-<system identifier> to the store's prefix
+    own_folder: bool = False  # Append <namespace>/<cluster>-<system identifier> to the store's prefix.
     socket: str = SOCKET
-    spool: str = "/var/lib/matriarch/archive-spool"  # on the data's volume, so that a rename puts a file in its place
-    leads: bool | None = None  # None: nobody has said yet, so it stores nothing by itself
-    parallel: int = 4  # files in memory at once, about 48 MiB each at worst
-    level: int = 1  # of zstd
-    max_rate: int | None = None  # bytes a second: what is sent to the store; with `fetch` the WAL that is read
-    prefetch: int = 256 * MIB  # bytes read ahead by a recovery
-    patience: float = 45.0  # seconds until an unfinished push is answered with why
-    parent: int = 0  # the process that this one ends with; 0: whichever is there when it begins
+    spool: str = "/var/lib/matriarch/archive-spool"  # On the data volume, so that files can be renamed into place.
+    leads: bool | None = None  # Whether this instance is the primary. None means not yet known, and acts as a replica.
+    parallel: int = 4  # Files in memory at once, at most about 48 MiB each.
+    level: int = 1  # zstd compression level.
+    max_rate: int | None = None  # Bytes per second of uploads or, in mode `fetch`, of WAL that is read.
+    prefetch: int = 256 * MIB  # Bytes that a recovery reads ahead.
+    patience: float = 45.0  # Seconds before an unfinished push is answered with the reason for the delay.
+    parent: int = 0  # PID of the process to exit with. 0 means the parent at startup.
     mode: Literal["archive", "fetch", "follow"] = "archive"
-    """`fetch`: a recovery's; `follow`: a standby's that follows the archive for ever. Neither ever stores anything."""
+    """`fetch` serves a recovery. `follow` serves a standby that follows the archive continuously. Neither uploads."""
 
     def to_json(self) -> str:
         return json.dumps(encode(self), sort_keys=True)
 
     @classmethod
     def from_json(cls, text: str) -> ArchiveConfig:
-        """Raises ValueError with the path of the first field that is wrong or unknown."""
+        """Parse the configuration. Raises ValueError with the path of the first invalid or unknown field."""
         return decode(cls, json.loads(text))

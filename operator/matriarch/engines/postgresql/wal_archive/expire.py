@@ -1,7 +1,7 @@
-"""WAL that goes: the archive is gathered, decide.backup.wal_retention decides, and here one step of it is carried out.
+"""Expire archived WAL: inspect the archive, and carry out one step that decide.backup.wal_retention chooses.
 
-A run looks, then marks, waits, or deletes what an earlier run marked. Nothing but the mark is remembered, every step
-can be repeated, and a kill between any two leaves an archive that the next run understands.
+Each run inspects the archive and then marks WAL, waits, or deletes what an earlier run marked. The mark is the only
+persistent state. Every step is repeatable, and the next run can continue after a kill at any point.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from matriarch.repository.spec import ExpectedStore
 from matriarch.repository.stores.base import Store
 
 MARK = "expire/wal.json"
-AT_ONCE = 20_000  # files in one run
+AT_ONCE = 20_000  # Maximum number of files deleted in one run.
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class ArchiveSnapshot:
         return next_step(self.plan, self.mark, self.archive)
 
     def size(self, texts: Iterable[str]) -> int:
-        """Bytes in the store of the files with these names."""
+        """Return the stored size in bytes of the named files."""
         wanted = set(texts)
         return sum(s.size for s in self.listing.files if s.name.text in wanted)
 
@@ -58,9 +58,9 @@ class ArchiveSnapshot:
 def facts(
     store: Store, known: Catalog, keys: Iterable[Kek], *, accept_suspect: bool = False
 ) -> tuple[PhysicalFact, ...]:
-    """One for each physical backup; what a manifest says of its WAL and cannot be is 0.
+    """Return the facts about each physical backup. An invalid start LSN in a manifest becomes 0.
 
-    `accept_suspect`: bad pages make none less good.
+    With `accept_suspect`, a backup with bad pages still counts as good.
     """
     keys = tuple(keys)
     found = [
@@ -99,14 +99,16 @@ def look(
     elsewhere: Iterable[int] = (),
     uid: str = "",
 ) -> ArchiveSnapshot:
-    """Changes nothing. `expected`: what the store is to have; `elsewhere`: LSNs where backups in other stores begin;
-    `uid`: of the cluster for which this is, none for a person.
+    """Inspect the store and plan the expiry, without changing anything.
 
-    Raises MatriarchError when the store does not answer or is no cluster's."""
+    `expected` is what the store should contain. `elsewhere` holds the start LSNs of backups in other stores. `uid` is
+    the UID of the cluster, or empty for a manual run. Raises MatriarchError if the store is unavailable or is not a
+    cluster's prefix.
+    """
     store.check()
     ownership.require_cluster(store)
     listing = read_listing(store)
-    # Markers before manifests: a backup that ends in between is then in both, never in neither.
+    # List markers before manifests, so that a backup that completes in between appears in both and never in neither.
     now = store.now()
     running = tuple(
         e.key.removeprefix("running/").removesuffix(".json")
@@ -114,7 +116,7 @@ def look(
         if now - e.modified <= catalog.FRESH
     )
     known = catalog.read_catalog(store)
-    done = {m.body.id for m in known.manifests}  # its marker may outlive it where its writer may not delete
+    done = {m.body.id for m in known.manifests}  # A marker can outlive its backup if the writer may not delete.
     lost = integrity.what_is_lost(store, known, expected, listing.segment_names) if expected is not None else ()
     archive = Archive(
         now=now,
@@ -137,7 +139,7 @@ def _wal_fact(stored: ArchivedFile) -> WalFact:
 
 
 def _read_mark(store: Store) -> Mark | None:
-    """None also for one that cannot be read: then it is made again, and the wait with it."""
+    """Return the expiry mark, or None. An unreadable mark gets LSN 0, so it is rewritten and the wait restarts."""
     entry = next((e for e in store.list("expire") if e.key == MARK), None)
     raw = store.get(MARK)
     if entry is None or raw is None:
@@ -149,7 +151,7 @@ def _read_mark(store: Store) -> Mark | None:
 
 
 def carry_out(store: Store, looked: ArchiveSnapshot) -> ExpiryAction:
-    """Take the step that `looked` leads to; what was deleted is in its `gone`, at most AT_ONCE files."""
+    """Take the step that `looked` calls for. The result's `gone` lists the deleted files, at most AT_ONCE."""
     turn = looked.turn
     if turn.step is Step.UNMARK:
         store.delete(MARK)

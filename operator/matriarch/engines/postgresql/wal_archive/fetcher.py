@@ -1,7 +1,8 @@
-"""Gives a recovery its WAL: the file that is asked for, and meanwhile those that follow.
+"""Fetch WAL for a recovery, and prefetch the segments that follow.
 
-A file is complete, proven and synced in the spool folder before PostgreSQL's restore_command hears of it; that command
-then moves it into its place. The spool lies outside pg_wal, where pg_rewind and PostgreSQL would meet half a file.
+A file is complete, verified and synced in the spool directory before PostgreSQL's restore_command learns of it. That
+command then moves it into place. The spool is outside pg_wal, so that pg_rewind and PostgreSQL never see a partial
+file.
 """
 
 from __future__ import annotations
@@ -27,12 +28,15 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-PATIENCE = 300.0  # seconds that a store may be away before the recovery is stopped
+PATIENCE = 300.0  # Seconds of store outage after which the recovery is stopped.
 
 
 @dataclass(frozen=True, slots=True)
 class FetchResult:
-    """`missing` is said only after the store itself said so. `reason`: of a "no" that another try does not change."""
+    """The reply to a fetch request.
+
+    `missing` is returned only if the store confirmed it. `reason` is set for a `no` that a retry would not change.
+    """
 
     word: Literal["ok", "missing", "no"]
     text: str
@@ -40,8 +44,11 @@ class FetchResult:
 
 
 class Fetcher:
-    """`open_vault` is called at the first request, in a thread; `own_system` at each, and raises when the files of the
-    vault are not for the data that is here any more. At most `prefetch` bytes lie in the spool."""
+    """The WAL fetcher of one recovery. The spool holds at most `prefetch` bytes.
+
+    `open_vault` is called in a thread at the first request. `own_system` is called at every request, and raises if the
+    archive no longer belongs to the local data directory.
+    """
 
     def __init__(
         self,
@@ -104,7 +111,8 @@ class Fetcher:
     def _ended(self, name: WalName, done: asyncio.Task[bool]) -> None:
         self._under_way.pop(name.text, None)
         if not done.cancelled() and (error := done.exception()) is not None:
-            log.info("%s: %s", name, error)  # whoever waits for it gets it too; read ahead it is tried again when asked
+            # A waiting request gets the error too. A failed prefetch is retried on request.
+            log.info("%s: %s", name, error)
 
     async def _download(self, name: WalName) -> bool:
         async with self._slots:
@@ -118,9 +126,9 @@ class Fetcher:
         part = self._spool / f".{name.text}.{secrets.token_hex(4)}"
         try:
             with part.open("xb") as file:
-                written = data.rstrip(b"\0")  # of a segment that the clock closed next to nothing
+                written = data.rstrip(b"\0")  # A segment that was switched on a timeout is almost all zeros.
                 if len(written) < len(data):
-                    # Not sparse: PostgreSQL uses the file again for new WAL, and must not find the disk full then.
+                    # Avoid a sparse file. PostgreSQL recycles it for new WAL, and must not hit a full disk then.
                     os.posix_fallocate(file.fileno(), 0, len(data))
                 file.write(written)
                 file.flush()
@@ -133,7 +141,7 @@ class Fetcher:
         return True
 
     async def _look_ahead(self, name: WalName) -> None:
-        """Begin with the segments after `name`; what lies in the spool besides is of a path that was left."""
+        """Start prefetching the segments after `name`, and delete other spooled files, which are no longer needed."""
         wanted = following(name, self._ahead)
         keep = {n.text for n in (name, *wanted)}
         for file in await self._in_thread(lambda: sorted(self._spool.iterdir())):
@@ -156,7 +164,7 @@ class Fetcher:
 
 
 def _empty(folder: Path) -> None:
-    """What an earlier process left was proven then, but nobody knows what happened to it since."""
+    """Create or empty the spool. Files from an earlier process may have changed since they were verified."""
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         for file in folder.iterdir():

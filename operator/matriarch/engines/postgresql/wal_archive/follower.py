@@ -1,11 +1,12 @@
-"""Another site's archive for a standby that follows it for ever, in place of a recovery that ends.
+"""Fetch WAL from another site's archive for a standby that follows it continuously.
 
-To such a standby nothing is the end: whatever cannot be given now is `missing`, PostgreSQL looks at its other sources,
-and asks again. It asks every 5 s, the store is asked less often. What keeps the way from going on is remembered for the
-agent.
+Unlike a recovery, such a standby never reaches the end. Any file that cannot be delivered now is reported as `missing`,
+and PostgreSQL tries its other sources and asks again. It asks every 5 s, but the store is queried less often. Whatever
+blocks progress is recorded for the agent.
 
-PostgreSQL finds a new timeline by asking for one number after the other until one has no history. Ours have gaps,
-numbers that elections claimed and never used, so those get a history of nothing, as they have in pg_wal.
+PostgreSQL finds a new timeline by requesting consecutive history files until one is missing. Our timeline numbers have
+gaps, because an election can claim a number and never use it. Those numbers get a tombstone history file, as they do in
+pg_wal.
 """
 
 from __future__ import annotations
@@ -30,14 +31,14 @@ from matriarch.postgres.timeline import TOMBSTONE, Switch, history_file, parse_h
 
 log = logging.getLogger(__name__)
 
-ANSWER = 15.0  # seconds; PostgreSQL waits for nothing else meanwhile, and a download goes on without it
-LINE_EVERY = 10.0  # seconds between two looks for new timelines
-FIRST_PAUSE, LONGEST_PAUSE = 1.0, 10.0  # between two questions for a segment that is not there
-GAP_AFTER = 60.0  # a later segment is stored first now and then, by seconds
+ANSWER = 15.0  # Seconds to answer a request. PostgreSQL is blocked meanwhile. The download continues afterwards.
+LINE_EVERY = 10.0  # Seconds between checks for new timelines.
+FIRST_PAUSE, LONGEST_PAUSE = 1.0, 10.0  # Seconds between requests to the store for a missing segment.
+GAP_AFTER = 60.0  # Seconds before a missing segment counts as a gap. Uploads can finish a few seconds out of order.
 
 
 class ArchiveFollower(Fetcher):
-    """As Fetcher. `own_system` also says which database system is here."""
+    """A Fetcher for a standby. `own_system` must also return the local system identifier."""
 
     def __init__(
         self,
@@ -51,17 +52,18 @@ class ArchiveFollower(Fetcher):
         super().__init__(open_vault, own_system, spool, prefetch=prefetch, parallel=parallel)
         self._system = own_system
         self.closed = False
-        """Nothing is given any more: what PostgreSQL has then is all that it promotes with."""
+        """If True, no more files are delivered, so PostgreSQL promotes with exactly the WAL that it has."""
         self._timeline, self._line = 0, tuple[Switch, ...]()
         self._looked = -LINE_EVERY
-        self._line_of: float | None = None  # when the store showed it
+        self._line_of: float | None = None  # When the timeline history was last read from the store.
         self._looking = asyncio.Lock()
         self._given = ""
-        self._absent: tuple[str, float, Backoff] | None = None  # segment, since when, when to ask again
+        self._absent: tuple[str, float, Backoff] | None = None  # The missing segment, since when, and when to retry.
         self._at_end: float | None = None
         self._gap = ""
-        self._errors: dict[Literal["line", "file"], tuple[MatriarchError, float]] = {}  # the newest, and since when
-        self._last = ""  # the segment of which only the beginning is there, and was given
+        # The latest error of each kind, and when the failures began.
+        self._errors: dict[Literal["line", "file"], tuple[MatriarchError, float]] = {}
+        self._last = ""  # The segment that was delivered from its partial file.
 
     async def fetch(self, text: str) -> FetchResult:
         name = parse(text)
@@ -80,7 +82,7 @@ class ArchiveFollower(Fetcher):
         return FetchResult("ok", str(self._spool / name.text))
 
     async def report(self) -> FollowerReport:
-        """With a look at the store where the last one is old."""
+        """Return the follower's status, first refreshing the timeline history if it is stale."""
         with contextlib.suppress(MatriarchError):
             await self._know_line()
         now = time.monotonic()
@@ -108,7 +110,7 @@ class ArchiveFollower(Fetcher):
         if name.kind != "segment":
             return await self._get(name)
         if not carries(name.timeline, name.end, self._timeline, self._line):
-            self._errors.pop("file", None)  # it is of a file that is not wanted any more
+            self._errors.pop("file", None)  # The error concerns a file that is no longer needed.
             return False
         now = time.monotonic()
         absent = self._absent if self._absent is not None and self._absent[0] == name.text else None
@@ -141,20 +143,25 @@ class ArchiveFollower(Fetcher):
         return True
 
     async def _beginning(self, name: WalName) -> bool:
-        """Of the segment in which the source was stopped for good, its demotion stores what there is. It is given once:
-        PostgreSQL keeps it in pg_wal, and looks there next."""
+        """Deliver the partial segment that the source stored when it was demoted. Return whether it was delivered.
+
+        It is delivered only once, because PostgreSQL keeps it in pg_wal and looks there next.
+        """
         vault = self._vault
         assert vault is not None
         data = await self._in_thread(lambda: vault.get(WalName(f"{name.text}.partial", "partial")))
         if data is None:
             return False
-        if not await self._still_carries(name):  # a promotion stores one, too, after the new timeline's history
+        if not await self._still_carries(name):  # A promotion also stores one, after the new timeline's history.
             return False
         await self._in_thread(lambda: (self._spool / name.text).write_bytes(data))
         return True
 
     async def _still_carries(self, name: WalName) -> bool:
-        """By a line that is read after the segment was found missing: a new timeline may be why."""
+        """Re-read the timeline history and return whether the segment is still on it.
+
+        A new timeline may be the reason why the segment is missing.
+        """
         self._looked = -LINE_EVERY
         await self._know_line()
         return carries(name.timeline, name.end, self._timeline, self._line)
@@ -193,7 +200,7 @@ class ArchiveFollower(Fetcher):
             self._gap = name.text if self._goes_on_after(vault, name) else ""
 
     def _goes_on_after(self, vault: WalRepository, segment: WalName) -> bool:
-        """Whether WAL behind it is there, of its own timeline or of one that came after it."""
+        """Return whether the archive has WAL after this segment, on its timeline or a later one."""
         later = (s.timeline for s in self._line if s.timeline > segment.timeline)
         names = (segment_name(timeline, segment.start) for timeline in (segment.timeline, *later))
         return any(vault.goes_on_after(WalName(name, "segment")) for name in names)
@@ -212,9 +219,9 @@ class ArchiveFollower(Fetcher):
     def _fail(self, what: Literal["line", "file"], error: MatriarchError) -> None:
         before, since = self._errors.get(what, (None, time.monotonic()))
         if before is not None and isinstance(before, Unavailable) != isinstance(error, Unavailable):
-            since = time.monotonic()  # an outage is given up by its own length
+            since = time.monotonic()  # Time an outage from its own start, because its length decides when to give up.
         if str(error) != str(before):
             log.warning("%s", error)
         self._errors[what] = (error, since)
         if not isinstance(error, Unavailable):
-            self._vault = None  # credentials and keys are files, which a rotation replaces: read them again
+            self._vault = None  # Credentials and keys are files that a rotation replaces, so read them again.

@@ -1,7 +1,8 @@
-"""A new key for what exists: a slot beside each backup and each data key of the archive. No object is written again.
+"""Rotate the encryption key by adding a key slot for each backup and each data key of the WAL archive.
 
-Repeatable at any point: what has a slot that the new key opens is only looked at. The old slots stay where they are, in
-manifests and headers: the old key goes on opening what it opened.
+No object is rewritten. The rotation can be repeated at any point: a data key that already has a slot for the new key is
+only verified. The old slots remain in the manifests and object headers, so the old key still opens everything that it
+opened before.
 """
 
 from __future__ import annotations
@@ -22,24 +23,26 @@ from matriarch.repository.crypto.keys import Dek, Kek, open_slots
 from matriarch.repository.manifest_reader import added_slots, slot_key
 from matriarch.repository.stores.base import ObjectExists, Store, beginning
 
-_BEGINNING = 2 << 20  # bytes: more than any header with its slots
+_BEGINNING = 2 << 20  # Bytes to read, enough for any header and its slots.
 
 
 @dataclass(frozen=True, slots=True)
 class DataKeyEntry:
-    """One data key: of a backup, or of a stretch of the archive (`what`), and who opens it."""
+    """One data key and the keys that open it. `what` names its backup or its range of the WAL archive."""
 
     what: str
     dek_id: str
     keys: tuple[str, ...]
-    """Ids of the keys that have a slot."""
+    """IDs of the keys that have a slot."""
     error: str = ""
-    """Why the new key does not open it, in a rotation."""
+    """In a rotation, the reason why the new key does not open this data key."""
 
 
 def holders(store: Store) -> Iterator[DataKeyEntry]:
-    """Every data key in the store. Reads the beginning of each archived file; raises Corrupt at a damaged one, and
-    Refused (BackupNotFound) for a folder that is no cluster's."""
+    """Yield every data key in the store. This reads the start of each archived WAL file.
+
+    Raises Corrupt for a damaged file, and Refused (BackupNotFound) if the prefix is not a cluster's.
+    """
     ownership.require_cluster(store)
     known = catalog.read_catalog(store)
     yield from _broken(known)
@@ -50,13 +53,14 @@ def holders(store: Store) -> Iterator[DataKeyEntry]:
 def rotate(
     store: Store, old: Iterable[Kek], new: Kek, progress: Callable[[], None] = lambda: None, *, look: bool = False
 ) -> list[DataKeyEntry]:
-    """Let `new` open all that `old` opens, each proven by opening it from what the store then has.
+    """Give `new` access to everything that `old` opens, and verify each slot by reading it back from the store.
 
-    With `look` nothing is added.
+    With `look`, only verify and add nothing. A backup or data key that fails is returned with its error and does not
+    stop the rotation.
 
-    A backup or data key that could not be done carries its reason and stops nothing. Raises Refused (BadKey) when `new`
-    is an old one, Refused (BackupNotFound) for a folder that is no cluster's, Corrupt at an archived file whose header
-    is damaged: move it away, and run it again.
+    Raises Refused (BadKey) if `new` is one of the old keys, and Refused (BackupNotFound) if the prefix is not a
+    cluster's. Raises Corrupt for an archived file with a damaged header. Move that file away and run the rotation
+    again.
     """
     old = tuple(old)
     if any(key.id == new.id for key in old):
@@ -67,7 +71,7 @@ def rotate(
             reason="BadKey",
         )
     ownership.require_cluster(store)
-    known = catalog.read_catalog(store)  # once: what could not be read is said, and not left out
+    known = catalog.read_catalog(store)  # Read it once, so that unreadable manifests are reported and not skipped.
     done = list(_broken(known))
     for what, dek_id, own, prove in _each(store, known):
         progress()
@@ -92,14 +96,14 @@ Each = tuple[str, str, Slots, Callable[[Dek], None]]
 
 
 def _each(store: Store, known: catalog.Catalog) -> Iterator[Each]:
-    """What, data key, its own slots, and a proof that a key is it."""
+    """Yield a description, the ID, the embedded slots and a verification function for each data key."""
     for manifest in known.manifests:
         encryption = manifest.body.encryption
         if encryption is None:
             continue
 
         def prove(dek: Dek, manifest: Any = manifest, encryption: Any = encryption) -> None:
-            # The manifest's HMAC says whether this is its data key: it is opened by a slot made for the occasion.
+            # Verify the data key against the manifest's HMAC, by opening the manifest with a temporary slot.
             once = Kek.generate()
             catalog.whole(store, manifest).open([once], [*encryption.slots, once.wrap(dek)])
 
@@ -120,11 +124,11 @@ def _each(store: Store, known: catalog.Catalog) -> Iterator[Each]:
 
 
 def add_slot(store: Store, what: str, dek_id: str, own: Slots, old: tuple[Kek, ...], new: Kek) -> None:
-    """Let `new` open this data key too, if it does not yet. `own`: the slots that stand in the object itself."""
+    """Add a slot for `new` to this data key, unless it has one. `own` holds the slots embedded in the object."""
     if any(slot.get("kek") == new.id for slot in own) or store.size(slot_key(dek_id, new.id)) is not None:
         return
     slot = new.wrap(_open(store, what, dek_id, own, old))
-    with contextlib.suppress(ObjectExists):  # another run was faster; what it wrote is proven below
+    with contextlib.suppress(ObjectExists):  # Another run got there first. The caller verifies its slot.
         store.put(slot_key(dek_id, new.id), canonical(slot), if_absent=True)
 
 

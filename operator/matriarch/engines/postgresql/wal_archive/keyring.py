@@ -1,7 +1,8 @@
-"""The archive's data keys: a new one every day, wrapped for the cluster's key, and those of objects that exist.
+"""Manage the data keys of the WAL archive: generate one each day, and open those of existing objects.
 
-A data key a day and process, because a key service would otherwise be asked for every segment. Each object carries the
-slots of its key, so reading needs the object and a key encryption key, and nothing else.
+Each process uses one data key per day, wrapped with the cluster's key, because a key service would otherwise be called
+for every segment. Each object carries the slots of its data key, so reading it needs only the object and a key
+encryption key.
 """
 
 from __future__ import annotations
@@ -20,10 +21,11 @@ Slots = tuple[Mapping[str, str], ...]
 
 
 class Keyring:
-    """Used by several threads. `keys`: the first one wraps new data keys, all of them open what exists.
+    """A thread-safe set of keys. The first of `keys` wraps new data keys, and all of them open existing ones.
 
-    `reread` gives them as they are now: a Secret that is replaced under a process that goes on for months. The new key
-    wraps from then on, and the earlier ones still open. What raises Refused, or only writes, changes nothing.
+    `reread` returns the current keys, because the Secret can be replaced while the process runs for months. The new key
+    wraps from then on, and the earlier keys can still open. Nothing changes if `reread` raises Refused or returns a
+    public key first.
     """
 
     def __init__(
@@ -41,7 +43,7 @@ class Keyring:
         return bool(self._keys)
 
     def current(self) -> tuple[Dek, Slots]:
-        """Today's data key and its slots."""
+        """Return today's data key and its slots."""
         day = self._now() // DAY
         with self._lock:
             self._renew()
@@ -64,9 +66,9 @@ class Keyring:
             self._current = None
 
     def open(self, dek_id: str, slots: Iterable[Mapping[str, Any]], read: Callable[[str], bytes | None]) -> Dek:
-        """The data key of an object, by its own slots or by one that was added to the store later (`read`).
+        """Return an object's data key, from its own slots or from one added to the store later and loaded by `read`.
 
-        Raises Refused (KeyMissing, WrongKey) and Corrupt (ManifestCorrupt).
+        Raises Refused (KeyMissing, WrongKey) or Corrupt (ManifestCorrupt).
         """
         with self._lock:
             if (known := self._known.get(dek_id)) is not None:

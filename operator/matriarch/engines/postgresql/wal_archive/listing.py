@@ -1,4 +1,4 @@
-"""What lies below wal/ in a store: files by listing, the lines of timelines by reading their histories."""
+"""List the files under wal/ in a store, and read the timeline histories."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from matriarch.repository.stores.base import Store
 
 @dataclass(frozen=True, slots=True)
 class ArchivedFile:
-    """An archived file as it lies in the store."""
+    """An archived WAL file as the store lists it."""
 
     name: WalName
     key: str
@@ -33,7 +33,7 @@ class ArchivedFile:
 class Listing:
     files: tuple[ArchivedFile, ...]
     strange: tuple[str, ...]
-    """Keys below wal/ that are none of ours: shown, never deleted."""
+    """Unrecognized keys under wal/. They are reported but never deleted."""
 
     @property
     def segment_files(self) -> Iterator[ArchivedFile]:
@@ -41,7 +41,7 @@ class Listing:
 
     @property
     def segments(self) -> dict[tuple[int, int], datetime]:
-        """(timeline, number) → when the store received it."""
+        """Return (timeline, segment number) → the time when the store received the segment."""
         return {(s.name.timeline, s.name.start // SEGMENT_SIZE): s.modified for s in self.segment_files}
 
     @property
@@ -64,8 +64,11 @@ def read_listing(store: Store) -> Listing:
 def histories(
     store: Store, listing: Listing, keys: tuple[Kek, ...], system: int | None = None
 ) -> tuple[dict[int, tuple[Switch, ...]], dict[int, Refused | Corrupt]]:
-    """The whole line of each timeline, and why that of others cannot be read. `system`: None for whose mark the folder
-    has. Raises Unavailable, and Corrupt for a mark that is damaged."""
+    """Return the full history of each timeline, and the error for each history that cannot be read.
+
+    If `system` is None, it is taken from the prefix's owner marker. Raises Unavailable, or Corrupt if that marker is
+    damaged.
+    """
     found: dict[int, tuple[Switch, ...]] = {}
     unread: dict[int, Refused | Corrupt] = {}
     files = [s for s in listing.files if s.name.kind == "history"]

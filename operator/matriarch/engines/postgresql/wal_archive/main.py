@@ -1,8 +1,8 @@
-"""The archiver's process: `python -m matriarch.archive.main`, started and restarted by the agent, or by a restore.
+"""The archiver process: `python -m matriarch.archive.main`. The agent or a restore starts and restarts it.
 
-A process and not a thread of the agent: compression and boto3 hold the interpreter for moments that a failover does not
-have, and when memory runs out it is this process that the kernel shall end, not the agent and not PostgreSQL. It runs
-with a low priority for the same reason. Killing it at any moment loses nothing.
+It is a separate process and not a thread of the agent, for two reasons. Compression and boto3 hold the GIL for longer
+than a failover can afford. And when memory runs out, the kernel should kill this process instead of the agent or
+PostgreSQL. It runs at low priority for the same reason. Killing it at any time loses nothing.
 """
 
 from __future__ import annotations
@@ -35,20 +35,20 @@ from matriarch.repository.stores.factory import open_store
 
 log = logging.getLogger("matriarch.archive")
 
-_NICE = 5  # below the agent and the heartbeat, beside PostgreSQL's own processes
-_OOM_SCORE = 900  # of 1000: the first to go
-_PARENT_EVERY = 1.0  # seconds between looks at whether the parent is still there
-_DATA_EVERY = 1.0  # seconds between looks at which database system is here
-_STORE_OUTAGE = 20.0  # seconds that a call waits for a store; the archiver's own back-off goes on from there
-_FOLLOWED_OUTAGE = 5.0  # a standby that follows looks at its other sources then
+_NICE = 5  # Lower priority than the agent and the heartbeat, on a level with PostgreSQL's processes.
+_OOM_SCORE = 900  # Out of 1000, so that the OOM killer picks this process first.
+_PARENT_EVERY = 1.0  # Seconds between checks that the parent is still alive.
+_DATA_EVERY = 1.0  # Seconds between checks of the data directory's system identifier.
+_STORE_OUTAGE = 20.0  # Seconds that one call waits for the store. The archiver's own backoff then takes over.
+_FOLLOWED_OUTAGE = 5.0  # The same for a following standby, which then tries its other WAL sources.
 
 
 def make_vault(
     config: ArchiveConfig, system: int, stop: StopFlag, given: tuple[Kek, ...] | None = None
 ) -> WalRepository:
-    """`given`: in place of the keys that the configuration names.
+    """Open the WAL repository. `given` overrides the keys that the configuration names.
 
-    Raises Refused when a key can't be read: nothing is ever stored in the clear because of that.
+    Raises Refused if a key cannot be read, so that this never results in unencrypted uploads.
     """
 
     def read_keys() -> tuple[Kek, ...]:
@@ -56,7 +56,7 @@ def make_vault(
 
     keys = given if given is not None else read_keys()
     if keys and not keys[0].opens:
-        # A file that is stored already is compared by a digest under its data key, which has to be opened for that.
+        # Comparing a file that is already stored needs a digest under its data key, which must be decrypted.
         raise Refused(
             f"The WAL archive has to read what it wrote, and key {keys[0].id} is a public key, which can't; give the "
             "archive's store a key of its own, or the private key.",
@@ -78,7 +78,7 @@ def make_vault(
 
 
 def _at_once(_: int) -> None:
-    """What has no limit waits for nothing."""
+    """Do nothing. This replaces the throttle when there is no rate limit."""
 
 
 def _with_folder(config: ArchiveConfig, system: int) -> StoreSpec:
@@ -88,19 +88,24 @@ def _with_folder(config: ArchiveConfig, system: int) -> StoreSpec:
 
 
 async def _parent_ends(parent: int) -> None:
-    """Until the process that started this one is gone. An agent that was killed is followed by another one, with an
-    archiver of its own; this one would go on by a role that nobody corrects."""
-    while os.getppid() == parent:  # noqa: ASYNC110 - no event tells
+    """Wait until the parent process has exited.
+
+    An agent that replaces a killed one starts its own archiver. This one would keep running with a stale role.
+    """
+    while os.getppid() == parent:  # noqa: ASYNC110 - there is no event to wait for
         await asyncio.sleep(_PARENT_EVERY)
 
 
 async def _other_data_comes(folder: WalDirectory) -> None:
-    """Until the data directory holds another database system. Everything here is of the one that was there: the folder
-    of the archive, what was fetched ahead, what is known to be stored."""
+    """Wait until the data directory holds another database system.
+
+    The process must then restart, because all its state belongs to the previous system: the archive prefix, the
+    prefetched files and the record of what is stored.
+    """
     while True:
         try:
             await asyncio.to_thread(folder.own_system)
-        except (Unavailable, Corrupt) as error:  # or there is no data, or half a file of it
+        except (Unavailable, Corrupt) as error:  # Also raised for missing data or a partial pg_control.
             if error.reason == ArchiveReason.OTHER_SYSTEM:
                 log.info("%s; the archiver ends and is started for that", error)
                 return
@@ -108,8 +113,8 @@ async def _other_data_comes(folder: WalDirectory) -> None:
 
 
 async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> None:
-    """Until it is told to end, or its parent does. `keys` as for `make_vault`."""
-    parent = config.parent or os.getppid()  # which is another one already where it died meanwhile
+    """Run until the process is signalled, its parent exits or the data is replaced. For `keys`, see `make_vault`."""
+    parent = config.parent or os.getppid()  # getppid() is already wrong if the parent has died.
     stop, folder = StopFlag(), WalDirectory(Path(config.pgdata))
     ended = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -138,7 +143,7 @@ async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> N
     await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
     stop.set()
     if running is not None and running.done():
-        running.result()  # a bug: whoever started this process sees it end, and starts another one
+        running.result()  # Raise the bug's exception. The parent sees this process exit and restarts it.
 
 
 def main() -> None:
@@ -158,4 +163,4 @@ def main() -> None:
         log.exception("the archiver ends")
         status = 1
     finally:
-        os._exit(status)  # a call to a store that hangs would keep its thread, and with it the process, for a minute
+        os._exit(status)  # A hung store call would otherwise keep its thread, and so the process, alive for a minute.

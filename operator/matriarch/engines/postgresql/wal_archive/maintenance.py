@@ -26,12 +26,14 @@ from matriarch.repository.names import timestamp
 from matriarch.repository.stores.base import Store
 
 GAPS = 3
-"""The newest that are told: a Job's word is short."""
+"""Number of newest gaps to report, because the size of a Job's result is limited."""
 
 
 def tend(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, uid: str = "") -> MaintenanceResult:
-    """One look, and one step of the expiry, for the cluster of this UID. Raises MatriarchError when the store does not
-    answer."""
+    """Inspect the store and take one expiry step for the cluster with this UID.
+
+    Raises MatriarchError if the store is unavailable.
+    """
     store.check()
     if store.get(ownership.OWNER) is None:
         lost = integrity.what_is_lost(store, catalog.Catalog((), ()), task.expected)
@@ -67,7 +69,7 @@ def tend(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, uid: str = 
 
 
 def _lsn(text: str) -> int:
-    """0 for what is none, which freezes."""
+    """Parse an LSN. An invalid one becomes 0, which suspends WAL deletion."""
     try:
         return parse_lsn(text)
     except ValueError:
@@ -75,7 +77,10 @@ def _lsn(text: str) -> int:
 
 
 def _gaps(store: Store, keys: tuple[Kek, ...], looked: ArchiveSnapshot) -> tuple[GapResult, ...] | str:
-    """Of the good backups: others lead nowhere, whatever WAL there is."""
+    """Return the newest gaps in the recovery window, or a message if they cannot be determined.
+
+    Only good backups count, because the others cannot be recovered whatever WAL there is.
+    """
     good = {b.id for b in looked.archive.backups if b.good}
     bases = [base_of(m.body) for m in looked.known.manifests if m.body.id in good]
     lines, unread = histories(store, looked.listing, keys)
@@ -98,9 +103,9 @@ def _wal(
     left = going - taken
     kept = [s for s in files if s.name.text not in going]
     segments = [s.name for s in files if s.name.kind == "segment" and s.name.text not in taken]
-    # When the step was not taken, nothing comes back for it; when more is left than one run takes, the next goes on.
+    # Ask for another run only if the step was taken. If more files remain than one run deletes, the next continues.
     again = _rest(turn, looked) if task.delete else None
-    newest = max((n.text for n in segments), default=None)  # by timeline, then by LSN
+    newest = max((n.text for n in segments), default=None)  # Names sort by timeline, then by LSN.
     return WalResult(
         step=turn.step.value if task.delete else Step.NOTHING.value,
         going=len(left),
@@ -126,7 +131,7 @@ def _rest(turn: ExpiryAction, looked: ArchiveSnapshot) -> datetime | None:
 
 
 def said(found: MaintenanceResult) -> str:
-    """The result as a sentence."""
+    """Summarize the result in one sentence."""
     if found.lost:
         return f"The store lacks what it had: {found.lost[0]}"
     if found.wal is None:
@@ -144,7 +149,7 @@ def said(found: MaintenanceResult) -> str:
 
 
 def run_maintenance(job: Job, task: MaintenanceTask) -> Result:
-    """The Job handler, which `jobs/kinds.py` names."""
+    """Run store maintenance. This is the Job handler that `jobs/kinds.py` names."""
     store = job.store
     owner, system = store.get(ownership.OWNER), job.spec.cluster.system_identifier
     if owner is not None and system is not None:

@@ -1,11 +1,11 @@
-"""Names of what PostgreSQL archives, understood exactly: a prefix is never a match, and nothing else is stored.
+"""Parse the names of the files that PostgreSQL archives. Pure.
 
-    00000001000000A200000017             a segment
-    00000001000000A200000017.partial     the last segment of a timeline that another one continues
+A name must match one of these forms exactly, not just as a prefix. No other file is archived.
+
+    00000001000000A200000017                    a segment
+    00000001000000A200000017.partial            the last segment of a timeline that another timeline continues
     00000001000000A200000017.00000028.backup    the label of a base backup
-    00000002.history                     where a timeline came from
-
-Pure.
+    00000002.history                            a timeline history
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _SEGMENTS_PER_ID = (1 << 32) // SEGMENT_SIZE
 
 @dataclass(frozen=True, slots=True)
 class WalName:
-    """One file of pg_wal that belongs into the archive."""
+    """The name of a file in pg_wal that belongs in the archive."""
 
     text: str
     kind: Kind
@@ -50,26 +50,26 @@ class WalName:
 
     @property
     def start(self) -> int:
-        """The LSN of its first byte; only for what holds WAL."""
+        """Return the LSN of the first byte. Valid only if `holds_wal`."""
         return segment_start(self.text)
 
     @property
     def end(self) -> int:
-        """The LSN behind its last byte; only for what holds WAL."""
+        """Return the LSN just past the last byte. Valid only if `holds_wal`."""
         return self.start + SEGMENT_SIZE
 
     def key(self, *, encrypted: bool) -> str:
-        """Where it lies in a store."""
+        """Return the file's object key in a store."""
         return f"wal/{self.text[:8]}/{self.text}{ENCRYPTED if encrypted else PLAIN}"
 
     @property
     def order(self) -> tuple[int, str]:
-        """Histories first: without one, the segments of its timeline are of no use to a restore."""
+        """Return a sort key that puts histories first, because a timeline's segments are useless without one."""
         return (0 if self.kind == "history" else 1, self.text)
 
 
 def parse(text: str) -> WalName | None:
-    """None for what is no such name."""
+    """Parse a file name. Return None if it is not the name of an archivable file."""
     kind = next((kind for kind, form in _FORMS if form.fullmatch(text)), None)
     if kind is None or int(text[:8], 16) == 0:
         return None
@@ -79,7 +79,7 @@ def parse(text: str) -> WalName | None:
 
 
 def following(name: WalName, count: int) -> tuple[WalName, ...]:
-    """The `count` segments after a segment, on its timeline."""
+    """Return the `count` segments that follow `name` on its timeline."""
     return tuple(
         WalName(segment_name(name.timeline, name.start + n * SEGMENT_SIZE), "segment") for n in range(1, count + 1)
     )

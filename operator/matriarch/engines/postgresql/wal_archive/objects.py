@@ -1,8 +1,8 @@
-"""One archived file as an object of a store, and back: compressed, then sealed, and bound to its name.
+"""Encode and decode archived WAL files: compressed, then encrypted and bound to their name.
 
-The format is the one of backups (docs/reference/backup-format.md). What the context adds is what a later writer needs
-to tell whether it holds the same file without reading the object: a digest of the content, keyed so that the store
-learns nothing from it, and the size of the compressed content, from which the object's whole size follows.
+The format is the same as for backups (docs/reference/backup-format.md). The header's context has two extra fields, with
+which a later writer can check for the same file without reading the whole object. One is a digest of the content, keyed
+so that it reveals nothing to the store. The other is the compressed size, which determines the object's total size.
 """
 
 from __future__ import annotations
@@ -26,22 +26,22 @@ from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository.crypto.format import MAGIC, TAG, Header, Opener, Sealer
 from matriarch.repository.crypto.keys import Dek, derive
 
-CHUNK_LOG2 = 16  # 64 KiB: a segment of little content is one short chunk
-LEVEL = 1  # see docs/decisions/wal-archive.md
-_LENGTH_AT = 16  # of the header, see repository/crypto/format.py
-_LIMIT = 1 << 20  # bytes of a header or of slots
+CHUNK_LOG2 = 16  # 64 KiB, so that a nearly empty segment is one short chunk.
+LEVEL = 1  # See docs/decisions/wal-archive.md.
+_LENGTH_AT = 16  # Offset of the header's length field. See repository/crypto/format.py.
+_LIMIT = 1 << 20  # Maximum bytes of a header, and of its slots.
 
 
 @dataclass(frozen=True, slots=True)
 class ObjectHead:
-    """The beginning of an object: its header, its slots, and how many bytes it has in all if it is whole."""
+    """The header and key slots of an object, and the total size that the object must have."""
 
     header: Header
     slots: tuple[Mapping[str, Any], ...]
     size: int
 
 
-_compressors = threading.local()  # its tables are made once for each thread and level
+_compressors = threading.local()  # A compressor's tables are built once per thread and level.
 
 
 def compress(data: bytes | bytearray, level: int = LEVEL) -> bytes:
@@ -49,13 +49,13 @@ def compress(data: bytes | bytearray, level: int = LEVEL) -> bytes:
     if known is None:
         known = _compressors.by_level = {}
     if level not in known:
-        # The checksum is for archives in the clear, which have nothing else that tells of a changed byte.
+        # In an unencrypted archive, the checksum is the only way to detect a changed byte.
         known[level] = zstandard.ZstdCompressor(level=level, write_checksum=True)
     return known[level].compress(data)
 
 
 def expand(name: WalName, packed: bytes) -> bytes:
-    """Raises Corrupt. Never makes more than such a file can have."""
+    """Decompress a file, never beyond the maximum size for its kind. Raises Corrupt."""
     limit = SEGMENT_SIZE if name.holds_wal else TEXT_LIMIT
     try:
         size = zstandard.get_frame_parameters(packed).content_size
@@ -76,7 +76,7 @@ def seal(
     dek: Dek,
     slots: tuple[Any, ...],
 ) -> bytes:
-    """`packed` is `data` compressed; `cluster` the uid of the cluster that writes, which is recorded only."""
+    """Encrypt `packed`, the compressed form of `data`. `cluster` is the writer's UID, which is only recorded."""
     context = {
         **_bound(name, system),
         "cluster": cluster,
@@ -88,13 +88,13 @@ def seal(
 
 
 def digest(dek: Dek, data: bytes | bytearray) -> str:
-    """HMAC-SHA-256 of the content under a key of its own."""
+    """Return the HMAC-SHA-256 of the content, under a key that is derived for this purpose."""
     key = derive(dek.secret, salt=bytes.fromhex(dek.id), info=b"matriarch/wal-digest/1", length=32)
     return hmac.new(key, data, hashlib.sha256).hexdigest()
 
 
 def peek(name: WalName, raw: bytes) -> ObjectHead:
-    """From the first bytes of an object. Raises Corrupt; nothing of it is authentic before `trust`."""
+    """Parse the first bytes of an object. Raises Corrupt. The result is not authenticated until `trust` is called."""
     try:
         if not raw.startswith(MAGIC):
             raise _corrupt(name, "it does not begin as an encrypted object does")
@@ -114,11 +114,11 @@ def peek(name: WalName, raw: bytes) -> ObjectHead:
 
 
 def trust(name: WalName, header: Header, dek: Dek, system: int) -> str:
-    """The digest in the header, once the header is proven to be of `dek` and of this very file.
+    """Check that the header was made with `dek` for this file, and return the digest in it.
 
-    Raises Refused (WrongKey) and Corrupt (ObjectCorrupt).
+    Raises Refused (WrongKey) or Corrupt (ObjectCorrupt).
     """
-    header.cipher(dek)  # compares the commitment, by which the key holder vouches for the context
+    header.cipher(dek)  # Checks the key commitment, which authenticates the context.
     wanted = _bound(name, system)
     if any(header.context.get(field) != value for field, value in wanted.items()):
         raise _corrupt(
@@ -128,7 +128,7 @@ def trust(name: WalName, header: Header, dek: Dek, system: int) -> str:
 
 
 def unseal(name: WalName, raw: bytes, *, system: int, dek: Dek) -> bytes:
-    """The file's content. Raises Refused and Corrupt before anything of it may be used."""
+    """Decrypt, decompress and verify an object, and return the file's content. Raises Refused or Corrupt."""
     claimed = trust(name, peek(name, raw).header, dek, system)
     opener = Opener(dek)
     packed = b"".join((*opener.update(raw), opener.finish()))

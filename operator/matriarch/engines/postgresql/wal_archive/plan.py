@@ -1,12 +1,12 @@
-"""What the archiver does next, decided from what it sees. Pure.
+"""Decide which files the archiver uploads next. Pure.
 
-It looks ahead: PostgreSQL asks for one file after the other, and waits for each. By the time it asks, the file is
-stored already. Four rules:
+PostgreSQL archives one file at a time and waits for each. The archiver works ahead, so that a file is already stored
+when PostgreSQL asks for it. There are four rules:
 
-- A history goes before every other file, and every segment of a later timeline waits for its timeline's history.
-- One refused file does not hold up the others: they are stored, and PostgreSQL, which asks in order, sees the refusal.
-- A store that fails is left alone for a while that grows; then one file alone tries it.
-- No more than `parallel` files are in memory at any time.
+- History files come first, and the segments of a later timeline wait for that timeline's history.
+- A refused file does not block the others. They are stored, and PostgreSQL, which asks in order, sees the refusal.
+- After a store failure, the archiver backs off for a growing interval, and then tries with a single file.
+- At most `parallel` files are in memory at any time.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from itertools import islice
 from matriarch.engines.postgresql.wal_archive.names import WalName
 
 FIRST_PAUSE = 0.5
-LONGEST_PAUSE = 30.0  # seconds between two attempts: half of what PostgreSQL itself waits
+LONGEST_PAUSE = 30.0  # Maximum seconds between attempts, half of PostgreSQL's own retry interval.
 WAIT_FOR_PRIMARY = 1.0
 LONGEST_WAIT_FOR_PRIMARY = 10.0
 
 
 @dataclass(frozen=True, slots=True)
 class Backoff:
-    """After `failures` in a row nothing is tried before `until` (monotonic seconds)."""
+    """The number of consecutive `failures`, and the monotonic time in seconds `until` which nothing is retried."""
 
     failures: int = 0
     until: float = 0.0
@@ -36,7 +36,11 @@ class Backoff:
 
 @dataclass(frozen=True, slots=True)
 class ArchiverState:
-    """`ready`: what PostgreSQL wants archived; `stored`: of that, what is; `histories`: timelines that have theirs."""
+    """The inputs of the decision.
+
+    `ready` holds the files that PostgreSQL has marked for archiving, `stored` those of them that are in the store, and
+    `histories` the timelines whose history is stored.
+    """
 
     ready: tuple[WalName, ...]
     stored: Collection[str] = ()
@@ -47,7 +51,7 @@ class ArchiverState:
 
 
 def next_files(seen: ArchiverState, *, parallel: int, now: float) -> tuple[WalName, ...]:
-    """The files to begin with now, in order."""
+    """Return the files to start now, in order."""
     if now < seen.store.until:
         return ()
     free = (1 if seen.store.failures else parallel) - len(seen.running)
@@ -58,15 +62,16 @@ def next_files(seen: ArchiverState, *, parallel: int, now: float) -> tuple[WalNa
     histories = [n for n in due if n.kind == "history"]
     if histories:
         return tuple(histories[:free])
-    # A backlog may have 100,000 files, and this is asked after each of them.
+    # Keep this cheap. A backlog may have 100,000 files, and this runs after each of them.
     history = min((n.timeline for n in open_files if n.kind == "history"), default=None)
     return tuple(islice((n for n in due if not _waits(seen, history, n)), free))
 
 
 def wanted_histories(seen: ArchiverState) -> tuple[int, ...]:
-    """Timelines whose history has to be stored first although PostgreSQL does not ask for it.
+    """Return the timelines whose history must be stored first, although PostgreSQL has not marked it as ready.
 
-    It asks once, when the timeline begins; an archive that was switched on later would never have it.
+    PostgreSQL archives a history only once, when the timeline begins. An archive that was enabled later would never get
+    it.
     """
     asked = {n.timeline for n in seen.ready if n.kind == "history"}
     later = {n.timeline for n in seen.ready if n.kind != "history" and n.timeline > 1 and n.text not in seen.stored}
@@ -74,8 +79,10 @@ def wanted_histories(seen: ArchiverState) -> tuple[int, ...]:
 
 
 def _waits(seen: ArchiverState, history: int | None, name: WalName) -> bool:
-    """For a history that is under way or was refused; its timeline's files and those of later ones stay in order.
-    `history`: the first timeline whose history is not stored yet."""
+    """Return whether a file must wait for a pending or refused history, of its own timeline or an earlier one.
+
+    `history` is the first timeline whose history is not stored yet.
+    """
     if name.timeline > 1 and name.timeline not in seen.histories:
         return True
     return history is not None and history <= name.timeline

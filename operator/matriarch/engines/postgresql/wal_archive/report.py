@@ -1,4 +1,4 @@
-"""What the archiver says about itself: in the agent's status, and from there in the condition ArchivingWal."""
+"""The archiver's status reports, which feed the agent's status and the ArchivingWal condition."""
 
 from __future__ import annotations
 
@@ -7,46 +7,49 @@ from dataclasses import dataclass
 
 
 class ArchiveReason(enum.StrEnum):
-    """Why a file is not stored, or not given back; beside those of common/reasons.py, which the store says."""
+    """Reasons why a file cannot be archived or fetched. Store errors use those in common/reasons.py."""
 
-    BAD_SEGMENT = "BadSegment"  # the file is not what its name says
-    SPLIT_BRAIN = "SplitBrain"  # the store has the same name with other content
-    FILE_GONE = "FileGone"  # or it changed while it was read; PostgreSQL itself clears up after such a file
-    OTHER_SYSTEM = "OtherSystem"  # a clone or a Restore brought other data: this process works for what was there
-    NOT_YET = "NotYet"  # a replica waits for its primary to store it
+    BAD_SEGMENT = "BadSegment"  # The file's content does not match its name.
+    SPLIT_BRAIN = "SplitBrain"  # The store has a file with the same name and different content.
+    FILE_GONE = "FileGone"  # The file vanished or changed while it was read. PostgreSQL cleans up after it.
+    OTHER_SYSTEM = "OtherSystem"  # A clone or Restore replaced the data that this process was started for.
+    NOT_YET = "NotYet"  # A replica is waiting for its primary to store the file.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ArchiverReport:
-    """Times are seconds since the epoch; ages are seconds."""
+    """The status of an archiver. Times are seconds since the Unix epoch, and ages are seconds."""
 
-    leads: bool  # stores; else it only confirms what the primary stored
+    leads: bool  # If True, it uploads. Otherwise it confirms what the primary has uploaded.
     system: str = ""
     store: str = ""
-    stored: int = 0  # files since the archiver started
-    stored_bytes: int = 0  # of objects
-    last_name: str = ""  # newest segment that is stored
-    last_lsn: str = ""  # and where it ends
+    stored: int = 0  # Files since the archiver started.
+    stored_bytes: int = 0  # Total size of the uploaded objects.
+    last_name: str = ""  # The newest stored segment.
+    last_lsn: str = ""  # The end of that segment.
     last_at: float | None = None
-    pending: int = 0  # files that PostgreSQL wants archived and that are not stored yet
-    oldest_pending: float = 0.0  # how long the oldest of them has waited
-    error: str = ""  # of the newest attempt that failed, until one succeeds
+    pending: int = 0  # Files that are ready for archiving and not stored yet.
+    oldest_pending: float = 0.0  # How long the oldest of them has waited.
+    error: str = ""  # The error of the latest failed attempt, until an attempt succeeds.
     reason: str = ""
     failing_since: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FollowerReport:
-    """Ages in seconds. `line` leads to `timeline`, the newest in the archive; 0 while nothing is known."""
+    """The status of an archive follower. Ages are in seconds.
+
+    `timeline` is the newest timeline in the archive, or 0 if it is unknown. `line` is its history.
+    """
 
     store: str = ""
     timeline: int = 0
-    line: tuple[tuple[int, int, int], ...] = ()  # timeline, parent, LSN
-    given: str = ""  # the newest segment that PostgreSQL got
-    ended: float | None = None  # since the store said that it has no more; None while it gives
-    failing: float | None = None  # since the first of the errors in a row
-    gap: str = ""  # the segment that is missing although later ones are there
-    looked: float | None = None  # since the line was last read
+    line: tuple[tuple[int, int, int], ...] = ()  # (timeline, parent, LSN) of each switch.
+    given: str = ""  # The newest segment delivered to PostgreSQL.
+    ended: float | None = None  # Time since the store last reported no further WAL. None while WAL is arriving.
+    failing: float | None = None  # Time since the first of the consecutive errors.
+    gap: str = ""  # A segment that is missing although later ones exist.
+    looked: float | None = None  # Time since the history was last read.
     error: str = ""
     reason: str = ""
-    refused: bool = False  # the error is no outage: it lasts until a person corrects something
+    refused: bool = False  # The error is not an outage, and needs manual intervention.

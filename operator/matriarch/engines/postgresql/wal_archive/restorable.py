@@ -1,8 +1,7 @@
-"""What a store's physical backups and its WAL archive can restore: gathered by listing, told by
-decide.restore.recovery_window.
+"""Gather what a store's physical backups and WAL archive can restore, for decide.restore.recovery_window.
 
-Of the archive only the histories are read; a segment counts as there when the listing has it, unless who has read it
-says that it is damaged.
+Only the history files of the archive are read. A segment counts as present if it is listed, unless the caller has read
+it and found it damaged.
 """
 
 from __future__ import annotations
@@ -31,7 +30,10 @@ from matriarch.repository.stores.base import Store
 
 @dataclass(frozen=True, slots=True)
 class Restorable:
-    """`good`: ids of backups whose data is whole, whose pages were sound and that no key says are forged."""
+    """A store's recovery window.
+
+    `good` holds the IDs of the backups that are complete, have no bad pages and do not fail authentication.
+    """
 
     recovery: RecoveryWindow
     good: frozenset[str]
@@ -40,7 +42,7 @@ class Restorable:
 
 
 def base_of(body: Body) -> BaseBackup:
-    """A physical backup as decisions take it."""
+    """Convert the manifest body of a physical backup to the form that the decision functions use."""
     assert body.physical is not None
     return BaseBackup(
         id=body.id,
@@ -51,13 +53,16 @@ def base_of(body: Body) -> BaseBackup:
 
 
 def read_archive(store: Store, keys: tuple[Kek, ...], system: int | None = None) -> Archive:
-    """`system`: whose WAL it is; None for whose mark or whose backups the folder has."""
+    """Read the archive's listing and histories.
+
+    `system` is the expected system identifier. If it is None, the prefix's owner marker or its backups supply it.
+    """
     listing = read_listing(store)
     unread: dict[int, Refused | Corrupt] | None = None
     with contextlib.suppress(Corrupt):
         lines, unread = histories(store, listing, keys, system)
     if system is None and (unread is None or unread):
-        # One changed digit of the mark, and every history looks like another system's; the backups name theirs too.
+        # One corrupt digit in the owner marker makes every history look foreign, so consult the backups too.
         named, _ = system_of(store, catalog.read_catalog(store))
         lines, unread = histories(store, listing, keys, named or 0)
     why = {t: Verdict(Readiness.STALLED, e.reason, _unread(t, e)) for t, e in (unread or {}).items()}
@@ -74,7 +79,7 @@ def _unread(timeline: int, error: Refused | Corrupt) -> str:
 def look_for(
     archive: Archive, body: Body, target: Target, written: Written | None = None, *, torn: bool = False
 ) -> Route:
-    """The way from a physical backup to `target`. Raises Refused when the archive does not lead there."""
+    """Return the WAL route from a physical backup to `target`. Raises Refused if the archive does not reach it."""
     found = route(base_of(body), archive, target, written, torn=torn)
     if isinstance(found, Verdict):
         raise Refused(found.message, reason=found.reason)
@@ -84,9 +89,9 @@ def look_for(
 def newest_for(
     store: Store, keys: tuple[Kek, ...], target: Target, archive: Archive, *, accept_suspect: bool = False
 ) -> tuple[Manifest, str]:
-    """The good backup to take for `target`, and what a person should know of that choice. Raises Refused.
+    """Return the good backup to use for `target`, and a note for the user about that choice. Raises Refused.
 
-    `accept_suspect`: one whose pages were bad where no good one is known to lead there.
+    With `accept_suspect`, a backup with bad pages may be chosen if no good backup is known to reach the target.
     """
     known = catalog.read_catalog(store)
     good = {f.id for f in expire.facts(store, known, keys) if f.good}
@@ -117,8 +122,11 @@ def restorable(
     spoilt: Collection[str] = frozenset(),
     system: int | None = None,
 ) -> Restorable:
-    """Changes nothing. `damaged`: keys of archived files, `spoilt`: ids of backups, both found so by reading them;
-    `system`: see histories. Raises Unavailable, and Refused or Corrupt for the store itself; a file's fault is a gap.
+    """Compute the store's recovery window, without changing anything.
+
+    `damaged` holds the keys of archived files, and `spoilt` the IDs of backups, that failed verification. For `system`,
+    see `histories`. Raises Unavailable, or Refused or Corrupt for a fault of the store itself. A faulty file counts as
+    a gap.
     """
     keys = tuple(keys)
     listing = read_listing(store)

@@ -1,7 +1,7 @@
-"""Whether a file is what its name says, before it is stored and before it is given back.
+"""Check that a WAL file matches its name, before it is archived and after it is fetched. Pure.
 
-A segment that is cut off, empty, left over from recycling or from another server would be found in the middle of a
-restore, when it is too late. What is read here is PostgreSQL's XLogLongPageHeaderData. Pure.
+Otherwise a segment that is truncated, empty, recycled or from another server would be noticed only during a restore,
+when it is too late. The check reads PostgreSQL's XLogLongPageHeaderData.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, format_lsn
 from matriarch.postgres.timeline import parse_history
 
 MAGIC = 0xD116  # XLOG_PAGE_MAGIC of PostgreSQL 17
-TEXT_LIMIT = 1 << 20  # bytes of a history or a label
+TEXT_LIMIT = 1 << 20  # Maximum bytes of a history file or backup label.
 
 # magic, info, timeline, address, remaining length, padding, system identifier, segment size, page size
 _HEADER = struct.Struct("=HHIQI4xQII")
 _LONG = 0x0002
-_SHORT_HEADER = 24  # bytes, XLogPageHeaderData
-_LEAST_RECORD = 24  # bytes, XLogRecord
+_SHORT_HEADER = 24  # Bytes of XLogPageHeaderData.
+_LEAST_RECORD = 24  # Bytes of XLogRecord.
 
 
 def check(name: WalName, data: bytes | bytearray, system: int) -> None:
-    """Raises Refused (BadSegment) with the first thing that is wrong. `system`: the cluster's system identifier."""
+    """Raise Refused (BadSegment) for the first fault found. `system` is the cluster's system identifier."""
     if name.holds_wal:
         _check_wal(name, data, system)
     elif name.kind == "history":
@@ -35,8 +35,10 @@ def check(name: WalName, data: bytes | bytearray, system: int) -> None:
 
 
 def beginning(name: WalName, data: bytes | bytearray, lsn: int) -> bytes:
-    """The segment up to the end of the record at `lsn`, the rest empty: what lies behind the last record differs from
-    member to member. Raises Refused (BadSegment) where no record begins."""
+    """Return the segment with everything after the record at `lsn` zeroed, because that part differs by member.
+
+    Raises Refused (BadSegment) if no record begins at `lsn`.
+    """
     at = lsn - name.start
     length = struct.unpack_from("=I", data, at)[0] if 0 < at <= SEGMENT_SIZE - 4 else 0
     end = at + length
@@ -57,7 +59,7 @@ def _check_wal(name: WalName, data: bytes | bytearray, system: int) -> None:
         raise _bad(name, f"it was written by system {found}, and this is system {system}")
     if address != name.start:
         raise _bad(name, f"it begins at {format_lsn(address)}: it is another segment, or an old one recycled")
-    # A timeline's first segment begins as a copy of its parent's, under the parent's number.
+    # The first segment of a timeline starts as a copy of the parent's, so its header has the parent's timeline.
     if not 1 <= timeline <= name.timeline:
         raise _bad(name, f"its first page is of timeline {timeline}")
     if (segment_size, page_size) != (SEGMENT_SIZE, PAGE_SIZE):

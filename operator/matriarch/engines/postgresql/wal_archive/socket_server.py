@@ -1,15 +1,18 @@
-"""The socket at which PostgreSQL's commands and the agent ask. One line in, one line out.
+"""The Unix socket through which PostgreSQL's archive and restore commands and the agent reach the archiver.
 
-    push <name> <device> <inode>    ok <name> | no <sentence>
-    fetch <name>                    ok <name> <path> | missing <sentence> | no <sentence>; with (<reason>) behind it
-                                    where another try does not help
-    last <segment> <lsn>            ok <segment> | no <sentence>; the system stopped for good with the record at <lsn>
-    status leads|follows            a Report as JSON; the word says what this member is now
-    status                          the same, nothing is told
-    trail                           a TrailReport as JSON, from who follows another site's archive
-    trail open|closed               the same; closed gives nothing any more
+Each request and each reply is one line:
 
-Whoever can reach the socket is of this Pod and of PostgreSQL's own user.
+    push <name> <device> <inode>    ok <name> | no <message>
+    fetch <name>                    ok <name> <path> | missing <message> | no <message>
+                                    `no` ends with (<reason>) if a retry cannot help.
+    last <segment> <lsn>            ok <segment> | no <message>
+                                    The cluster has shut down for good, with its last record at <lsn>.
+    status leads|follows            An ArchiverReport as JSON. The argument sets this member's role.
+    status                          The same, without changing the role.
+    trail                           A FollowerReport as JSON, from a follower of another site's archive.
+    trail open|closed               The same. `closed` stops the delivery of WAL.
+
+Only processes in this Pod that run as PostgreSQL's user can reach the socket.
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ _LINE = 512
 
 
 async def serve(path: Path, archiver: Archiver | None, fetcher: Fetcher) -> asyncio.Server:
-    """Listening when it returns. A socket that an earlier process left is replaced."""
+    """Start listening, and replace any socket that an earlier process left behind."""
     path.parent.mkdir(parents=True, exist_ok=True)
     fresh = path.with_name(f".{path.name}.{os.getpid()}")
     fresh.unlink(missing_ok=True)
@@ -41,7 +44,7 @@ async def serve(path: Path, archiver: Archiver | None, fetcher: Fetcher) -> asyn
         with contextlib.suppress(OSError, asyncio.IncompleteReadError, ValueError):
             line = (await reader.readline()).decode("ascii", "replace").strip()
             answer = " ".join((await _answer(line, archiver, fetcher)).split("\n"))
-            whole = line.startswith(("status", "trail"))  # the others' is read by the compiled client
+            whole = line.startswith(("status", "trail"))  # Other replies are capped for the compiled client.
             writer.write((answer.encode() if whole else answer.encode()[:4000]) + b"\n")
             await writer.drain()
         with contextlib.suppress(OSError):
@@ -49,7 +52,7 @@ async def serve(path: Path, archiver: Archiver | None, fetcher: Fetcher) -> asyn
 
     server = await asyncio.start_unix_server(handle, str(fresh), limit=_LINE, backlog=32)
     fresh.chmod(0o600)
-    fresh.replace(path)  # nobody ever meets a socket at which nobody listens
+    fresh.replace(path)  # Rename last, so that this socket is never visible before it listens.
     return server
 
 

@@ -1,6 +1,6 @@
-"""Every file of an archive, read to its last byte: decrypted, its digest compared, and that it is what its name says.
+"""Verify every file in a WAL archive in full: decrypt it, check its digest, and check that it matches its name.
 
-Of an encrypted file without its key only the beginning is read, which tells how big it has to be.
+Without a key, only the start of an encrypted file is read, to check the object's size.
 """
 
 from __future__ import annotations
@@ -26,14 +26,17 @@ from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.stores.base import Store, beginning
 
-WORKERS = 4  # each holds a file up to three times, 48 MiB
-_BEGINNING = 1 << 20  # bytes: more than a header with its slots
+WORKERS = 4  # Each holds up to three copies of a file, or 48 MiB.
+_BEGINNING = 1 << 20  # Bytes to read, enough for any header and its slots.
 
 
 @dataclass(frozen=True, slots=True)
 class ArchiveVerification:
-    """By keys in the store, each with why. `unproven`: in the clear and without a checksum, as they were once written:
-    a changed byte behind the first page would not be seen."""
+    """The result of verifying an archive. `damaged` and `unopened` map object keys to reasons.
+
+    `unproven` counts unencrypted files without a checksum, which older releases wrote. A changed byte after their first
+    page would go undetected.
+    """
 
     files: int
     damaged: Mapping[str, str]
@@ -51,7 +54,10 @@ def reread(
     *,
     allow_unencrypted: bool = False,
 ) -> ArchiveVerification:
-    """`system`: whose WAL it has to be. Raises Unavailable when the store is away, which says nothing about a file."""
+    """Verify that the files are intact WAL of the database system `system`.
+
+    Raises Unavailable if the store is unreachable, because that is no evidence of damage to a file.
+    """
     files = tuple(files)
     tracker.step("Reading WAL", bytes_total=sum(SEGMENT_SIZE for s in files if s.name.holds_wal))
     reader = _Reader(store, keys, system, tracker, allow_unencrypted=allow_unencrypted)
@@ -60,7 +66,7 @@ def reread(
 
 
 class _Reader:
-    """Used by several threads; what they add to is changed in one step each."""
+    """A verifier that several threads share. Every update of its collections is a single atomic operation."""
 
     def __init__(
         self, store: Store, keys: tuple[Kek, ...], system: int, tracker: ProgressTracker, *, allow_unencrypted: bool
@@ -68,9 +74,9 @@ class _Reader:
         self._store, self._keys, self._system, self._tracker = store, keys, system, tracker
         self._plain_is_well = allow_unencrypted or not keys
         self._added_slot = functools.cache(store.get)
-        self._opened: set[str] = set()  # ids of data keys
+        self._opened: set[str] = set()  # IDs of the data keys that were opened.
         self._damaged: dict[str, str] = {}
-        self._unopened: dict[str, tuple[str, str]] = {}  # why, and the id of the data key
+        self._unopened: dict[str, tuple[str, str]] = {}  # The reason, and the ID of the data key.
         self._gone: list[str] = []
         self._unproven: list[str] = []
 
@@ -87,13 +93,13 @@ class _Reader:
                 self._damaged[stored.key] = str(error)
         except Unavailable as error:
             fault = not_given(self._store, error)
-            if again:  # it may have been the store that was away for a moment
+            if again:  # The store may have been briefly unavailable.
                 self.read(stored, again=False)
             else:
                 self._damaged[stored.key] = fault
 
     def result(self, listed: int) -> ArchiveVerification:
-        # Files of one data key have the same slot: where others open, this one's was altered.
+        # Files with the same data key have the same slot. If others could be opened, this file's slot was altered.
         altered = {key for key, (_, dek) in self._unopened.items() if dek in self._opened}
         damaged = self._damaged | dict.fromkeys(altered, "Its key slot was altered.")
         unopened = {key: why for key, (why, _) in self._unopened.items() if key not in altered}
@@ -101,14 +107,14 @@ class _Reader:
 
     def _read_sealed(self, stored: ArchivedFile) -> None:
         body = self._store.get(stored.key) if self._keys else beginning(self._store, stored.key, _BEGINNING)
-        if body is None:  # retention took it since it was listed
+        if body is None:  # Retention deleted it after it was listed.
             self._gone.append(stored.key)
             return
         peeked = objects.peek(stored.name, body)
         if stored.size != peeked.size:
             raise Corrupt(f"It has {stored.size} bytes in place of {peeked.size}.", reason=Reason.OBJECT_CORRUPT)
         try:
-            # A keyring of its own: one that knows the data key already would not look at this file's slot.
+            # Use a fresh keyring. One that has cached the data key would not check this file's slot.
             dek = Keyring(self._keys, time.time).open(peeked.header.dek_id, peeked.slots, self._added_slot)
         except Refused as error:
             if error.reason not in (Reason.KEY_MISSING, Reason.WRONG_KEY):

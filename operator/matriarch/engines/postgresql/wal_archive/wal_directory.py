@@ -1,4 +1,7 @@
-"""What lies in a data directory for the archiver: files that are ready, their content, who the system is. Blocks."""
+"""Read a data directory for the archiver: the ready files, their content and the system identifier.
+
+All calls block.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ _READY = ".ready"
 
 @dataclass(frozen=True, slots=True)
 class FileId:
-    """Which file it was: a segment that was recycled or written again is another one."""
+    """The identity of a file. It changes when a segment is recycled or rewritten."""
 
     device: int
     inode: int
@@ -29,7 +32,7 @@ class FileId:
 
 
 class WalDirectory:
-    """`pgdata` need not hold anything yet."""
+    """The pg_wal of a data directory. `pgdata` may still be empty."""
 
     def __init__(self, pgdata: Path) -> None:
         self._pgdata = pgdata
@@ -39,7 +42,7 @@ class WalDirectory:
         self._lock = threading.Lock()
 
     def system_identifier(self) -> int:
-        """From pg_control, whose first field it is. Raises Unavailable where there is no data yet."""
+        """Read the system identifier, the first field of pg_control. Raises Unavailable if there is no data yet."""
         try:
             with (self._pgdata / "global" / "pg_control").open("rb") as file:
                 raw = file.read(8)
@@ -50,8 +53,11 @@ class WalDirectory:
         return int(struct.unpack("=Q", raw)[0])
 
     def own_system(self) -> int:
-        """The system that was here when this was asked first. Raises Unavailable while there is no data, and with the
-        reason OtherSystem for good once a clone or a Restore brought another: its files have a place of their own."""
+        """Return the system identifier, and check that it has not changed since the first call.
+
+        Raises Unavailable while there is no data. Once a clone or Restore has brought another database system, it keeps
+        raising Unavailable (OtherSystem), because that system's WAL belongs under another prefix.
+        """
         found = self.system_identifier()
         with self._lock:
             self._own = self._own or found
@@ -63,7 +69,7 @@ class WalDirectory:
         return found
 
     def ready(self) -> dict[WalName, float]:
-        """What PostgreSQL wants archived → since when (seconds since the epoch)."""
+        """Return the files that are ready for archiving, each with the Unix time at which it became ready."""
         found: dict[WalName, float] = {}
         try:
             with os.scandir(self._wal / "archive_status") as entries:
@@ -75,7 +81,7 @@ class WalDirectory:
                         try:
                             found[name] = entry.stat().st_mtime
                         except FileNotFoundError:
-                            continue  # archived since
+                            continue  # Archived in the meantime.
         except FileNotFoundError:
             pass
         return found
@@ -88,8 +94,10 @@ class WalDirectory:
         return FileId(found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns)
 
     def read(self, name: WalName) -> bytes | bytearray:
-        """Its content; a segment's is valid until the same thread reads the next one. Raises Unavailable when it is
-        gone."""
+        """Return a file's content. Raises Unavailable if the file is gone.
+
+        A segment's buffer is valid only until the same thread reads the next segment.
+        """
         try:
             with (self._wal / name.text).open("rb", buffering=0) as file:
                 if os.fstat(file.fileno()).st_size != SEGMENT_SIZE:
@@ -99,7 +107,7 @@ class WalDirectory:
             raise Unavailable(f"{name} is not in pg_wal", reason=ArchiveReason.FILE_GONE) from None
 
     def _segment(self, file: FileIO) -> bytes | bytearray:
-        """Into memory that the thread has already: 4096 fresh pages for each file cost as much as reading it."""
+        """Read a segment into the thread's reusable buffer. 4096 fresh pages would cost as much as the read."""
         buffer: bytearray | None = getattr(self._buffers, "segment", None)
         if buffer is None:
             buffer = self._buffers.segment = bytearray(SEGMENT_SIZE)
@@ -109,20 +117,20 @@ class WalDirectory:
         return buffer if done == SEGMENT_SIZE else bytes(view[:done])
 
     def has_history(self, timeline: int) -> bool:
-        """Whether the file is there and real: the agent also leaves tombstones, which name no parent."""
+        """Return whether a real history file exists. The agent also writes tombstones, which name no parent."""
         return bool(self._line(timeline))
 
     def is_tombstone(self, name: WalName) -> bool:
-        """A history of nothing. A replica that fetches one from its primary marks it like a real one."""
+        """Return whether the file is a tombstone history. A replica marks those as ready, like real ones."""
         return name.kind == "history" and self._line(name.timeline) == ()
 
     def goes_on_in(self, name: WalName) -> tuple[WalName, int] | None:
-        """The segment that has all that counts of this one, where its timeline was left in its middle, and the LSN at
-        which it was; else None.
+        """If the timeline ended inside this segment, return the segment that supersedes it and the switch LSN.
 
-        A replica that follows to the next timeline marks the segment in which the old one ended, as if it were full.
-        What lies behind that end is not the same at two members: remains of recycled files, or what only an old
-        primary wrote. The segment of the next timeline begins with the same bytes up to there.
+        A replica that follows a timeline switch marks the old timeline's last segment as ready, as if it were full. The
+        bytes after the switch differ between members: they are remains of recycled files, or WAL that only the old
+        primary wrote. The next timeline's segment has the same bytes up to the switch. Returns None for any other
+        segment.
         """
         newest = max((n for n in self._histories() if n > name.timeline and self.has_history(n)), default=0)
         found, left_at = None, 0
@@ -137,7 +145,7 @@ class WalDirectory:
             return [n for entry in entries if (n := history_number(entry.name)) is not None]
 
     def _line(self, timeline: int) -> tuple[Switch, ...] | None:
-        """None where there is no file that can be read."""
+        """Return the timeline's history, or None if its file is missing or invalid."""
         try:
             return parse_history(timeline, (self._wal / history_file(timeline)).read_text())
         except (FileNotFoundError, ValueError):

@@ -1,7 +1,7 @@
-"""The archive in its store: a file is put there once, compared when it is there already, and read back with proof.
+"""The WAL archive in a store: upload each file once, compare it if it exists, and verify it when it is read.
 
-Blocks; called from worker threads. A name is never written twice: the store refuses by itself (conditional create),
-so that also two servers that both believe to be the primary can't replace each other's WAL.
+All calls block and run in worker threads. A name is never written twice. The store enforces this with a conditional
+create, so even two servers that both act as primary cannot overwrite each other's WAL.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from matriarch.repository.names import timestamp
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import ObjectExists, Store, beginning
 
-_BEGINNING = 1 << 20  # bytes: more than a header with its slots
+_BEGINNING = 1 << 20  # Bytes to read, enough for any header and its slots.
 
 
 class WalRepository:
-    """`system` is the identifier of the database system whose WAL this is."""
+    """The archived WAL of the database system with the identifier `system`."""
 
     def __init__(
         self,
@@ -40,7 +40,7 @@ class WalRepository:
         before_put: Callable[[int], None] = lambda _: None,
         after_get: Callable[[int], None] = lambda _: None,
     ) -> None:
-        """`before_put` gets the size of an object, `after_get` that of a file."""
+        """Set up the repository. `before_put` receives each object's size, and `after_get` each fetched file's size."""
         self._store, self._keys = store, keyring
         self._system, self._cluster, self._level = system, cluster, level
         self._before_put, self._after_get = before_put, after_get
@@ -50,13 +50,13 @@ class WalRepository:
         return self._store.address
 
     def claim(self) -> None:
-        """Make the folder this system's, or see that it is. Raises Refused (PrefixOwnedByAnother)."""
+        """Claim the prefix for this system, or check that it owns it. Raises Refused (PrefixOwnedByAnother)."""
         ownership.claim(self._store, self._cluster, str(self._system), timestamp(self._store.now()))
 
     def put(self, name: WalName, data: bytes | bytearray) -> int:
-        """Stored when it returns: the bytes of the object, 0 when it was there with this very content.
+        """Store a file and return the object's size, or 0 if it was already stored with the same content.
 
-        Raises Refused (BadSegment, SplitBrain), Corrupt (the object that is there is damaged), Unavailable.
+        Raises Refused (BadSegment, SplitBrain), Unavailable, or Corrupt if the existing object is damaged.
         """
         segment.check(name, data, self._system)
         packed = objects.compress(data, self._level)
@@ -78,7 +78,7 @@ class WalRepository:
         return len(body)
 
     def confirm(self, name: WalName, data: bytes | bytearray) -> bool:
-        """Whether it is stored with this very content. Raises as `put` does."""
+        """Return whether the file is already stored with the same content. Raises the same errors as `put`."""
         segment.check(name, data, self._system)
         found = self._compare(name, data)
         if found is False:
@@ -86,7 +86,10 @@ class WalRepository:
         return bool(found)
 
     def _compare(self, name: WalName, data: bytes | bytearray) -> Literal[True, False, None]:
-        """Same, other, absent. Of an encrypted object only the beginning is read, and its size."""
+        """Return whether the stored file equals `data`, or None if there is none.
+
+        Only the header and size of an encrypted object are read.
+        """
         key = name.key(encrypted=self._keys.encrypts)
         size = self._store.size(key)
         if size is None:
@@ -106,9 +109,9 @@ class WalRepository:
         return hmac.compare_digest(objects.digest(dek, data), claimed)
 
     def get(self, name: WalName) -> bytes | None:
-        """The file, proven; None when the archive has none of that name.
+        """Return the verified content of a file, or None if it is not in the archive.
 
-        Raises Refused (KeyMissing, WrongKey, Unencrypted, BadSegment), Corrupt, Unavailable.
+        Raises Refused (KeyMissing, WrongKey, Unencrypted, BadSegment), Corrupt or Unavailable.
         """
         body = self._store.get(name.key(encrypted=self._keys.encrypts))
         if body is None:
@@ -125,11 +128,11 @@ class WalRepository:
         return data
 
     def owner(self) -> str | None:
-        """The database system whose folder this is; None where nothing was ever stored. Raises Corrupt."""
+        """Return the system identifier that owns the prefix, or None if nothing was ever stored. Raises Corrupt."""
         return None if self._store.size(ownership.OWNER) is None else str(system_of(self._store))
 
     def timeline_after(self, timeline: int) -> int | None:
-        """The next one of which anything is here."""
+        """Return the next timeline that has any file in the archive, or None."""
         for entry in self._store.list("wal", after=f"wal/{timeline:08X}/~"):
             folder = entry.key.split("/")[1]
             if re.fullmatch(r"[0-9A-F]{8}", folder):
@@ -137,7 +140,7 @@ class WalRepository:
         return None
 
     def goes_on_after(self, segment: WalName) -> bool:
-        """Whether a later segment of its timeline is here."""
+        """Return whether the archive has a later segment on the same timeline."""
         for entry in self._store.list(f"wal/{segment.text[:8]}", after=f"wal/{segment.text[:8]}/{segment.text}~"):
             name = parse(entry.key.rpartition("/")[2].removesuffix(ENCRYPTED).removesuffix(PLAIN))
             if name is not None and name.kind == "segment":
@@ -148,7 +151,10 @@ class WalRepository:
         return self._store.size(name.key(encrypted=self._keys.encrypts)) is not None
 
     def _refuse_other_form(self, name: WalName) -> None:
-        """A recovery must not end early because it was given a key too few or too many."""
+        """Raise Refused if the file exists in the other form, encrypted or unencrypted.
+
+        A recovery must not end early because a key was missing or was given by mistake.
+        """
         other = name.key(encrypted=not self._keys.encrypts)
         if self._store.size(other) is None:
             return
@@ -168,7 +174,7 @@ class WalRepository:
 
 
 def system_of(store: Store) -> int:
-    """The database system that the folder's mark names. Raises Corrupt."""
+    """Return the system identifier in the prefix's owner marker. Raises Corrupt."""
     try:
         return int(json.loads(store.get(ownership.OWNER) or b"")["system_identifier"])
     except (ValueError, KeyError, TypeError, RecursionError):
