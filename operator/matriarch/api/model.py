@@ -1,8 +1,8 @@
-"""What every resource model is made of: the pydantic base, CEL rules with their Python twins, list kinds.
+"""Building blocks of the resource models: the pydantic base class, validation rules and list types.
 
-The models are read twice: by `crdgen`, which turns them into CustomResourceDefinitions, and by the controller, which
-parses what the API server hands out. Fields that a newer release added are ignored on reading, so that an operator that
-was rolled back still works beside newer definitions; misspelt fields are the API server's business.
+`crdgen` turns the models into CustomResourceDefinitions, and the controller parses API objects with them. Parsing
+ignores unknown fields, so that an operator that was rolled back still works with newer CRDs. The API server detects
+misspelt fields.
 """
 
 from __future__ import annotations
@@ -23,23 +23,23 @@ API_VERSION = f"{GROUP}/{VERSION}"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """One validation that a schema cannot say: in CEL for the API server, in Python for the controller.
+    """A validation that a schema cannot express, in CEL for the API server and in Python for the controller.
 
-    The controller repeats it because stored objects outlive a rule: the API server lets an old value stand as long as
-    nobody changes it. `message` says what is wrong, why, and what to do; `message_cel` builds the same text where it
-    has to name a value. A rule that looks at `oldSelf` has no twin: only the API server knows the old object.
+    The controller repeats the check because the API server accepts an invalid stored value as long as it is unchanged.
+    `message` states what is wrong, why, and what to do. `message_cel` builds the same text when it must include a
+    value. A rule that reads `oldSelf` has no Python version, because only the API server knows the old object.
     """
 
     cel: str
     message: str
     message_cel: str | None = None
     broken: Callable[[Any], str | bool | None] | None = None
-    """Python twin: a true value when broken; a string is the message."""
+    """The Python check. A true result means a violation; a string result replaces the message."""
     field: str | None = None
-    """Path below the model that the error should point at, such as `.sync.number`."""
+    """Path of the field to blame, relative to the model, such as `.sync.number`."""
 
     def as_schema(self) -> dict[str, str]:
-        """The entry of `x-kubernetes-validations`."""
+        """Return the entry for `x-kubernetes-validations`."""
         entry = {"rule": self.cel, "message": self.message}
         if self.message_cel:
             entry["messageExpression"] = self.message_cel
@@ -49,7 +49,7 @@ class Rule:
 
 
 class Model(BaseModel):
-    """A part of a resource: camelCase outside, snake_case inside, never changed after parsing."""
+    """An immutable part of a resource. Fields are camelCase in JSON and snake_case in Python."""
 
     model_config = ConfigDict(
         alias_generator=to_camel,
@@ -80,7 +80,7 @@ class Column:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Kind:
-    """How a resource is called and shown."""
+    """The names and printer columns of a resource."""
 
     kind: str
     plural: str
@@ -88,9 +88,9 @@ class Kind:
     columns: tuple[Column, ...]
     scale: bool = False
     longest_name: int = 63
-    """In characters. Names of other objects are built from it."""
+    """Maximum name length. The names of other objects are derived from the name."""
     selectable: tuple[str, ...] = ()
-    """Paths of fields by which the API server can select, from Kubernetes 1.31 on."""
+    """Paths that field selectors can use (Kubernetes 1.31 and later)."""
 
 
 class Metadata(Model):
@@ -108,7 +108,7 @@ class Metadata(Model):
 
 
 class Resource(Model):
-    """A whole object. Subclasses add `spec` and `status` and say their `about`."""
+    """A top-level object. Subclasses define `about`, `spec` and `status`."""
 
     about: ClassVar[Kind]
     api_version: str = API_VERSION
@@ -117,7 +117,7 @@ class Resource(Model):
 
 
 def refusals(part: Model, path: str = "") -> list[str]:
-    """Every rule with a twin that `part` or anything below it breaks, as `field: message`, outermost first."""
+    """Run the Python checks of `part` and its children. Return violations as `field: message`, outermost first."""
     found = []
     for rule in part.rules:
         verdict = rule.broken(part) if rule.broken else None
@@ -140,7 +140,7 @@ def _children(part: Model) -> Iterator[tuple[str, Model]]:
 
 
 def list_map(*keys: str) -> dict[str, Any]:
-    """For `json_schema_extra`: a list whose items are told apart by `keys`, merged one by one by server-side apply."""
+    """Return `json_schema_extra` for a list that server-side apply merges item by item, by `keys`."""
     return {"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": list(keys)}
 
 
@@ -163,11 +163,11 @@ SecretKey = Annotated[str, Field(min_length=1, max_length=253, pattern=r"^[-._a-
 
 QUANTITY = r"^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$"
 Quantity = Annotated[str, Field(min_length=1, max_length=32, pattern=QUANTITY)]
-"""A Kubernetes quantity, kept as it was written."""
+"""A Kubernetes quantity in its original spelling."""
 
 
 def int_or_string(max_length: int, pattern: str | None = None, *, minimum: int | None = None) -> Any:
-    """Annotations of a field that takes `2` as well as `"2"`; Python sees a string."""
+    """Return annotations for a field that accepts both `2` and `"2"` and parses to a string."""
     schema: dict[str, Any] = {"x-kubernetes-int-or-string": True, "maxLength": max_length}
     if pattern:
         schema["pattern"] = pattern

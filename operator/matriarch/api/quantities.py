@@ -1,4 +1,4 @@
-"""Kubernetes quantities: their value, and the rules of volumes, requests and limits."""
+"""Parse Kubernetes quantities, and validate volume sizes, requests and limits."""
 
 from __future__ import annotations
 
@@ -19,8 +19,10 @@ _UNITS |= {unit: 1024**power for power, unit in enumerate(("Ki", "Mi", "Gi", "Ti
 
 
 def quantity(text: str) -> Decimal:
-    """The value of a Kubernetes quantity, also as the API server writes one with many decimals: 1.3333Gi is kept as
-    `1431624656076800u`. Raises ValueError when it is none."""
+    """Return the value of a Kubernetes quantity, or raise ValueError.
+
+    This also accepts the API server's form of long fractions: it stores 1.3333Gi as `1431624656076800u`.
+    """
     if not re.fullmatch(QUANTITY, text) and not re.fullmatch(r"\d+[un]", text):
         raise ValueError(f"{text} is not a quantity")
     number, unit = re.findall(r"^([\d.]+(?:[eE][-+]?\d+)?)([a-zA-Z]*)$", text)[0]
@@ -57,7 +59,7 @@ def _is_above(amount: str, limit: str) -> bool:
     try:
         return quantity(amount) > quantity(limit)
     except ValueError:
-        return False  # not a quantity: another rule says so
+        return False  # another rule reports invalid quantities
 
 
 def _not_quantities(resources: Any) -> bool:
@@ -76,7 +78,7 @@ def _are_quantities_cel(field: str) -> str:
 
 
 RESOURCES: tuple[Rule, ...] = (
-    Rule(  # the schema refuses these too, but its message is a regular expression
+    Rule(  # the schema rejects these too, but its message is a regular expression
         cel=f"{_are_quantities_cel('requests')} && {_are_quantities_cel('limits')}",
         message="requests and limits hold Kubernetes quantities, such as 500m, 2 and 4Gi",
         broken=_not_quantities,
@@ -108,4 +110,4 @@ MEMBER_RESOURCES: tuple[Rule, ...] = (
         broken=_little_memory,
     ),
 )
-"""Of database Pods."""
+"""Rules for the resources of database Pods."""

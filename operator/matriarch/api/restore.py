@@ -1,7 +1,7 @@
-"""Restore: brings one backup back, once, into a new cluster or in place.
+"""The Restore resource: restores one backup, once, into a new cluster or in place.
 
-It is an object of its own and never a part of the cluster's spec: a source that stays in a spec would roll the data
-back when a pruned cluster is made again from Git.
+It is a separate object and not part of the cluster's spec. A source left in the spec would roll the data back when a
+pruned cluster is recreated from Git.
 """
 
 from __future__ import annotations
@@ -37,40 +37,40 @@ class BackupRef(Model):
     """A Backup in the same namespace."""
 
     name: ObjectName
-    """The Backup's name; it must be complete."""
+    """Name of a completed Backup."""
 
 
 class ScheduleRef(Model):
     """A BackupSchedule in the same namespace."""
 
     name: ObjectName
-    """Its newest good Backup is taken; with a recovery target the newest physical one that ended before it. For `xid`
-    and `name`, and where no Backup object is as old as the target, it is chosen among all that lie beside its newest
-    one in the store."""
+    """Uses its newest good Backup or, with a recovery target, the newest physical one that ended before it. For `xid`,
+    `name` or a target older than every Backup object, the newest Backup's folder in the store is searched.
+    """
 
 
 MOMENT = r"^\d{4}-\d{2}-\d{2}T\d{2}:\d{2}:\d{2}(\.\d{1,9})?(Z|[+-]\d{2}:\d{2})$"
 
 
 class RestoreStore(Model):
-    """A backup in a store that no Backup object speaks of, such as one of a lost Kubernetes cluster."""
+    """A stored backup without a Backup object, such as one from a lost Kubernetes cluster."""
 
     s3: S3Store | None = None
     gcs: GcsStore | None = None
     local: LocalStore | None = None
     cluster: Annotated[str, Field(min_length=1, max_length=256, pattern=r"^[-_.a-zA-Z0-9/]+$")] | None = None
-    """The folder of the backed-up cluster below the store's prefix; needed when the store holds several clusters."""
+    """The source cluster's folder under the prefix. Required if the store holds several clusters."""
     backup_id: Annotated[str, Field(min_length=1, max_length=200, pattern=r"^[-_.:%a-zA-Z0-9]+$")] | None = None
-    """File name with or without endings, or its id; if absent the newest complete backup, for a recovery target the
-    newest good one that ended before it. Where nothing tells which one that is, as for a `name`, it is the oldest from
-    which WAL leads on, and an id makes it faster."""
+    """Backup ID or file name (extensions optional). Defaults to the newest complete backup, or the newest good one that
+    ended before the recovery target. If that is unknown, as for `name`, the oldest with continuous WAL is used; an ID
+    is then faster.
+    """
     method: Literal["logical", "physical"] | None = None
-    """Which backups are looked at; `physical` if `recoveryTarget` is set, else `logical`."""
+    """Defaults to `physical` if `recoveryTarget` is set, otherwise to `logical`."""
     key_secret: EncryptionKeyRef | None = None
-    """The key it was encrypted with; absent only for a backup that is not encrypted."""
+    """The backup's encryption key. Required unless it is unencrypted."""
     as_of: Annotated[str, Field(max_length=40, pattern=MOMENT)] | None = None
-    """Reads what the bucket held at this time (RFC 3339, with its zone), for backups that were deleted or overwritten
-    since. The bucket must keep versions."""
+    """Reads a versioned bucket as of this time (RFC 3339, with zone), to recover deleted or overwritten backups."""
 
     rules: ClassVar[tuple[Rule, ...]] = (
         ONE_KIND,
@@ -89,7 +89,7 @@ class RestoreStore(Model):
 
 
 class RestoreSource(Model):
-    """What to restore. Exactly one of `backup`, `schedule` and `store` is set."""
+    """What to restore. Set exactly one of `backup`, `schedule` and `store`."""
 
     backup: BackupRef | None = None
     schedule: ScheduleRef | None = None
@@ -110,10 +110,10 @@ _TARGETS = ("to", "time", "lsn", "xid", "name")
 
 
 class RecoveryTarget(Model):
-    """How far the WAL archive is replayed onto a physical backup. Exactly one field is set."""
+    """Where point-in-time recovery (PITR) stops. Set exactly one field."""
 
     to: Literal["latest", "immediate"] | None = None
-    """`latest`: the end of all archived WAL; `immediate`: as soon as the backup is consistent."""
+    """`latest` replays all archived WAL. `immediate` stops once the backup is consistent."""
     time: (
         Annotated[
             str,
@@ -124,14 +124,13 @@ class RecoveryTarget(Model):
         ]
         | None
     ) = None
-    """All that was committed up to and with this moment, such as `2026-03-01T14:05:00Z`; the zone is needed."""
+    """Includes commits up to and at this time, such as `2026-03-01T14:05:00Z`. The zone is required."""
     lsn: Annotated[str, Field(max_length=17, pattern=r"^[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}$")] | None = None
-    """A position in the write-ahead log, such as `0/3000148`; what was committed before it. A record
-    that begins there is not replayed."""
+    """Includes commits before this LSN, such as `0/3000148`. A record that starts at the LSN is not replayed."""
     xid: Annotated[str, Field(max_length=20, pattern=r"^[0-9]{1,20}$")] | None = None
-    """A transaction's number, the last one that counts."""
+    """ID of the last transaction to include."""
     name: Annotated[str, Field(min_length=1, max_length=63)] | None = None
-    """A restore point, made by `pg_create_restore_point`."""
+    """A restore point from `pg_create_restore_point`."""
 
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
@@ -146,36 +145,37 @@ class StorageOverride(Model):
     """The volumes of the new cluster."""
 
     size: Quantity | None = None
-    """At least what the data takes."""
+    """Must fit the restored data."""
     storage_class_name: ObjectName | None = None
-    """The Kubernetes cluster's default class if absent."""
+    """Defaults to the default StorageClass."""
 
     rules: ClassVar[tuple[Rule, ...]] = (SIZE,)
 
 
 class Overrides(Model):
-    """Where the new cluster differs from the backed-up one. Absent fields are taken from that one's spec."""
+    """Settings of the new cluster. Unset fields come from the source cluster's spec."""
 
     instances: Annotated[int, Field(ge=1, le=9)] | None = None
-    """As many as the backed-up cluster had if absent."""
+    """Defaults to the source cluster's count."""
     storage: StorageOverride | None = None
     resources: Resources | None = None
     scheduling: Scheduling | None = None
     parameters: Annotated[dict[str, ParameterValue], Field(max_length=200)] | None = None
-    """Merged over the backed-up cluster's parameters, name by name."""
+    """Merged by name over the source cluster's parameters."""
     backup: BackupSettings | None = None
-    """In place of the backed-up cluster's stores."""
+    """Replaces the source cluster's stores."""
     image: Annotated[str, Field(min_length=1, max_length=512)] | None = None
-    """The backed-up cluster's own if absent."""
+    """Defaults to the source cluster's image."""
     image_pull_secrets: Annotated[list[SecretName], Field(max_length=8, json_schema_extra=list_map("name"))] | None = (
         None
     )
-    """Secrets for the registry of the images. The backed-up cluster's own if absent; when that is gone, none."""
+    """Image pull Secrets. Defaults to those of the source cluster, if it still exists."""
     service_account_annotations: Annotations | None = None
-    """The backed-up cluster's own if absent."""
+    """Defaults to those of the source cluster."""
     bootstrap: Bootstrap | None = None
-    """The application's database and its owner, to which the Secret `<cluster>-app` leads. If absent those of the
-    backed-up cluster's spec; when that is gone, those that the backup names, else `app`."""
+    """Database and owner for the Secret `<cluster>-app`. Defaults to the source cluster's spec, then to the names in
+    the backup, then to `app`.
+    """
 
     rules: ClassVar[tuple[Rule, ...]] = PARAMETERS
 
@@ -184,7 +184,7 @@ class RestoreTarget(Model):
     """The cluster to restore into, in the same namespace."""
 
     cluster: ClusterName
-    """A new name makes a new DatabaseCluster; an existing one needs `inPlace`."""
+    """A new name creates a DatabaseCluster. An existing one requires `inPlace`."""
     overrides: Overrides | None = None
     """For a new cluster only."""
 
@@ -198,10 +198,10 @@ LabelValue = Annotated[str, Field(max_length=63, pattern=r"^([A-Za-z0-9]([A-Za-z
 
 
 class ApplicationSelector(Model):
-    """Which workloads of this namespace are the application."""
+    """Selects the application's workloads in this namespace."""
 
     match_labels: Annotated[dict[str, LabelValue], Field(min_length=1, max_length=16)]
-    """Labels that a Deployment or StatefulSet has, all of them."""
+    """Labels that a Deployment or StatefulSet must all have."""
 
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
@@ -216,33 +216,33 @@ class ApplicationSelector(Model):
 
 
 class InPlace(Model):
-    """Replaces the data of a cluster, after a safety backup of it.
+    """Replaces a cluster's data after a safety backup.
 
-    Clients are refused from before the safety backup until the data is replaced. By a logical backup it is replaced
-    database by database. By a physical one all of it: the instances are stopped, and the replaced data is kept on the
-    primary's volume until that is confirmed to be superfluous."""
+    Clients are rejected from before the safety backup until the data is replaced. A logical restore replaces one
+    database at a time. A physical restore stops the instances, replaces everything, and keeps the old data on the
+    primary's volume until its removal is confirmed.
+    """
 
     confirm: Annotated[str, Field(max_length=63)]
-    """The name of the cluster whose data is to be replaced."""
+    """Must equal `target.cluster`."""
     skip_safety_backup: bool | None = None
-    """For a physical backup: replace also what cannot be backed up any more. The replaced data is kept in any case."""
+    """Lets a physical restore replace data that can no longer be backed up. The old data is still kept."""
     application_selector: ApplicationSelector | None = None
-    """Deployments and StatefulSets that are scaled to nothing before the safety backup, and back to what they were when
-    the Restore is over, however it ends."""
+    """Deployments and StatefulSets to scale to zero before the safety backup. They are scaled back when the Restore
+    ends, even on failure.
+    """
 
 
 class RestoreSpec(OneShot):
-    """What to restore and where to."""
+    """What to restore and where."""
 
     source: RestoreSource
     target: RestoreTarget
     recovery_target: RecoveryTarget | None = None
-    """For physical backups, whose WAL archive is replayed. If absent, a backup is restored as it ended, without the
-    archive."""
+    """Target for point-in-time recovery (PITR) of a physical backup. If unset, no archived WAL is replayed."""
     in_place: InPlace | None = None
     max_rate: Quantity | None = None
-    """Bytes a second of the backup, and of WAL, that are fetched and written at most, counted as they are once
-    decompressed, such as `50Mi`; not limited if absent."""
+    """Limit for backup data and WAL in uncompressed bytes per second, such as `50Mi`. Unlimited by default."""
 
     rules: ClassVar[tuple[Rule, ...]] = (
         *OneShot.rules,
@@ -278,89 +278,90 @@ class RestoreSpec(OneShot):
 
 
 class Verification(Model):
-    """How the restored data compares with the backup's manifest."""
+    """Comparison of the restored data with the manifest."""
 
     tables: int | None = None
-    """Tables whose row count and hash are the manifest's."""
+    """Tables whose row count and hash match."""
     rows: Int64 | None = None
     differing: Annotated[list[str], Field(max_length=100, json_schema_extra=LIST_ATOMIC)] | None = None
-    """Tables that are not as the manifest says; the restore has failed when there is one."""
+    """Tables that do not match. Any entry fails the restore."""
     amcheck: Annotated[str, Field(max_length=1024)] | None = None
     """`ok`, or what pg_amcheck found."""
 
 
 class CheckedBackup(Model):
-    """What the check of the backup found; the restore takes this one and no other."""
+    """The backup that was checked. The restore uses only this backup."""
 
     folder: Annotated[str, Field(max_length=1024)] | None = None
-    """The backed-up cluster's, below what `source.store` says; absent where that says all."""
+    """The source cluster's folder under `source.store`; unset if that is already the full path."""
     manifest_sha256: str | None = None
     taken_at: Time | None = None
-    """The moment whose data it holds: when a logical backup began, when a physical one ended."""
+    """Time of the data: the start of a logical backup or the end of a physical one."""
     postgres_version: str | None = None
     size_bytes: Int64 | None = None
-    """Before compression."""
+    """Uncompressed size."""
     database: str | None = None
-    """The largest database in it."""
+    """The backup's largest database."""
     owner: str | None = None
 
 
 class SourceWal(Model):
-    """All that was committed up to `recoveryTarget.time`, or else before the Restore was made, lies before this, as the
-    source's primary said."""
+    """WAL position reported by the source's primary. It follows all commits up to `recoveryTarget.time` or the
+    Restore's creation.
+    """
 
     timeline: int
     lsn: Annotated[str, Field(max_length=32)]
 
 
 class Recovered(Model):
-    """What a recovery reached. The copy has a system identifier of its own: no store mixes it with its source."""
+    """Recovery result. The restored cluster has a new system identifier, so stores never mix it with its source."""
 
     lsn: str | None = None
-    """Replayed up to here."""
+    """Where replay ended."""
     timeline: int | None = None
-    """That the copy began there."""
+    """The timeline started at `lsn`."""
     last_commit: Time | None = None
-    """When the last transaction in the copy was committed; absent if none was replayed."""
+    """Commit time of the last replayed transaction, if any."""
     archived_until: Time | None = None
-    """When the store received the newest WAL that leads on from the backup."""
+    """When the newest WAL reachable from the backup was archived."""
     system_identifier: str | None = None
     size_bytes: Int64 | None = None
-    """Of the backup's files."""
+    """Size of the backup's files."""
     wal_bytes: Int64 | None = None
-    """Replayed."""
+    """Amount of WAL replayed."""
     reused_bytes: Int64 | None = None
-    """In place: taken from the data that was there, instead of fetched from the store."""
+    """Existing data that an in-place restore reused instead of downloading."""
 
 
 class RestoreStatus(Status):
-    """The restore as it was last seen."""
+    """Observed state of the restore."""
 
     backup_name: str | None = None
-    """The backup that is restored, resolved to its file name."""
+    """File name of the backup being restored."""
     checked: CheckedBackup | None = None
     source_wal: SourceWal | None = None
-    """What the archive has to hold; absent where the source could not be asked."""
+    """WAL position that the archive must reach; unset if the source could not be queried."""
     location: Annotated[str, Field(max_length=1024)] | None = None
     target_uid: str | None = None
-    """uid of the DatabaseCluster that is restored into."""
+    """UID of the target DatabaseCluster."""
     safety_backup: str | None = None
     """The Backup taken before data was replaced."""
     started_at: Time | None = None
     finished_at: Time | None = None
     step: Annotated[str, Field(max_length=64)] | None = None
-    """The step at work."""
+    """The current step."""
     steps: Annotated[list[Step], Field(max_length=24, json_schema_extra=list_map("name"))] = Field(default_factory=list)
     progress: Progress | None = None
     verification: Verification | None = None
     recovered: Recovered | None = None
-    """For a physical backup."""
+    """Result of a physical restore."""
     rto_seconds: Int64 | None = None
-    """From the making of this Restore until the restored data took writes."""
+    """Time from the Restore's creation until the cluster accepted writes."""
     rpo_seconds: Int64 | None = None
-    """How much older than what was asked for the data can be: 0 for a moment, which was reached exactly; for `latest`
-    the time from the last commit in the copy to the making of this Restore; without a target and for `immediate` that
-    from `checked.takenAt`."""
+    """Upper bound on data loss: 0 for an exact target. Otherwise the time until the Restore's creation from the last
+    replayed commit (`latest`) or from `checked.takenAt` (`immediate` or no target).
+    """
     job: str | None = None
     attempt: int | None = None
     error: Failure | None = None

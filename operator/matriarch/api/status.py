@@ -1,16 +1,16 @@
-"""The parts of a status that all kinds share: conditions, progress, steps.
+"""Status parts that all kinds share: conditions, progress and steps.
 
-The contract of the conditions, which kstatus (Flux, Helm), Argo CD and `kubectl wait` all read the same way:
+kstatus (Flux, Helm), Argo CD and `kubectl wait` all read the conditions as follows:
 
 | state | Ready | Reconciling | Stalled |
 |---|---|---|---|
-| just created (`observedGeneration` is -1 by the schema) | absent | absent | absent |
-| working | False or Unknown | True | absent |
+| just created (`observedGeneration` defaults to -1) | absent | absent | absent |
+| in progress | False or Unknown | True | absent |
 | healthy | True | absent | absent |
-| a person is needed | False | absent | True |
+| needs manual intervention | False | absent | True |
 
-`observedGeneration` stands in the status and in each condition and moves on failures too. The words of a status are
-plain text here, not closed sets: an operator that was rolled back must still read what a newer one wrote.
+The status and each condition carry `observedGeneration`, which also advances on failures. Status values are strings,
+not enums, because an operator that was rolled back must still read what a newer one wrote.
 """
 
 from __future__ import annotations
@@ -26,45 +26,45 @@ class Condition(Model):
     """One aspect of the object's state."""
 
     type: Annotated[str, Field(max_length=316)]
-    """CamelCase name of the aspect."""
+    """Condition type, in CamelCase."""
     status: Literal["True", "False", "Unknown"]
     observed_generation: Int64 | None = None
-    """The generation of the spec that this was seen at."""
+    """The generation that this condition is based on."""
     last_transition_time: Time
     """When `status` last changed."""
     reason: Annotated[str, Field(min_length=1, max_length=128, pattern=r"^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$")]
-    """One CamelCase word for programs."""
+    """Machine-readable CamelCase reason."""
     message: Annotated[str, Field(max_length=4096)] = ""
-    """One sentence for people: what, why, what to do."""
+    """Human-readable cause and next step."""
 
 
 Conditions = Annotated[list[Condition], Field(max_length=32, json_schema_extra=list_map("type"))]
 
 
 class Status(Model):
-    """What every status holds."""
+    """Fields common to every status."""
 
     observed_generation: Int64 = -1
-    """The generation of the spec that the operator has looked at; -1 until it has."""
+    """The last generation that the operator reconciled; initially -1."""
     phase: Annotated[str, Field(max_length=64)] | None = None
-    """One word for people. Programs read `conditions`."""
+    """Summary for display. Programs should read `conditions`."""
     conditions: Conditions = Field(default_factory=list)
     """See docs/reference/conditions.md for each type and its reasons."""
 
 
 class Progress(Model):
-    """How far a Job is, written by the Job."""
+    """Progress as reported by the Job."""
 
     step: Annotated[str, Field(max_length=64)] | None = None
-    """What it does now."""
+    """The current step."""
     percent: Annotated[int, Field(ge=0, le=100)] | None = None
-    """By the estimated size; absent while no estimate exists."""
+    """Based on the estimated size; unset without an estimate."""
     bytes_done: Int64 | None = None
     bytes_total: Int64 | None = None
     bytes_per_second: Int64 | None = None
-    """Of the last ten seconds; absent while nothing moves."""
+    """Rate over the last ten seconds; unset while idle."""
     estimated_completion: Time | None = None
-    """When this step ends if it goes on at that rate; absent while no estimate exists."""
+    """Expected end of this step at that rate; unset without an estimate."""
     updated_at: Time | None = None
     message: Annotated[str, Field(max_length=1024)] | None = None
 
@@ -84,9 +84,9 @@ class Failure(Model):
     """Why the latest attempt failed."""
 
     reason: Annotated[str, Field(max_length=128)] | None = None
-    """One CamelCase word for programs."""
+    """Machine-readable CamelCase reason."""
     message: Annotated[str, Field(max_length=4096)] | None = None
-    """One sentence for people: what, why, what to do."""
+    """Human-readable cause and next step."""
 
 
 READY = Column("Ready", ".status.conditions[?(@.type=='Ready')].status")
@@ -95,7 +95,7 @@ MESSAGE = Column("Message", ".status.conditions[?(@.type=='Ready')].message", pr
 
 
 class OneShot(Model):
-    """A spec that is carried out once and never changes."""
+    """An immutable spec that is executed once."""
 
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(

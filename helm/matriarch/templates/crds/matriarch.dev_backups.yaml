@@ -82,7 +82,7 @@ spec:
                 generateName:
                   type: string
             spec:
-              description: What to back up, how, and where to.
+              description: What to back up, how and where.
               required:
                 - cluster
               type: object
@@ -110,63 +110,60 @@ spec:
                   pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
                   type: string
                 method:
-                  description: '`logical` (SQL; if absent) or `physical`: the files of an instance, for large databases.'
+                  description: '`logical` (default) dumps SQL. `physical` copies data files and suits large databases.'
                   enum:
                     - logical
                     - physical
                   type: string
                 format:
-                  description: 'Of a logical one: `plain` (one SQL text; if absent), or `directory`: big tables by several
-                    sessions at a time.'
+                  description: 'Logical format: `plain` (default) is one SQL file; `directory` dumps large tables in parallel.'
                   enum:
                     - plain
                     - directory
                   type: string
                 jobs:
-                  description: How many sessions that are, also when it is restored; 2 if absent.
+                  description: Parallel sessions for `directory` backup and restore. Defaults to 2.
                   maximum: 8
                   minimum: 1
                   type: integer
                 incremental:
-                  description: Of a physical backup only what changed since the one before; `{}` for the defaults. Full if
-                    absent.
+                  description: Makes a physical backup incremental; `{}` uses the defaults. If unset, the backup is full.
                   type: object
                   properties:
                     maxIncrements:
-                      description: After so many a full one is made again; 6 if absent. A restore reads all of a chain.
+                      description: Incremental backups between full ones. A restore reads the whole chain. Defaults to 6.
                       maximum: 100
                       minimum: 1
                       type: integer
                 store:
-                  description: One of the cluster's `spec.backup.stores`; the first if absent.
+                  description: A store in the cluster's `spec.backup.stores`. Defaults to the first.
                   maxLength: 40
                   minLength: 1
                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                   type: string
                 target:
-                  description: The instance to read from; `prefer-replica` if absent.
+                  description: The instance to read from. Defaults to `prefer-replica`.
                   enum:
                     - prefer-replica
                     - primary
                   type: string
                 maxRate:
-                  description: Bytes a second that are read of the database at most, before compression, such as `20Mi`; not
-                    limited if absent.
+                  description: Read limit in uncompressed bytes per second, such as `20Mi`. Unlimited by default.
                   maxLength: 32
                   minLength: 1
                   pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                   type: string
             status:
-              description: The backup as it was last seen.
+              description: Observed state of the backup.
               type: object
               properties:
                 observedGeneration:
-                  description: The generation of the spec that the operator has looked at; -1 until it has.
+                  description: The last generation that the operator reconciled; initially -1.
                   format: int64
                   type: integer
                   default: -1
                 phase:
-                  description: One word for people. Programs read `conditions`.
+                  description: Summary for display. Programs should read `conditions`.
                   maxLength: 64
                   type: string
                 conditions:
@@ -186,7 +183,7 @@ spec:
                     type: object
                     properties:
                       type:
-                        description: CamelCase name of the aspect.
+                        description: Condition type, in CamelCase.
                         maxLength: 316
                         type: string
                       status:
@@ -196,7 +193,7 @@ spec:
                           - Unknown
                         type: string
                       observedGeneration:
-                        description: The generation of the spec that this was seen at.
+                        description: The generation that this condition is based on.
                         format: int64
                         type: integer
                       lastTransitionTime:
@@ -204,23 +201,23 @@ spec:
                         format: date-time
                         type: string
                       reason:
-                        description: One CamelCase word for programs.
+                        description: Machine-readable CamelCase reason.
                         maxLength: 128
                         minLength: 1
                         pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                         type: string
                       message:
-                        description: 'One sentence for people: what, why, what to do.'
+                        description: Human-readable cause and next step.
                         maxLength: 4096
                         type: string
                 id:
-                  description: The backup's random id.
+                  description: The backup's random ID.
                   type: string
                 backupName:
-                  description: 'Its file name in the store: what a restore asks for.'
+                  description: File name in the store, by which a restore selects it.
                   type: string
                 store:
-                  description: A copy of the store's settings, so that a restore works when the cluster is gone.
+                  description: Copy of the store's settings, for restores after the cluster is deleted.
                   required:
                     - name
                   type: object
@@ -229,13 +226,13 @@ spec:
                       rule: '[has(self.s3), has(self.gcs), has(self.local)].filter(x, x).size() == 1'
                   properties:
                     name:
-                      description: What Backup and BackupSchedule call it.
+                      description: Name used by Backup and BackupSchedule.
                       maxLength: 40
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     s3:
-                      description: A bucket of any S3 server.
+                      description: An S3-compatible bucket.
                       required:
                         - bucket
                       type: object
@@ -247,27 +244,25 @@ spec:
                           pattern: ^[a-z0-9][-.a-z0-9]*[a-z0-9]$
                           type: string
                         prefix:
-                          description: Path within the bucket. Every cluster has a folder of its own below it.
+                          description: Key prefix. Each cluster has its own folder under it.
                           maxLength: 256
                           pattern: ^[-_.=a-zA-Z0-9/]*$
                           type: string
                         region:
-                          description: '`us-east-1` if absent.'
+                          description: Defaults to `us-east-1`.
                           maxLength: 64
                           minLength: 1
                           type: string
                         endpoint:
-                          description: Address of the server; absent for Amazon's own.
+                          description: Server URL. Defaults to Amazon S3.
                           maxLength: 512
                           pattern: ^https?://[^/?#\s]+/?$
                           type: string
                         forcePathStyle:
-                          description: Puts the bucket into the path instead of the host name; if absent, exactly when `endpoint`
-                            is set.
+                          description: Uses path-style addressing. Defaults to true only if `endpoint` is set.
                           type: boolean
                         credentials:
-                          description: 'If absent, the role that Amazon gives to the Pods: that of their accounts, or the
-                            node''s.'
+                          description: Defaults to the IAM role of the Pod's ServiceAccount or node.
                           required:
                             - secretName
                           type: object
@@ -279,19 +274,19 @@ spec:
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             accessKeyIdKey:
-                              description: Key within the Secret; `ACCESS_KEY_ID` if absent.
+                              description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
                               type: string
                             secretAccessKeyKey:
-                              description: Key within the Secret; `SECRET_ACCESS_KEY` if absent.
+                              description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
                               type: string
                         ca:
-                          description: Certificates that the endpoint is checked against instead of the public ones.
+                          description: CA certificates that verify the endpoint, replacing the public CAs.
                           required:
                             - secretName
                           type: object
@@ -303,13 +298,13 @@ spec:
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             key:
-                              description: Key within the Secret; `ca.crt` if absent.
+                              description: Key in the Secret. Defaults to `ca.crt`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
                               type: string
                         deleteCredentials:
-                          description: 'Used by retention and expiry alone: `credentials` then need no right to delete.'
+                          description: Used only by retention and expiry, so `credentials` needs no delete permission.
                           required:
                             - secretName
                           type: object
@@ -321,40 +316,38 @@ spec:
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             accessKeyIdKey:
-                              description: Key within the Secret; `ACCESS_KEY_ID` if absent.
+                              description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
                               type: string
                             secretAccessKeyKey:
-                              description: Key within the Secret; `SECRET_ACCESS_KEY` if absent.
+                              description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
                               type: string
                         objectLock:
-                          description: What is written can neither be deleted nor replaced for so long. The bucket must have
-                            been made with it.
+                          description: Protects objects from deletion and overwriting. The bucket must be created with Object
+                            Lock.
                           required:
                             - mode
                             - days
                           type: object
                           properties:
                             mode:
-                              description: '`Compliance` binds everybody, the account''s owner too; `Governance` yields to
-                                who may bypass it.'
+                              description: '`Compliance` binds even the account owner. `Governance` can be bypassed with permission.'
                               enum:
                                 - Governance
                                 - Compliance
                               type: string
                             days:
-                              description: From the moment of writing. Longer than retention keeps backups, and than the recovery
-                                window.
+                              description: Days from upload. Should exceed both backup retention and the recovery window.
                               maximum: 36500
                               minimum: 1
                               type: integer
                     gcs:
-                      description: A bucket of Google Cloud Storage.
+                      description: A Google Cloud Storage bucket.
                       required:
                         - bucket
                       type: object
@@ -373,18 +366,17 @@ spec:
                           pattern: ^[a-z0-9][-_.a-z0-9]*[a-z0-9]$
                           type: string
                         prefix:
-                          description: Path within the bucket. Every cluster has a folder of its own below it.
+                          description: Key prefix. Each cluster has its own folder under it.
                           maxLength: 256
                           pattern: ^[-_.=a-zA-Z0-9/]*$
                           type: string
                         endpoint:
-                          description: Address of the server; absent for Google's own. One without TLS is sent no credentials.
+                          description: Server URL. Defaults to Google's. Credentials are sent only over TLS.
                           maxLength: 512
                           pattern: ^https?://[^/?#\s]+/?$
                           type: string
                         credentials:
-                          description: If absent, the identity that Google gives to the Pods (workload identity, or that of
-                            the node).
+                          description: Defaults to the Pod's workload identity or the node's identity.
                           required:
                             - secretName
                           type: object
@@ -396,13 +388,13 @@ spec:
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             key:
-                              description: Key within the Secret that holds the JSON which Google gave; `key.json` if absent.
+                              description: Secret key that holds the JSON key file. Defaults to `key.json`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
                               type: string
                         ca:
-                          description: Certificates that the endpoint is checked against instead of the public ones.
+                          description: CA certificates that verify the endpoint, replacing the public CAs.
                           required:
                             - secretName
                           type: object
@@ -414,19 +406,18 @@ spec:
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             key:
-                              description: Key within the Secret; `ca.crt` if absent.
+                              description: Key in the Secret. Defaults to `ca.crt`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
                               type: string
                         projectId:
-                          description: 'The bucket''s project, for the client library. No request needs it: a bucket''s name
-                            is unique among all.'
+                          description: Project for the client library. Optional, because bucket names are globally unique.
                           maxLength: 64
                           pattern: ^[a-z]([-a-z0-9.:]*[a-z0-9])?$
                           type: string
                     local:
-                      description: 'A volume: an existing claim, or one that the operator makes and keeps.'
+                      description: An existing PVC, or one that the operator creates and retains.
                       type: object
                       x-kubernetes-validations:
                         - message: set exactly one of claimName (a claim that exists) and size (a claim to make)
@@ -441,24 +432,23 @@ spec:
                           pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                           type: string
                         size:
-                          description: Size of the claim to make.
+                          description: Size of the PVC to create.
                           maxLength: 32
                           minLength: 1
                           pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           type: string
                         storageClassName:
-                          description: Class of the claim to make; the cluster's default class if absent.
+                          description: StorageClass of the new PVC. Defaults to the default class.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                           type: string
                 folder:
-                  description: 'The cluster''s folder below the store''s prefix: what `source.store.cluster` of a Restore
-                    takes.'
+                  description: The cluster's folder under the store's prefix, for a Restore's `source.store.cluster`.
                   maxLength: 256
                   type: string
                 keySecret:
-                  description: The Secret whose key it was encrypted with.
+                  description: The Secret with the encryption key.
                   required:
                     - name
                   type: object
@@ -470,22 +460,21 @@ spec:
                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                       type: string
                     key:
-                      description: The key within it that holds the base64 of 32 random bytes; `key` if absent.
+                      description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
                       maxLength: 253
                       minLength: 1
                       pattern: ^[-._a-zA-Z0-9]+$
                       type: string
                 location:
-                  description: Address of the data object, such as `s3://bucket/prefix/…`; of a physical backup that of its
-                    map, of one in a directory that of its SQL.
+                  description: 'URL of the data object, such as `s3://bucket/prefix/…`: the file map of a physical backup,
+                    otherwise the SQL.'
                   maxLength: 1024
                   type: string
                 manifestSha256:
-                  description: 'Of the manifest, which is written last: without it there is no backup.'
+                  description: Hash of the manifest, which is written last and completes the backup.
                   type: string
                 lacksSince:
-                  description: Since when something is missing without which it can't begin, such as a Secret. It fails after
-                    an hour.
+                  description: When the backup began waiting for a prerequisite, such as a Secret. It fails after an hour.
                   format: date-time
                   type: string
                 startedAt:
@@ -495,25 +484,25 @@ spec:
                   format: date-time
                   type: string
                 sizeBytes:
-                  description: Before compression.
+                  description: Uncompressed size.
                   format: int64
                   type: integer
                 storedBytes:
-                  description: 'As stored: compressed and encrypted.'
+                  description: Size after compression and encryption.
                   format: int64
                   type: integer
                 sha256:
-                  description: Of that object as stored.
+                  description: Hash of the stored data object.
                   type: string
                 encrypted:
                   type: boolean
                 keyId:
-                  description: Names the encryption key without showing it.
+                  description: Identifies the encryption key; not secret.
                   type: string
                 compression:
                   type: string
                 instance:
-                  description: The instance it was read from.
+                  description: The instance that was backed up.
                   type: string
                 lsn:
                   type: string
@@ -532,16 +521,16 @@ spec:
                   format: int64
                   type: integer
                 physical:
-                  description: What only a physical backup has. It is consistent from the status' `lsn` on.
+                  description: Details of a physical backup, which is consistent from `status.lsn`.
                   type: object
                   properties:
                     startLsn:
-                      description: Where the WAL that it holds begins.
+                      description: Start of the included WAL.
                       type: string
                     files:
                       type: integer
                     pages:
-                      description: '`passed`; `suspect`: pages fail their checksum; `off`: the server has no data checksums.'
+                      description: 'Page checksums: `passed`, `suspect` (some failed) or `off` (disabled on the server).'
                       maxLength: 16
                       type: string
                     pagesChecked:
@@ -555,22 +544,22 @@ spec:
                       maxLength: 16
                       type: string
                     parent:
-                      description: 'The id of the backup that it builds on: what it lacks is in there.'
+                      description: ID of the backup that this one depends on.
                       maxLength: 64
                       type: string
                     increments:
-                      description: How many there are in its chain after the full one, this one included.
+                      description: Incremental backups in the chain, including this one.
                       type: integer
                     fullBecause:
-                      description: Why it is full although an incremental one was asked for.
+                      description: Why a full backup was taken instead of an incremental one.
                       maxLength: 512
                       type: string
                     wholeBytes:
-                      description: Of all files as a restore lays them down.
+                      description: Total size of the restored files.
                       format: int64
                       type: integer
                 warnings:
-                  description: What a complete backup lacks, and what else to know of it.
+                  description: Omissions and other warnings about a completed backup.
                   maxItems: 10
                   type: array
                   x-kubernetes-list-type: atomic
@@ -582,15 +571,15 @@ spec:
                 attempt:
                   type: integer
                 progress:
-                  description: How far a Job is, written by the Job.
+                  description: Progress as reported by the Job.
                   type: object
                   properties:
                     step:
-                      description: What it does now.
+                      description: The current step.
                       maxLength: 64
                       type: string
                     percent:
-                      description: By the estimated size; absent while no estimate exists.
+                      description: Based on the estimated size; unset without an estimate.
                       maximum: 100
                       minimum: 0
                       type: integer
@@ -601,11 +590,11 @@ spec:
                       format: int64
                       type: integer
                     bytesPerSecond:
-                      description: Of the last ten seconds; absent while nothing moves.
+                      description: Rate over the last ten seconds; unset while idle.
                       format: int64
                       type: integer
                     estimatedCompletion:
-                      description: When this step ends if it goes on at that rate; absent while no estimate exists.
+                      description: Expected end of this step at that rate; unset without an estimate.
                       format: date-time
                       type: string
                     updatedAt:
@@ -619,11 +608,11 @@ spec:
                   type: object
                   properties:
                     reason:
-                      description: One CamelCase word for programs.
+                      description: Machine-readable CamelCase reason.
                       maxLength: 128
                       type: string
                     message:
-                      description: 'One sentence for people: what, why, what to do.'
+                      description: Human-readable cause and next step.
                       maxLength: 4096
                       type: string
               default:

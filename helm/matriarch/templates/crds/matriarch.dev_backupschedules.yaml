@@ -64,7 +64,7 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: Backs a DatabaseCluster up by the clock and removes what is no longer wanted.
+          description: Backs up a DatabaseCluster on a schedule and deletes expired backups.
           required:
             - spec
           properties:
@@ -81,7 +81,7 @@ spec:
                 generateName:
                   type: string
             spec:
-              description: When to back up, what, and what to keep.
+              description: Backup times, options and retention.
               required:
                 - cluster
                 - cron
@@ -117,140 +117,136 @@ spec:
                   pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
                   type: string
                 cron:
-                  description: 'Five fields: minute, hour, day of the month, month, day of the week, such as `0 2 * * *`.'
+                  description: Cron expression (minute, hour, day of month, month, day of week), such as `0 2 * * *`.
                   maxLength: 120
                   minLength: 1
                   type: string
                 timeZone:
-                  description: A name such as `Europe/Berlin`; `UTC` if absent.
+                  description: Time zone, such as `Europe/Berlin`. Defaults to `UTC`.
                   maxLength: 64
                   minLength: 1
                   pattern: ^[A-Za-z][A-Za-z0-9_+-]*(/[A-Za-z0-9_+-]+)*$
                   type: string
                 suspend:
-                  description: True starts no more backups; running ones go on.
+                  description: Suspends new backups. Running ones continue.
                   type: boolean
                 method:
-                  description: '`logical` (SQL; if absent) or `physical`: the files of an instance, for large databases.'
+                  description: '`logical` (default) dumps SQL. `physical` copies data files and suits large databases.'
                   enum:
                     - logical
                     - physical
                   type: string
                 format:
-                  description: 'Of a logical one: `plain` (one SQL text; if absent), or `directory`: big tables by several
-                    sessions at a time.'
+                  description: 'Logical format: `plain` (default) is one SQL file; `directory` dumps large tables in parallel.'
                   enum:
                     - plain
                     - directory
                   type: string
                 jobs:
-                  description: How many sessions that are, also when it is restored; 2 if absent.
+                  description: Parallel sessions for `directory` backup and restore. Defaults to 2.
                   maximum: 8
                   minimum: 1
                   type: integer
                 incremental:
-                  description: Of physical backups only what changed since the one before; `{}` for the defaults. Full ones
-                    if absent.
+                  description: Makes physical backups incremental; `{}` uses the defaults. If unset, backups are full.
                   type: object
                   properties:
                     maxIncrements:
-                      description: After so many a full one is made again; 6 if absent. A restore reads all of a chain.
+                      description: Incremental backups between full ones. A restore reads the whole chain. Defaults to 6.
                       maximum: 100
                       minimum: 1
                       type: integer
                 store:
-                  description: One of the cluster's `spec.backup.stores`; the first if absent.
+                  description: A store in the cluster's `spec.backup.stores`. Defaults to the first.
                   maxLength: 40
                   minLength: 1
                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                   type: string
                 target:
-                  description: The instance to read from; `prefer-replica` if absent.
+                  description: The instance to read from. Defaults to `prefer-replica`.
                   enum:
                     - prefer-replica
                     - primary
                   type: string
                 maxRate:
-                  description: Bytes a second that a backup reads of the database at most, before compression, such as `20Mi`;
-                    not limited if absent. Drills have a limit of their own.
+                  description: Read limit in uncompressed bytes per second, such as `20Mi`. Unlimited by default. Drills have
+                    their own limit.
                   maxLength: 32
                   minLength: 1
                   pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                   type: string
                 retention:
-                  description: 30 days if absent.
+                  description: Retention policy. Defaults to 30 days.
                   type: object
                   properties:
                     days:
-                      description: Keeps what is at most this old, and the newest good one of each of the latest 3 days that
-                        have one (fewer if this is less), however old; 30 if no rule is set.
+                      description: Maximum age. The newest good backup of each of the last 3 days that have one (at most `days`)
+                        is kept at any age. Defaults to 30 if no rule is set.
                       maximum: 36500
                       minimum: 1
                       type: integer
                     count:
-                      description: Keeps the newest so many good ones.
+                      description: Number of newest good backups to keep.
                       maximum: 10000
                       minimum: 1
                       type: integer
                     daily:
-                      description: Keeps the newest good one of each of the latest so many days that have one, in UTC.
+                      description: Keeps the newest good backup of each of the last N UTC days that have one.
                       maximum: 3660
                       minimum: 1
                       type: integer
                     weekly:
-                      description: The same by ISO weeks.
+                      description: Like `daily`, by ISO week.
                       maximum: 1040
                       minimum: 1
                       type: integer
                     monthly:
-                      description: The same by months.
+                      description: Like `daily`, by month.
                       maximum: 1200
                       minimum: 1
                       type: integer
                     yearly:
-                      description: The same by years.
+                      description: Like `daily`, by year.
                       maximum: 100
                       minimum: 1
                       type: integer
                     graceHours:
-                      description: 'A backup that no rule keeps any more is announced in the status, and deleted by the first
-                        pass so long after; 0 if absent: by the pass that finds it.'
+                      description: Hours that an expired backup is listed in the status before a retention run deletes it.
+                        Defaults to 0.
                       maximum: 8760
                       minimum: 0
                       type: integer
                     dryRun:
-                      description: True deletes nothing; the status says what would go.
+                      description: Lists expired backups in the status without deleting them.
                       type: boolean
                 history:
-                  description: How many finished Backup objects stay in Kubernetes. What lies in the store is retention's
-                    business.
+                  description: How many finished Backup objects to keep. This does not affect stored backups.
                   type: object
                   properties:
                     successful:
-                      description: Complete ones; 7 if absent.
+                      description: Completed Backups. Defaults to 7.
                       maximum: 1000
                       minimum: 1
                       type: integer
                     failed:
-                      description: Failed ones; 3 if absent.
+                      description: Failed Backups. Defaults to 3.
                       maximum: 1000
                       minimum: 0
                       type: integer
                 concurrency:
-                  description: '`Forbid` (if absent) skips a run while the one before is still at work.'
+                  description: '`Forbid` (default) skips a run while the previous one is active.'
                   enum:
                     - Forbid
                     - Allow
                   type: string
                 startingDeadlineSeconds:
-                  description: A run that could not start in time is skipped after this long; if absent, after half of the
-                    time to the next.
+                  description: A run that is later than this is skipped. Defaults to half the time until the next run.
                   maximum: 86400
                   minimum: 10
                   type: integer
                 drill:
-                  description: Restores the newest good backup into a throwaway instance; if absent, only when the annotation
-                    `matriarch.dev/drill` asks for it.
+                  description: Test-restores the newest good backup into a temporary instance. If unset, only the annotation
+                    `matriarch.dev/drill` starts a drill.
                   required:
                     - cron
                   type: object
@@ -270,27 +266,27 @@ spec:
                       rule: '!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
                   properties:
                     cron:
-                      description: Five fields, in the schedule's time zone, such as `0 5 * * 0` for every Sunday at five.
+                      description: Cron expression in the schedule's time zone, such as `0 5 * * 0` (Sundays, 05:00).
                       maxLength: 120
                       minLength: 1
                       type: string
                     queries:
-                      description: What to ask; pg_amcheck runs in any case.
+                      description: Queries to run in addition to pg_amcheck.
                       maxItems: 16
                       type: array
                       x-kubernetes-list-map-keys:
                         - name
                       x-kubernetes-list-type: map
                       items:
-                        description: 'A question whose answer shows that the right data came back: read-only, as a role that
-                          reads everything.'
+                        description: A query that checks the restored data. It runs read-only, as a role that can read all
+                          data.
                         required:
                           - name
                           - sql
                         type: object
                         properties:
                           name:
-                            description: What a failure calls it.
+                            description: Name used in failure messages.
                             maxLength: 63
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -301,85 +297,83 @@ spec:
                             minLength: 1
                             type: string
                           database:
-                            description: The application's database (`spec.bootstrap.database` of the cluster) if absent.
+                            description: Defaults to the cluster's `spec.bootstrap.database`.
                             maxLength: 63
                             minLength: 1
                             type: string
                           expect:
-                            description: The one value that comes back, as text. If absent, the statement must not fail, and
-                              when it gives one column of booleans, there must be rows, and all of them true.
+                            description: Expected single value, as text. If unset, the query must succeed, and a single boolean
+                              column must have at least one row and be true in all.
                             maxLength: 256
                             type: string
                           timeoutSeconds:
-                            description: 60 if absent.
+                            description: Defaults to 60.
                             maximum: 3600
                             minimum: 1
                             type: integer
                     amcheck:
-                      description: '`structure` (if absent) of every table and index; `heapallindexed` also looks up every
-                        row in every index.'
+                      description: '`structure` (default) checks all tables and indexes. `heapallindexed` also checks that
+                        every row is indexed.'
                       enum:
                         - structure
                         - heapallindexed
                       type: string
                     timeoutSeconds:
-                      description: A drill that takes longer has failed; 14400 (4 h) if absent.
+                      description: Time after which a drill fails. Defaults to 14400 (4 h).
                       maximum: 604800
                       minimum: 60
                       type: integer
                     maxRate:
-                      description: As in a Restore; not limited if absent. The time that it costs is in `rtoSeconds` and in
-                        `timeoutSeconds`.
+                      description: As in a Restore. Unlimited by default. Throttling counts toward `rtoSeconds` and `timeoutSeconds`.
                       maxLength: 32
                       minLength: 1
                       pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       type: string
                     resources:
-                      description: What the drill's container asks for, as in a Pod.
+                      description: Compute resources of the drill's container.
                       type: object
                       properties:
                         requests:
-                          description: '`cpu: 100m` and `memory: 512Mi` if absent.'
+                          description: 'Defaults to `cpu: 100m` and `memory: 512Mi`.'
                           maxProperties: 16
                           type: object
                           additionalProperties:
                             maxLength: 32
                             x-kubernetes-int-or-string: true
                         limits:
-                          description: '`memory: 1Gi` if absent, or the cluster''s `spec.backup.jobMemory` where that is more.'
+                          description: Memory defaults to 1Gi, or to the cluster's `spec.backup.jobMemory` if larger.
                           maxProperties: 16
                           type: object
                           additionalProperties:
                             maxLength: 32
                             x-kubernetes-int-or-string: true
                     storage:
-                      description: The volume of the throwaway instance, which goes with it.
+                      description: Ephemeral volume of the drill's instance.
                       type: object
                       properties:
                         size:
-                          description: If absent, twice a physical backup or four times a logical one, and 2Gi for WAL.
+                          description: Defaults to 2 times a physical or 4 times a logical backup, plus 2Gi for WAL.
                           maxLength: 32
                           minLength: 1
                           pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           type: string
                         storageClassName:
-                          description: A volume of this class is made for each drill; if absent, the node's own disk is used
-                            (an emptyDir).
+                          description: StorageClass of the volume created for each drill. If unset, an emptyDir is used.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                           type: string
             status:
-              description: The schedule as it was last seen.
+              description: Observed state of the schedule.
               type: object
               properties:
                 observedGeneration:
-                  description: The generation of the spec that the operator has looked at; -1 until it has.
+                  description: The last generation that the operator reconciled; initially -1.
                   format: int64
                   type: integer
                   default: -1
                 phase:
-                  description: One word for people. Programs read `conditions`.
+                  description: Summary for display. Programs should read `conditions`.
                   maxLength: 64
                   type: string
                 conditions:
@@ -399,7 +393,7 @@ spec:
                     type: object
                     properties:
                       type:
-                        description: CamelCase name of the aspect.
+                        description: Condition type, in CamelCase.
                         maxLength: 316
                         type: string
                       status:
@@ -409,7 +403,7 @@ spec:
                           - Unknown
                         type: string
                       observedGeneration:
-                        description: The generation of the spec that this was seen at.
+                        description: The generation that this condition is based on.
                         format: int64
                         type: integer
                       lastTransitionTime:
@@ -417,29 +411,28 @@ spec:
                         format: date-time
                         type: string
                       reason:
-                        description: One CamelCase word for programs.
+                        description: Machine-readable CamelCase reason.
                         maxLength: 128
                         minLength: 1
                         pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                         type: string
                       message:
-                        description: 'One sentence for people: what, why, what to do.'
+                        description: Human-readable cause and next step.
                         maxLength: 4096
                         type: string
                 since:
-                  description: When the cron line or the time zone was last changed; what was due before is neither made up
-                    for nor missed.
+                  description: When `cron` or `timeZone` last changed. Earlier runs are neither started nor counted as missed.
                   format: date-time
                   type: string
                 timing:
-                  description: The cron line and the time zone that count since.
+                  description: The cron expression and time zone in effect.
                   maxLength: 256
                   type: string
                 nextRun:
                   format: date-time
                   type: string
                 lastRun:
-                  description: The latest time that a backup was due and started.
+                  description: Scheduled time of the last backup that started.
                   format: date-time
                   type: string
                 lastBackup:
@@ -451,18 +444,18 @@ spec:
                   format: date-time
                   type: string
                 active:
-                  description: Backups at work.
+                  description: Running Backups.
                   maxItems: 100
                   type: array
                   x-kubernetes-list-type: atomic
                   items:
                     type: string
                 retention:
-                  description: What the latest pass of retention did.
+                  description: Result of the last retention run.
                   type: object
                   properties:
                     after:
-                      description: The Backup that it ran after.
+                      description: The Backup that triggered the run.
                       type: string
                     finishedAt:
                       format: date-time
@@ -472,20 +465,20 @@ spec:
                     deleted:
                       type: integer
                     frozen:
-                      description: Why nothing may be deleted now; absent when all is well.
+                      description: Why deletion is on hold, if it is.
                       maxLength: 1024
                       type: string
                     frozenReason:
-                      description: '`DrillFailed` while a failed drill keeps retention on hold; otherwise absent.'
+                      description: '`DrillFailed` while a failed drill keeps retention on hold.'
                       maxLength: 64
                       type: string
                     expiring:
-                      description: What goes next, soonest first, 20 at most.
+                      description: Up to 20 backups due for deletion, soonest first.
                       maxItems: 20
                       type: array
                       x-kubernetes-list-type: atomic
                       items:
-                        description: A backup that no rule keeps any more.
+                        description: A backup that no retention rule keeps.
                         required:
                           - backup
                           - after
@@ -496,36 +489,36 @@ spec:
                             maxLength: 256
                             type: string
                           after:
-                            description: The first pass from then on deletes it; in a dry run it would.
+                            description: Earliest time of deletion, unless `dryRun` is set.
                             format: date-time
                             type: string
                     expiringTotal:
                       type: integer
                 drill:
-                  description: When drills are made.
+                  description: State of the drill schedule.
                   type: object
                   properties:
                     since:
-                      description: Times before this are not made up for.
+                      description: Drills due before this are skipped.
                       format: date-time
                       type: string
                     timing:
-                      description: The cron line and the time zone that count since.
+                      description: The cron expression and time zone in effect.
                       maxLength: 256
                       type: string
                     nextRun:
                       format: date-time
                       type: string
                     lastRun:
-                      description: The latest scheduled time that a drill was begun for.
+                      description: Scheduled time of the last drill that started.
                       format: date-time
                       type: string
                     handled:
-                      description: Value of the annotation `matriarch.dev/drill` that was carried out last.
+                      description: Last handled value of the annotation `matriarch.dev/drill`.
                       maxLength: 256
                       type: string
                     active:
-                      description: The drill at work. It is written down before its Job exists.
+                      description: The running drill, recorded before its Job is created.
                       required:
                         - backup
                         - job
@@ -533,7 +526,7 @@ spec:
                       type: object
                       properties:
                         backup:
-                          description: The Backup.
+                          description: The Backup being tested.
                           type: string
                         job:
                           type: string
@@ -543,15 +536,15 @@ spec:
                           format: date-time
                           type: string
                         scheduledFor:
-                          description: Absent when it was asked for.
+                          description: Unset for a manual drill.
                           format: date-time
                           type: string
                         archiveBehindSeconds:
-                          description: How long WAL waited for the store when it began; absent when nothing reliable was known.
+                          description: WAL archiving lag at the start; unset if unknown.
                           format: int64
                           type: integer
                 lastDrill:
-                  description: One drill that is over. Durations are in seconds.
+                  description: A finished drill. Durations are in seconds.
                   required:
                     - result
                     - reason
@@ -560,7 +553,7 @@ spec:
                   type: object
                   properties:
                     backup:
-                      description: The Backup; absent when there was none.
+                      description: The tested Backup, if any.
                       type: string
                     backupId:
                       type: string
@@ -584,20 +577,20 @@ spec:
                       format: date-time
                       type: string
                     downloadSeconds:
-                      description: To fetch, decrypt and check the backup.
+                      description: Time to fetch, decrypt and check the backup.
                       type: number
                     replaySeconds:
-                      description: To replay WAL, or to load SQL.
+                      description: Time to replay WAL or load SQL.
                       type: number
                     checkSeconds:
-                      description: For the comparison, pg_amcheck and the queries.
+                      description: Time for the comparison, pg_amcheck and the queries.
                       type: number
                     rtoSeconds:
-                      description: 'From nothing to a server that takes writes: `downloadSeconds` and `replaySeconds`.'
+                      description: 'Time until the server accepted writes: `downloadSeconds` + `replaySeconds`.'
                       type: number
                     rpoSeconds:
-                      description: 'At most so much was missing: the age of the newest transaction that came back when the
-                        drill began, or, when that is less, how far the WAL archive was behind.'
+                      description: 'Upper bound on data loss at the drill''s start: the age of the newest restored transaction,
+                        or the archiving lag if smaller.'
                       type: number
                     newestTransactionAt:
                       format: date-time
@@ -622,7 +615,7 @@ spec:
                   type: array
                   x-kubernetes-list-type: atomic
                   items:
-                    description: One drill that is over. Durations are in seconds.
+                    description: A finished drill. Durations are in seconds.
                     required:
                       - result
                       - reason
@@ -631,7 +624,7 @@ spec:
                     type: object
                     properties:
                       backup:
-                        description: The Backup; absent when there was none.
+                        description: The tested Backup, if any.
                         type: string
                       backupId:
                         type: string
@@ -655,20 +648,20 @@ spec:
                         format: date-time
                         type: string
                       downloadSeconds:
-                        description: To fetch, decrypt and check the backup.
+                        description: Time to fetch, decrypt and check the backup.
                         type: number
                       replaySeconds:
-                        description: To replay WAL, or to load SQL.
+                        description: Time to replay WAL or load SQL.
                         type: number
                       checkSeconds:
-                        description: For the comparison, pg_amcheck and the queries.
+                        description: Time for the comparison, pg_amcheck and the queries.
                         type: number
                       rtoSeconds:
-                        description: 'From nothing to a server that takes writes: `downloadSeconds` and `replaySeconds`.'
+                        description: 'Time until the server accepted writes: `downloadSeconds` + `replaySeconds`.'
                         type: number
                       rpoSeconds:
-                        description: 'At most so much was missing: the age of the newest transaction that came back when the
-                          drill began, or, when that is less, how far the WAL archive was behind.'
+                        description: 'Upper bound on data loss at the drill''s start: the age of the newest restored transaction,
+                          or the archiving lag if smaller.'
                         type: number
                       newestTransactionAt:
                         format: date-time

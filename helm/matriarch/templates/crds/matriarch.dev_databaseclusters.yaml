@@ -60,7 +60,7 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: 'A PostgreSQL cluster: one primary, its replicas, and where its backups go.'
+          description: 'A PostgreSQL cluster: one primary, its replicas and its backup stores.'
           required:
             - spec
           properties:
@@ -77,7 +77,7 @@ spec:
                 generateName:
                   type: string
             spec:
-              description: The wanted cluster.
+              description: Desired state of the cluster.
               required:
                 - version
                 - instances
@@ -493,13 +493,13 @@ spec:
                   rule: '!has(self.parameters) || !(''syslog_split_messages'' in self.parameters)'
               properties:
                 engine:
-                  description: '`postgresql` if absent. Cannot change.'
+                  description: Defaults to `postgresql`. Immutable.
                   enum:
                     - postgresql
                     - sqlite
                   type: string
                 version:
-                  description: 'Major version of PostgreSQL: `"17"`. The minor version comes with the operator''s image.'
+                  description: 'PostgreSQL major version: `"17"`. The operator''s image sets the minor version.'
                   maxLength: 16
                   x-kubernetes-int-or-string: true
                 instances:
@@ -508,14 +508,14 @@ spec:
                   minimum: 1
                   type: integer
                 primary:
-                  description: The instance that should be primary. Changing it is a planned switchover; after a failover
-                    it is not enforced again until it changes.
+                  description: The desired primary. Changing it starts a switchover. After a failover it is not enforced until
+                    it changes again.
                   maxLength: 42
                   minLength: 3
                   pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?-[1-9]$
                   type: string
                 replication:
-                  description: How instances copy each other.
+                  description: Replication settings.
                   type: object
                   x-kubernetes-validations:
                     - fieldPath: .mode
@@ -532,7 +532,7 @@ spec:
                         || (has(c.upstream) && d.instance == c.upstream))))'
                   properties:
                     mode:
-                      description: '`primary-replica` if absent; `master-slave` is its older name.'
+                      description: Defaults to `primary-replica`. `master-slave` is an older alias.
                       enum:
                         - primary-replica
                         - master-slave
@@ -548,35 +548,35 @@ spec:
                           rule: '!has(self.mode) || self.mode != ''async'' || !(has(self.number) || has(self.durability))'
                       properties:
                         mode:
-                          description: '`quorum` if absent: a commit waits until `number` replicas have it, and no failover
-                            loses it. `async`: no commit waits; a failover may lose the newest writes, comes after 15 s, and
-                            the primary stops after 10 s without the API server. May be changed at any time.'
+                          description: '`quorum` (default): commits wait for `number` replicas and survive failover. `async`:
+                            commits do not wait, failover starts after 15 s and can lose recent writes, and the primary stops
+                            after 10 s without the API server. Can be changed at any time.'
                           enum:
                             - quorum
                             - async
                           type: string
                         number:
-                          description: How many replicas; half of `instances`, rounded down, if absent.
+                          description: Replicas to wait for. Defaults to half of `instances`, rounded down.
                           maximum: 8
                           minimum: 1
                           type: integer
                         durability:
-                          description: '`required`: with too few replicas writes wait. `preferred`: the primary goes on with
-                            those that are there, or alone, and says so. If absent, `required` with three or more instances
-                            that are neither delayed nor cascading, and `preferred` with two.'
+                          description: With too few replicas, `required` blocks writes; `preferred` continues with fewer or
+                            none and reports it. Defaults to `required` with three or more instances that are neither delayed
+                            nor cascading, and to `preferred` with two.
                           enum:
                             - required
                             - preferred
                           type: string
                     priorities:
-                      description: Which instance is preferred as primary; all alike if absent.
+                      description: Election priorities. All are equal by default.
                       maxItems: 9
                       type: array
                       x-kubernetes-list-map-keys:
                         - instance
                       x-kubernetes-list-type: map
                       items:
-                        description: How much an instance is wanted as primary, among those that hold the same data.
+                        description: Election priority among instances that have the same data.
                         required:
                           - instance
                           - priority
@@ -589,67 +589,63 @@ spec:
                             pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?-[1-9]$
                             type: string
                           priority:
-                            description: 'Higher wins; 100 if absent. Never outweighs data: the replica with the most data
-                              wins first.'
+                            description: Higher wins. Defaults to 100. A replica with more data always wins first.
                             maximum: 1000
                             minimum: 0
                             type: integer
                     delayed:
-                      description: Which replicas stay behind; none if absent.
+                      description: Delayed replicas. None by default.
                       maxItems: 8
                       type: array
                       x-kubernetes-list-map-keys:
                         - instance
                       x-kubernetes-list-type: map
                       items:
-                        description: A replica that stays behind on purpose, to look at, or to take back, what a mistake destroyed.
+                        description: A replica that lags on purpose, to inspect or recover data after a mistake.
                         required:
                           - instance
                           - delaySeconds
                         type: object
                         properties:
                           instance:
-                            description: '`<cluster>-N`. It is never primary, acknowledges nothing, and serves no reads of
-                              the Services.'
+                            description: '`<cluster>-N`. It is never primary, acknowledges no commits and is in no read Service.'
                             maxLength: 42
                             minLength: 3
                             pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?-[1-9]$
                             type: string
                           delaySeconds:
-                            description: How long after its commit a change is replayed; the WAL of that time must fit on
-                              the volumes.
+                            description: Replay delay after each commit. The volumes must fit the WAL of this period.
                             maximum: 604800
                             minimum: 1
                             type: integer
                     cascading:
-                      description: 'Which replicas stream from another replica; none if absent: all stream from the primary.'
+                      description: Cascading replicas. By default, all replicas stream from the primary.
                       maxItems: 7
                       type: array
                       x-kubernetes-list-map-keys:
                         - instance
                       x-kubernetes-list-type: map
                       items:
-                        description: A replica that streams from another replica, which saves the primary the work.
+                        description: A replica that streams from another replica to offload the primary.
                         required:
                           - instance
                         type: object
                         properties:
                           instance:
-                            description: '`<cluster>-N`. It is never primary and acknowledges nothing; the Services for reading
-                              lead to it.'
+                            description: '`<cluster>-N`. It is never primary and acknowledges no commits, but is in the read
+                              Services.'
                             maxLength: 42
                             minLength: 3
                             pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?-[1-9]$
                             type: string
                           upstream:
-                            description: The replica that it streams from, as long as that streams from the primary; one that
-                              votes if absent.
+                            description: The replica to stream from, while that streams from the primary. Defaults to a voter.
                             maxLength: 42
                             minLength: 3
                             pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?-[1-9]$
                             type: string
                     healthCheck:
-                      description: How often the controller looks at each instance by itself. Failover never waits for it.
+                      description: How often the controller polls each instance. Failover does not depend on it.
                       type: object
                       x-kubernetes-validations:
                         - message: 'timeoutMilliseconds (5000 if absent) must not exceed intervalMilliseconds (10000 if absent):
@@ -658,31 +654,29 @@ spec:
                             ? self.intervalMilliseconds : 10000)'
                       properties:
                         intervalMilliseconds:
-                          description: 10000 if absent.
+                          description: Defaults to 10000.
                           maximum: 600000
                           minimum: 1000
                           type: integer
                         timeoutMilliseconds:
-                          description: 5000 if absent; more than 10000 counts as 10000, so that a lost node does not hold
-                            up the others.
+                          description: Defaults to 5000. Capped at 10000, so that a lost node does not delay other checks.
                           maximum: 60000
                           minimum: 100
                           type: integer
                     syncIntervalMilliseconds:
-                      description: How often each replica's progress is checked and reported; 30000 if absent. PostgreSQL
-                        streams all the time.
+                      description: How often replica progress is checked and reported. Defaults to 30000. Streaming is continuous.
                       maximum: 3600000
                       minimum: 1000
                       type: integer
                     reads:
-                      description: '`strict` (if absent): a deposed primary answers no read after a newer one acknowledged
-                        a write. `bounded`: such reads may be at most two seconds old, and a failover ends sooner.'
+                      description: '`strict` (default): an old primary serves no reads once a new one has acknowledged a write.
+                        `bounded`: reads can be up to two seconds stale, but failover is faster.'
                       enum:
                         - strict
                         - bounded
                       type: string
                 replica:
-                  description: The other site that this cluster follows, or could; none if absent.
+                  description: Replica cluster settings, for following another site.
                   required:
                     - enabled
                     - source
@@ -703,12 +697,12 @@ spec:
                       rule: '!has(self.promotionToken) || self.promotionToken.matches(''^mt1[.][-_a-zA-Z0-9]+[.][0-9a-f]{8}$'')'
                   properties:
                     enabled:
-                      description: 'true: follow the source. A cluster that takes writes is demoted by it. false: be a cluster
-                        of its own; one that follows is promoted by it, with `promotionToken` or `promotion`.'
+                      description: '`true` follows the source, demoting a writable cluster. `false` promotes a replica cluster,
+                        given `promotionToken` or `promotion`.'
                       type: boolean
                     source:
-                      description: 'What is followed: a server, its WAL archive, or both: then the archive has what the server
-                        can''t send.'
+                      description: A server, its WAL archive, or both. With both, the archive supplies WAL that the server
+                        cannot.
                       type: object
                       x-kubernetes-validations:
                         - message: 'host and secret go together: the Secret has what opens that server, and an archive has
@@ -718,35 +712,33 @@ spec:
                           rule: has(self.host) || !(has(self.port) || has(self.user) || has(self.sslMode))
                       properties:
                         host:
-                          description: 'Name or address, as the instances reach it: `orders-rw.prod.svc`, or a load balancer
-                            in another place. Any PostgreSQL of the same version will do. If absent, only the archive is followed.'
+                          description: Host name or address of any PostgreSQL server of the same version, such as `orders-rw.prod.svc`
+                            or a remote load balancer. If unset, only the archive is followed.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[a-zA-Z0-9]([-.:a-zA-Z0-9]*[a-zA-Z0-9])?$
                           type: string
                         port:
-                          description: 5432 if absent.
+                          description: Defaults to 5432.
                           maximum: 65535
                           minimum: 1
                           type: integer
                         user:
-                          description: A role that may replicate; `matriarch_replica` if absent, which every cluster of Matriarch's
-                            has.
+                          description: Replication role. Defaults to `matriarch_replica`, which every Matriarch cluster has.
                           maxLength: 63
                           minLength: 1
                           pattern: ^[a-zA-Z_][-a-zA-Z0-9_]*$
                           type: string
                         sslMode:
-                          description: '`verify-full` if absent: the certificate must name the host. `verify-ca` where it
-                            is reached by another name.'
+                          description: Defaults to `verify-full`. Use `verify-ca` if the certificate does not name `host`.
                           enum:
                             - require
                             - verify-ca
                             - verify-full
                           type: string
                         secret:
-                          description: 'Needed with `host`. Holds `ca.crt` and either `tls.crt` and `tls.key` or `password`.
-                            A cluster of Matriarch''s has it ready as `<cluster>-replica-tls`: copy that.'
+                          description: Required with `host`. Holds `ca.crt`, plus `tls.crt` and `tls.key` or `password`. For
+                            a Matriarch source, copy its Secret `<cluster>-replica-tls`.
                           required:
                             - name
                           type: object
@@ -758,7 +750,7 @@ spec:
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                         archive:
-                          description: The folder that the source's `backup.walArchive` writes to. It is only read.
+                          description: The folder that the source's `backup.walArchive` writes to. Access is read-only.
                           required:
                             - cluster
                           type: object
@@ -767,7 +759,7 @@ spec:
                               rule: has(self.s3) != has(self.gcs)
                           properties:
                             s3:
-                              description: A bucket of any S3 server, to be read.
+                              description: An S3-compatible bucket to read.
                               required:
                                 - bucket
                               type: object
@@ -779,27 +771,25 @@ spec:
                                   pattern: ^[a-z0-9][-.a-z0-9]*[a-z0-9]$
                                   type: string
                                 prefix:
-                                  description: Path within the bucket. Every cluster has a folder of its own below it.
+                                  description: Key prefix. Each cluster has its own folder under it.
                                   maxLength: 256
                                   pattern: ^[-_.=a-zA-Z0-9/]*$
                                   type: string
                                 region:
-                                  description: '`us-east-1` if absent.'
+                                  description: Defaults to `us-east-1`.
                                   maxLength: 64
                                   minLength: 1
                                   type: string
                                 endpoint:
-                                  description: Address of the server; absent for Amazon's own.
+                                  description: Server URL. Defaults to Amazon S3.
                                   maxLength: 512
                                   pattern: ^https?://[^/?#\s]+/?$
                                   type: string
                                 forcePathStyle:
-                                  description: Puts the bucket into the path instead of the host name; if absent, exactly
-                                    when `endpoint` is set.
+                                  description: Uses path-style addressing. Defaults to true only if `endpoint` is set.
                                   type: boolean
                                 credentials:
-                                  description: 'If absent, the role that Amazon gives to the Pods: that of their accounts,
-                                    or the node''s.'
+                                  description: Defaults to the IAM role of the Pod's ServiceAccount or node.
                                   required:
                                     - secretName
                                   type: object
@@ -811,19 +801,19 @@ spec:
                                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                       type: string
                                     accessKeyIdKey:
-                                      description: Key within the Secret; `ACCESS_KEY_ID` if absent.
+                                      description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
                                       maxLength: 253
                                       minLength: 1
                                       pattern: ^[-._a-zA-Z0-9]+$
                                       type: string
                                     secretAccessKeyKey:
-                                      description: Key within the Secret; `SECRET_ACCESS_KEY` if absent.
+                                      description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
                                       maxLength: 253
                                       minLength: 1
                                       pattern: ^[-._a-zA-Z0-9]+$
                                       type: string
                                 ca:
-                                  description: Certificates that the endpoint is checked against instead of the public ones.
+                                  description: CA certificates that verify the endpoint, replacing the public CAs.
                                   required:
                                     - secretName
                                   type: object
@@ -835,13 +825,13 @@ spec:
                                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                       type: string
                                     key:
-                                      description: Key within the Secret; `ca.crt` if absent.
+                                      description: Key in the Secret. Defaults to `ca.crt`.
                                       maxLength: 253
                                       minLength: 1
                                       pattern: ^[-._a-zA-Z0-9]+$
                                       type: string
                             gcs:
-                              description: A bucket of Google Cloud Storage, to be read.
+                              description: A Google Cloud Storage bucket to read.
                               required:
                                 - bucket
                               type: object
@@ -860,19 +850,17 @@ spec:
                                   pattern: ^[a-z0-9][-_.a-z0-9]*[a-z0-9]$
                                   type: string
                                 prefix:
-                                  description: Path within the bucket. Every cluster has a folder of its own below it.
+                                  description: Key prefix. Each cluster has its own folder under it.
                                   maxLength: 256
                                   pattern: ^[-_.=a-zA-Z0-9/]*$
                                   type: string
                                 endpoint:
-                                  description: Address of the server; absent for Google's own. One without TLS is sent no
-                                    credentials.
+                                  description: Server URL. Defaults to Google's. Credentials are sent only over TLS.
                                   maxLength: 512
                                   pattern: ^https?://[^/?#\s]+/?$
                                   type: string
                                 credentials:
-                                  description: If absent, the identity that Google gives to the Pods (workload identity, or
-                                    that of the node).
+                                  description: Defaults to the Pod's workload identity or the node's identity.
                                   required:
                                     - secretName
                                   type: object
@@ -884,14 +872,13 @@ spec:
                                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                       type: string
                                     key:
-                                      description: Key within the Secret that holds the JSON which Google gave; `key.json`
-                                        if absent.
+                                      description: Secret key that holds the JSON key file. Defaults to `key.json`.
                                       maxLength: 253
                                       minLength: 1
                                       pattern: ^[-._a-zA-Z0-9]+$
                                       type: string
                                 ca:
-                                  description: Certificates that the endpoint is checked against instead of the public ones.
+                                  description: CA certificates that verify the endpoint, replacing the public CAs.
                                   required:
                                     - secretName
                                   type: object
@@ -903,19 +890,19 @@ spec:
                                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                       type: string
                                     key:
-                                      description: Key within the Secret; `ca.crt` if absent.
+                                      description: Key in the Secret. Defaults to `ca.crt`.
                                       maxLength: 253
                                       minLength: 1
                                       pattern: ^[-._a-zA-Z0-9]+$
                                       type: string
                             cluster:
-                              description: 'The source''s folder below the prefix: `prod/orders-7412345678901234567`.'
+                              description: The source's folder under the prefix, such as `prod/orders-7412345678901234567`.
                               maxLength: 256
                               minLength: 1
                               pattern: ^[-_.a-zA-Z0-9/]+$
                               type: string
                             keySecret:
-                              description: The source's key; absent only for an archive that is not encrypted.
+                              description: The source's encryption key. Required unless the archive is unencrypted.
                               required:
                                 - name
                               type: object
@@ -927,20 +914,20 @@ spec:
                                   pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                   type: string
                                 key:
-                                  description: The key within it that holds the base64 of 32 random bytes; `key` if absent.
+                                  description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
                                   maxLength: 253
                                   minLength: 1
                                   pattern: ^[-._a-zA-Z0-9]+$
                                   type: string
                     promotionToken:
-                      description: '`status.demotionToken` of the cluster that was primary: this one is promoted when it holds
-                        all of its writes.'
+                      description: '`status.demotionToken` of the old primary cluster. Promotion waits until all its writes
+                        have arrived.'
                       maxLength: 1024
                       minLength: 1
                       type: string
                     promotion:
-                      description: '`forced`: promote without a token, because the source is gone for good. What it wrote
-                        last may be lost, and if it lives on, there are two primaries.'
+                      description: '`forced` promotes without a token when the source is permanently lost. Its last writes
+                        can be lost, and if it still runs there are two primaries.'
                       enum:
                         - forced
                       type: string
@@ -960,19 +947,19 @@ spec:
                         self.storageClassName == oldSelf.storageClassName)
                   properties:
                     size:
-                      description: Can grow, never shrink.
+                      description: Volume size. It cannot shrink.
                       maxLength: 32
                       minLength: 1
                       pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       type: string
                     storageClassName:
-                      description: The Kubernetes cluster's default class if absent. Cannot change.
+                      description: Defaults to the default StorageClass. Immutable.
                       maxLength: 253
                       minLength: 1
                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                       type: string
                 resources:
-                  description: What each instance's container asks for, as in a Pod.
+                  description: Compute resources of each instance.
                   type: object
                   x-kubernetes-validations:
                     - message: requests and limits hold Kubernetes quantities, such as 500m, 2 and 4Gi
@@ -989,7 +976,7 @@ spec:
                         || quantity(string(self.limits[''memory''])).compareTo(quantity(''128Mi'')) >= 0'
                   properties:
                     requests:
-                      description: 'What the scheduler keeps free, such as `cpu: 2` and `memory: 4Gi`.'
+                      description: 'Resource requests, such as `cpu: 2` and `memory: 4Gi`.'
                       maxProperties: 16
                       type: object
                       additionalProperties:
@@ -998,7 +985,7 @@ spec:
                         pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                         x-kubernetes-int-or-string: true
                     limits:
-                      description: 'A CPU limit is accepted with a warning: a throttled instance misses its heartbeats.'
+                      description: 'Resource limits. A CPU limit causes a warning: throttling delays heartbeats.'
                       maxProperties: 16
                       type: object
                       additionalProperties:
@@ -1018,48 +1005,48 @@ spec:
                         maxLength: 63
                         type: string
                     tolerations:
-                      description: Taints that instances put up with.
+                      description: Tolerations of the instances.
                       maxItems: 16
                       type: array
                       x-kubernetes-list-type: atomic
                       items:
-                        description: A taint that instances put up with, as in a Pod.
+                        description: A toleration, as in a Pod.
                         type: object
                         properties:
                           key:
-                            description: 'The taint''s key; absent with `Exists`: every key.'
+                            description: Taint key. If unset, `Exists` matches all keys.
                             maxLength: 316
                             type: string
                           operator:
-                            description: '`Equal` if absent.'
+                            description: Defaults to `Equal`.
                             enum:
                               - Exists
                               - Equal
                             type: string
                           value:
-                            description: The taint's value; absent with `Exists`.
+                            description: Taint value. Omit with `Exists`.
                             maxLength: 63
                             type: string
                           effect:
-                            description: Every effect if absent.
+                            description: Defaults to all effects.
                             enum:
                               - NoSchedule
                               - PreferNoSchedule
                               - NoExecute
                             type: string
                           tolerationSeconds:
-                            description: How long a `NoExecute` taint is put up with; for ever if absent.
+                            description: How long to tolerate a `NoExecute` taint. Defaults to forever.
                             format: int64
                             type: integer
                     spread:
-                      description: If absent, instances prefer different nodes.
+                      description: By default, instances prefer different nodes.
                       maxItems: 4
                       type: array
                       x-kubernetes-list-map-keys:
                         - topologyKey
                       x-kubernetes-list-type: map
                       items:
-                        description: Keeps instances of this cluster apart.
+                        description: Spreads instances across a topology.
                         required:
                           - topologyKey
                         type: object
@@ -1070,31 +1057,30 @@ spec:
                             minLength: 1
                             type: string
                           rule:
-                            description: '`preferred` if absent. With `required` an instance without a place of its own stays
-                              Pending.'
+                            description: Defaults to `preferred`. With `required`, an instance without a free domain stays
+                              Pending.
                             enum:
                               - required
                               - preferred
                             type: string
                     priorityClassName:
-                      description: PriorityClass of the Pods, also of those that back up and restore.
+                      description: PriorityClass of all Pods, including backup and restore Jobs.
                       maxLength: 253
                       minLength: 1
                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                       type: string
                 parameters:
-                  description: 'PostgreSQL''s configuration parameters: numbers, or strings (`"on"`, `"1.1"` and `"64MB"`
-                    want their quotes).'
+                  description: PostgreSQL parameters, as numbers or strings. Quote values such as `"on"`, `"1.1"` and `"64MB"`.
                   maxProperties: 200
                   type: object
                   additionalProperties:
                     maxLength: 4096
                     x-kubernetes-int-or-string: true
                 superuserAccess:
-                  description: Lets `postgres` log in with the password of the Secret `<cluster>-superuser`; false if absent.
+                  description: Lets `postgres` log in with the password in the Secret `<cluster>-superuser`. Defaults to false.
                   type: boolean
                 bootstrap:
-                  description: What is made when the cluster is born. Cannot change.
+                  description: Initial database and owner. Immutable.
                   type: object
                   x-kubernetes-validations:
                     - fieldPath: .database
@@ -1110,19 +1096,19 @@ spec:
                         ''session_user''] || self.owner.startsWith(''pg_'') || self.owner.startsWith(''matriarch_''))'
                   properties:
                     database:
-                      description: Name of the application's database; `app` if absent.
+                      description: The application database. Defaults to `app`.
                       maxLength: 63
                       minLength: 1
                       pattern: ^[a-zA-Z_][-a-zA-Z0-9_]*$
                       type: string
                     owner:
-                      description: Name of the role that owns it; `app` if absent. Its password is in the Secret `<cluster>-app`.
+                      description: The database owner. Defaults to `app`. Its password is in the Secret `<cluster>-app`.
                       maxLength: 63
                       minLength: 1
                       pattern: ^[a-zA-Z_][-a-zA-Z0-9_]*$
                       type: string
                 pooler:
-                  description: PgBouncer; none if absent.
+                  description: PgBouncer pooling. Off by default.
                   type: object
                   x-kubernetes-validations:
                     - message: 'minConnections (2 if absent) must not exceed maxConnections (10 if absent): a pool cannot
@@ -1131,68 +1117,68 @@ spec:
                         : 10)'
                   properties:
                     mode:
-                      description: '`rw` (if absent) leads to the primary, `ro` to the replicas; `both` makes both.'
+                      description: '`rw` (default) routes to the primary and `ro` to the replicas. `both` creates both.'
                       enum:
                         - rw
                         - ro
                         - both
                       type: string
                     instances:
-                      description: Pods of each; 2 if absent.
+                      description: Pods per pooler. Defaults to 2.
                       maximum: 9
                       minimum: 1
                       type: integer
                     poolMode:
-                      description: 'When a server''s connection goes back to its pool; at the end of each `transaction` if
-                        absent. A switchover without an error for clients needs `transaction`: a session cannot be moved.'
+                      description: When a server connection returns to its pool. Defaults to `transaction`, the only mode
+                        in which a switchover causes no client errors.
                       enum:
                         - transaction
                         - session
                       type: string
                     minConnections:
-                      description: Connections that a pool in use keeps open; 2 if absent.
+                      description: Minimum connections of an active pool. Defaults to 2.
                       maximum: 1000
                       minimum: 0
                       type: integer
                     maxConnections:
-                      description: Connections that a pool opens at most; 10 if absent.
+                      description: Maximum connections per pool. Defaults to 10.
                       maximum: 1000
                       minimum: 1
                       type: integer
                     maxClients:
-                      description: Clients that each Pod lets in; 1000 if absent.
+                      description: Maximum clients per Pod. Defaults to 1000.
                       maximum: 50000
                       minimum: 1
                       type: integer
                     acquireTimeoutMilliseconds:
-                      description: 'How long a client waits for a connection before it gets an error; if absent 30000, or
-                        10000 more than `pauseTimeoutMilliseconds` where that is longer: clients wait through a pause, too.'
+                      description: How long a client waits for a connection, including during a pause. Defaults to 30000,
+                        or `pauseTimeoutMilliseconds` + 10000 if larger.
                       maximum: 86400000
                       minimum: 100
                       type: integer
                     connectTimeoutMilliseconds:
-                      description: How long a connection to the server may take to be made; 30000 if absent.
+                      description: Timeout for connecting to the server. Defaults to 30000.
                       maximum: 86400000
                       minimum: 100
                       type: integer
                     idleTimeoutMilliseconds:
-                      description: Connections above the minimum that nobody used for so long are closed; 30000 if absent.
+                      description: Idle time after which connections above the minimum are closed. Defaults to 30000.
                       maximum: 86400000
                       minimum: 100
                       type: integer
                     lifetimeMilliseconds:
-                      description: Connections that are older are closed once nobody uses them; 3600000 if absent.
+                      description: Age after which an unused connection is closed. Defaults to 3600000.
                       maximum: 86400000
                       minimum: 100
                       type: integer
                     pauseTimeoutMilliseconds:
-                      description: How long a switchover waits for transactions to end, while new ones wait; 3000 if absent.
-                        What is not done by then gets an error. Of no use to `session`.
+                      description: How long a switchover queues new transactions and waits for open ones, which then fail.
+                        Defaults to 3000. Has no effect in `session` mode.
                       maximum: 30000
                       minimum: 100
                       type: integer
                     resources:
-                      description: What each pooler's container asks for, as in a Pod.
+                      description: Compute resources of each pooler container.
                       type: object
                       x-kubernetes-validations:
                         - message: requests and limits hold Kubernetes quantities, such as 500m, 2 and 4Gi
@@ -1205,7 +1191,7 @@ spec:
                             || quantity(string(self.requests[n])).compareTo(quantity(string(self.limits[n]))) <= 0)'
                       properties:
                         requests:
-                          description: '`cpu: 50m` and `memory: 64Mi` if absent.'
+                          description: 'Defaults to `cpu: 50m` and `memory: 64Mi`.'
                           maxProperties: 16
                           type: object
                           additionalProperties:
@@ -1214,7 +1200,7 @@ spec:
                             pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                             x-kubernetes-int-or-string: true
                         limits:
-                          description: None if absent.
+                          description: No limits by default.
                           maxProperties: 16
                           type: object
                           additionalProperties:
@@ -1223,7 +1209,7 @@ spec:
                             pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                             x-kubernetes-int-or-string: true
                 backup:
-                  description: Where this cluster's backups go.
+                  description: Backup settings of the cluster.
                   required:
                     - stores
                   type: object
@@ -1239,15 +1225,14 @@ spec:
                         > 0 && (has(self.stores[0].s3) || has(self.stores[0].gcs)))'
                   properties:
                     stores:
-                      description: The first is the default of Backup and BackupSchedule.
+                      description: Backup stores. The first is the default.
                       maxItems: 8
                       type: array
                       x-kubernetes-list-map-keys:
                         - name
                       x-kubernetes-list-type: map
                       items:
-                        description: A place for a cluster's backups, maybe with a key of its own. Exactly one of `s3`, `gcs`
-                          and `local` is set.
+                        description: A backup store, optionally with its own key. Set exactly one of `s3`, `gcs` and `local`.
                         required:
                           - name
                         type: object
@@ -1260,13 +1245,13 @@ spec:
                             rule: '!has(self.encryption) || has(self.encryption.keySecret) || has(self.encryption.disabled)'
                         properties:
                           name:
-                            description: What Backup and BackupSchedule call it.
+                            description: Name used by Backup and BackupSchedule.
                             maxLength: 40
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                             type: string
                           s3:
-                            description: A bucket of any S3 server.
+                            description: An S3-compatible bucket.
                             required:
                               - bucket
                             type: object
@@ -1278,27 +1263,25 @@ spec:
                                 pattern: ^[a-z0-9][-.a-z0-9]*[a-z0-9]$
                                 type: string
                               prefix:
-                                description: Path within the bucket. Every cluster has a folder of its own below it.
+                                description: Key prefix. Each cluster has its own folder under it.
                                 maxLength: 256
                                 pattern: ^[-_.=a-zA-Z0-9/]*$
                                 type: string
                               region:
-                                description: '`us-east-1` if absent.'
+                                description: Defaults to `us-east-1`.
                                 maxLength: 64
                                 minLength: 1
                                 type: string
                               endpoint:
-                                description: Address of the server; absent for Amazon's own.
+                                description: Server URL. Defaults to Amazon S3.
                                 maxLength: 512
                                 pattern: ^https?://[^/?#\s]+/?$
                                 type: string
                               forcePathStyle:
-                                description: Puts the bucket into the path instead of the host name; if absent, exactly when
-                                  `endpoint` is set.
+                                description: Uses path-style addressing. Defaults to true only if `endpoint` is set.
                                 type: boolean
                               credentials:
-                                description: 'If absent, the role that Amazon gives to the Pods: that of their accounts, or
-                                  the node''s.'
+                                description: Defaults to the IAM role of the Pod's ServiceAccount or node.
                                 required:
                                   - secretName
                                 type: object
@@ -1310,19 +1293,19 @@ spec:
                                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                     type: string
                                   accessKeyIdKey:
-                                    description: Key within the Secret; `ACCESS_KEY_ID` if absent.
+                                    description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
                                     maxLength: 253
                                     minLength: 1
                                     pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   secretAccessKeyKey:
-                                    description: Key within the Secret; `SECRET_ACCESS_KEY` if absent.
+                                    description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
                                     maxLength: 253
                                     minLength: 1
                                     pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                               ca:
-                                description: Certificates that the endpoint is checked against instead of the public ones.
+                                description: CA certificates that verify the endpoint, replacing the public CAs.
                                 required:
                                   - secretName
                                 type: object
@@ -1334,13 +1317,13 @@ spec:
                                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                     type: string
                                   key:
-                                    description: Key within the Secret; `ca.crt` if absent.
+                                    description: Key in the Secret. Defaults to `ca.crt`.
                                     maxLength: 253
                                     minLength: 1
                                     pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                               deleteCredentials:
-                                description: 'Used by retention and expiry alone: `credentials` then need no right to delete.'
+                                description: Used only by retention and expiry, so `credentials` needs no delete permission.
                                 required:
                                   - secretName
                                 type: object
@@ -1352,40 +1335,39 @@ spec:
                                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                     type: string
                                   accessKeyIdKey:
-                                    description: Key within the Secret; `ACCESS_KEY_ID` if absent.
+                                    description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
                                     maxLength: 253
                                     minLength: 1
                                     pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   secretAccessKeyKey:
-                                    description: Key within the Secret; `SECRET_ACCESS_KEY` if absent.
+                                    description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
                                     maxLength: 253
                                     minLength: 1
                                     pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                               objectLock:
-                                description: What is written can neither be deleted nor replaced for so long. The bucket must
-                                  have been made with it.
+                                description: Protects objects from deletion and overwriting. The bucket must be created with
+                                  Object Lock.
                                 required:
                                   - mode
                                   - days
                                 type: object
                                 properties:
                                   mode:
-                                    description: '`Compliance` binds everybody, the account''s owner too; `Governance` yields
-                                      to who may bypass it.'
+                                    description: '`Compliance` binds even the account owner. `Governance` can be bypassed
+                                      with permission.'
                                     enum:
                                       - Governance
                                       - Compliance
                                     type: string
                                   days:
-                                    description: From the moment of writing. Longer than retention keeps backups, and than
-                                      the recovery window.
+                                    description: Days from upload. Should exceed both backup retention and the recovery window.
                                     maximum: 36500
                                     minimum: 1
                                     type: integer
                           gcs:
-                            description: A bucket of Google Cloud Storage.
+                            description: A Google Cloud Storage bucket.
                             required:
                               - bucket
                             type: object
@@ -1404,18 +1386,17 @@ spec:
                                 pattern: ^[a-z0-9][-_.a-z0-9]*[a-z0-9]$
                                 type: string
                               prefix:
-                                description: Path within the bucket. Every cluster has a folder of its own below it.
+                                description: Key prefix. Each cluster has its own folder under it.
                                 maxLength: 256
                                 pattern: ^[-_.=a-zA-Z0-9/]*$
                                 type: string
                               endpoint:
-                                description: Address of the server; absent for Google's own. One without TLS is sent no credentials.
+                                description: Server URL. Defaults to Google's. Credentials are sent only over TLS.
                                 maxLength: 512
                                 pattern: ^https?://[^/?#\s]+/?$
                                 type: string
                               credentials:
-                                description: If absent, the identity that Google gives to the Pods (workload identity, or
-                                  that of the node).
+                                description: Defaults to the Pod's workload identity or the node's identity.
                                 required:
                                   - secretName
                                 type: object
@@ -1427,14 +1408,13 @@ spec:
                                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                     type: string
                                   key:
-                                    description: Key within the Secret that holds the JSON which Google gave; `key.json` if
-                                      absent.
+                                    description: Secret key that holds the JSON key file. Defaults to `key.json`.
                                     maxLength: 253
                                     minLength: 1
                                     pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                               ca:
-                                description: Certificates that the endpoint is checked against instead of the public ones.
+                                description: CA certificates that verify the endpoint, replacing the public CAs.
                                 required:
                                   - secretName
                                 type: object
@@ -1446,19 +1426,18 @@ spec:
                                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                     type: string
                                   key:
-                                    description: Key within the Secret; `ca.crt` if absent.
+                                    description: Key in the Secret. Defaults to `ca.crt`.
                                     maxLength: 253
                                     minLength: 1
                                     pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                               projectId:
-                                description: 'The bucket''s project, for the client library. No request needs it: a bucket''s
-                                  name is unique among all.'
+                                description: Project for the client library. Optional, because bucket names are globally unique.
                                 maxLength: 64
                                 pattern: ^[a-z]([-a-z0-9.:]*[a-z0-9])?$
                                 type: string
                           local:
-                            description: 'A volume: an existing claim, or one that the operator makes and keeps.'
+                            description: An existing PVC, or one that the operator creates and retains.
                             type: object
                             x-kubernetes-validations:
                               - message: set exactly one of claimName (a claim that exists) and size (a claim to make)
@@ -1473,20 +1452,19 @@ spec:
                                 pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                 type: string
                               size:
-                                description: Size of the claim to make.
+                                description: Size of the PVC to create.
                                 maxLength: 32
                                 minLength: 1
                                 pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                                 type: string
                               storageClassName:
-                                description: Class of the claim to make; the cluster's default class if absent.
+                                description: StorageClass of the new PVC. Defaults to the default class.
                                 maxLength: 253
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                 type: string
                           encryption:
-                            description: 'In place of `spec.backup.encryption` for what goes to this store: backups, and the
-                              WAL archive if it is here.'
+                            description: Overrides `spec.backup.encryption` for backups and WAL in this store.
                             type: object
                             x-kubernetes-validations:
                               - fieldPath: .disabled
@@ -1496,8 +1474,8 @@ spec:
                                 rule: '!(has(self.disabled) && has(self.keySecret))'
                             properties:
                               keySecret:
-                                description: 'The key. If absent, the operator makes one in the Secret `<cluster>-backup-key`:
-                                  keep a copy elsewhere.'
+                                description: Defaults to a key generated in the Secret `<cluster>-backup-key`. Keep a copy
+                                  elsewhere.
                                 required:
                                   - name
                                 type: object
@@ -1509,17 +1487,17 @@ spec:
                                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                     type: string
                                   key:
-                                    description: The key within it that holds the base64 of 32 random bytes; `key` if absent.
+                                    description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
                                     maxLength: 253
                                     minLength: 1
                                     pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                               disabled:
-                                description: '`i-accept-plaintext-backups` and nothing else stores backups unencrypted.'
+                                description: Set to `i-accept-plaintext-backups` to store backups unencrypted.
                                 maxLength: 64
                                 type: string
                     encryption:
-                      description: For all stores that say nothing else.
+                      description: Default encryption for all stores.
                       type: object
                       x-kubernetes-validations:
                         - fieldPath: .disabled
@@ -1529,8 +1507,7 @@ spec:
                           rule: '!(has(self.disabled) && has(self.keySecret))'
                       properties:
                         keySecret:
-                          description: 'The key. If absent, the operator makes one in the Secret `<cluster>-backup-key`: keep
-                            a copy elsewhere.'
+                          description: Defaults to a key generated in the Secret `<cluster>-backup-key`. Keep a copy elsewhere.
                           required:
                             - name
                           type: object
@@ -1542,24 +1519,24 @@ spec:
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             key:
-                              description: The key within it that holds the base64 of 32 random bytes; `key` if absent.
+                              description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
                               type: string
                         disabled:
-                          description: '`i-accept-plaintext-backups` and nothing else stores backups unencrypted.'
+                          description: Set to `i-accept-plaintext-backups` to store backups unencrypted.
                           maxLength: 64
                           type: string
                     compression:
-                      description: '`gzip` if absent.'
+                      description: Defaults to `gzip`.
                       enum:
                         - gzip
                         - none
                       type: string
                     walArchive:
-                      description: Continuous archiving. If absent, it begins by itself with the first physical Backup into
-                        the first of `stores`, if that is of kind `s3` or `gcs`.
+                      description: Continuous archiving. If unset, it starts with the first physical Backup to the first store,
+                        provided that store is `s3` or `gcs`.
                       type: object
                       x-kubernetes-validations:
                         - fieldPath: .maxRate
@@ -1568,75 +1545,71 @@ spec:
                           rule: '!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
                       properties:
                         enabled:
-                          description: '`false`: never. Switching between never and ever replaces the Pods one by one, with
+                          description: '`false` disables archiving. Changing to or from `false` causes a rolling update with
                             a switchover.'
                           type: boolean
                         store:
-                          description: The one of `stores` that it goes to, of kind `s3` or `gcs`. If absent, the first, and
-                            once it has worked there, that one also when another is put in front.
+                          description: An `s3` or `gcs` store in `stores`. Defaults to the first; once archiving has worked
+                            there, reordering `stores` has no effect.
                           maxLength: 40
                           minLength: 1
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                           type: string
                         maxRate:
-                          description: Bytes a second that an instance may send, such as `20Mi`; not limited if absent. It
-                            must be more than the cluster writes in the long run, or the volumes fill with what waits.
+                          description: Upload limit per instance in bytes per second, such as `20Mi`. Unlimited by default.
+                            It must exceed the average WAL rate, or the volumes fill up.
                           maxLength: 32
                           minLength: 1
                           pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           type: string
                         recoveryWindowDays:
-                          description: For so many days back WAL stays, and the physical backup that its first moment needs;
-                            30 if absent. What a backup needs stays for longer.
+                          description: Days for which WAL, and the base backup it needs, are kept. Defaults to 30. WAL that
+                            a backup needs is kept longer.
                           maximum: 36500
                           minimum: 0
                           type: integer
                         expiry:
-                          description: '`Automatic` (if absent) deletes the rest; `Manual` only says in `status.backup.stores`
-                            what would go.'
+                          description: '`Automatic` (default) deletes expired WAL. `Manual` only reports it in `status.backup.stores`.'
                           enum:
                             - Automatic
                             - Manual
                           type: string
                     jobMemory:
-                      description: The least memory limit of Jobs that read or write backups, such as `2Gi`, for rows of more
-                        than 50 MB of text. If absent, what databases of this size need, from 256Mi on.
+                      description: Minimum memory limit of backup and restore Jobs, such as `2Gi` for rows over 50 MB of text.
+                        The default grows with database size, from 256Mi.
                       maxLength: 32
                       minLength: 1
                       pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       type: string
                 objectives:
-                  description: How much may be lost and how long a restore may take; compared with what is measured. None
-                    if absent.
+                  description: Optional RPO and RTO targets, which are compared with measured values.
                   type: object
                   properties:
                     rpo:
-                      description: 'How much of what was committed may be lost: `user-data` (5 min), `project-data` (15 min),
-                        `analytics` (1 h).'
+                      description: 'Acceptable data loss: `user-data` (5 min), `project-data` (15 min), `analytics` (1 h).'
                       maxLength: 16
                       pattern: ^(user-data|project-data|analytics|[1-9][0-9]{0,5}[smhd])$
                       type: string
                     rto:
-                      description: 'How long a restore may take: `critical` (15 min), `important` (1 h), `non-critical` (4
-                        h).'
+                      description: 'Acceptable restore time: `critical` (15 min), `important` (1 h), `non-critical` (4 h).'
                       maxLength: 16
                       pattern: ^(critical|important|non-critical|[1-9][0-9]{0,5}[smhd])$
                       type: string
                 deletionPolicy:
-                  description: What happens to volumes, credentials and keys when this resource is deleted; `Retain` if absent.
-                    Backups in stores are never deleted with it.
+                  description: What happens to volumes, credentials and keys when this resource is deleted. Defaults to `Retain`.
+                    Stored backups are always kept.
                   enum:
                     - Retain
                     - Delete
                   type: string
                 image:
-                  description: PostgreSQL image in place of the operator's own, made from it. Whether it has the libraries
-                    and locales that `parameters` name is not checked then, and without them PostgreSQL does not start.
+                  description: Custom PostgreSQL image, built from the default one. It must have the libraries and locales
+                    named in `parameters`, or PostgreSQL fails to start; this is not checked.
                   maxLength: 512
                   minLength: 1
                   type: string
                 imagePullSecrets:
-                  description: Secrets for the registry of the image.
+                  description: Image pull Secrets.
                   maxItems: 8
                   type: array
                   x-kubernetes-list-map-keys:
@@ -1655,24 +1628,24 @@ spec:
                         pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                         type: string
                 serviceAccountAnnotations:
-                  description: 'For the accounts of instances and of Jobs, such as `eks.amazonaws.com/role-arn`: the role
-                    that they have at a store without `credentials`. A change replaces the Pods one by one.'
+                  description: Annotations for the instance and Job ServiceAccounts, such as `eks.amazonaws.com/role-arn`
+                    for stores without `credentials`. A change causes a rolling update.
                   maxProperties: 16
                   type: object
                   additionalProperties:
                     maxLength: 1024
                     type: string
             status:
-              description: The cluster as it was last seen.
+              description: Observed state of the cluster.
               type: object
               properties:
                 observedGeneration:
-                  description: The generation of the spec that the operator has looked at; -1 until it has.
+                  description: The last generation that the operator reconciled; initially -1.
                   format: int64
                   type: integer
                   default: -1
                 phase:
-                  description: One word for people. Programs read `conditions`.
+                  description: Summary for display. Programs should read `conditions`.
                   maxLength: 64
                   type: string
                 conditions:
@@ -1692,7 +1665,7 @@ spec:
                     type: object
                     properties:
                       type:
-                        description: CamelCase name of the aspect.
+                        description: Condition type, in CamelCase.
                         maxLength: 316
                         type: string
                       status:
@@ -1702,7 +1675,7 @@ spec:
                           - Unknown
                         type: string
                       observedGeneration:
-                        description: The generation of the spec that this was seen at.
+                        description: The generation that this condition is based on.
                         format: int64
                         type: integer
                       lastTransitionTime:
@@ -1710,17 +1683,17 @@ spec:
                         format: date-time
                         type: string
                       reason:
-                        description: One CamelCase word for programs.
+                        description: Machine-readable CamelCase reason.
                         maxLength: 128
                         minLength: 1
                         pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                         type: string
                       message:
-                        description: 'One sentence for people: what, why, what to do.'
+                        description: Human-readable cause and next step.
                         maxLength: 4096
                         type: string
                 primary:
-                  description: The instance that takes writes.
+                  description: The instance that accepts writes.
                   type: string
                 instances:
                   description: How many instances exist.
@@ -1728,7 +1701,7 @@ spec:
                 readyInstances:
                   type: integer
                 volumeSize:
-                  description: 'What the largest of the instances'' claims asks for: `storage.size` cannot go below.'
+                  description: Largest request among the instance PVCs, and the minimum for `storage.size`.
                   maxLength: 32
                   minLength: 1
                   pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
@@ -1743,7 +1716,7 @@ spec:
                     - name
                   x-kubernetes-list-type: map
                   items:
-                    description: One instance as it was last seen.
+                    description: Observed state of one instance.
                     required:
                       - name
                     type: object
@@ -1767,7 +1740,7 @@ spec:
                         format: int64
                         type: integer
                       lsn:
-                        description: Written (primary) or replayed (replica).
+                        description: Last written (primary) or replayed (replica) LSN.
                         maxLength: 20
                         type: string
                       lagBytes:
@@ -1776,8 +1749,7 @@ spec:
                       lagSeconds:
                         type: number
                       summariesBehindBytes:
-                        description: WAL that PostgreSQL's summarizer, which incremental backups need, has not read yet; absent
-                          where it is off.
+                        description: WAL not yet summarized for incremental backups; unset if the summarizer is off.
                         format: int64
                         type: integer
                       epoch:
@@ -1787,7 +1759,7 @@ spec:
                         maxLength: 64
                         type: string
                       voter:
-                        description: Its acknowledgements count, and it can be elected.
+                        description: Whether it counts toward the quorum and can be elected.
                         type: boolean
                       upstream:
                         description: The instance that it streams from.
@@ -1804,7 +1776,7 @@ spec:
                         maxLength: 1024
                         type: string
                 effective:
-                  description: The values that absent fields of the spec stand for.
+                  description: Effective settings, with defaults applied.
                   type: object
                   properties:
                     engine:
@@ -1816,7 +1788,7 @@ spec:
                     mode:
                       type: string
                     sync:
-                      description: The rule of synchronous replication in force.
+                      description: Effective synchronous replication settings.
                       type: object
                       properties:
                         mode:
@@ -1831,7 +1803,7 @@ spec:
                     reads:
                       type: string
                     healthCheck:
-                      description: How often the controller looks at each instance by itself. Failover never waits for it.
+                      description: How often the controller polls each instance. Failover does not depend on it.
                       type: object
                       x-kubernetes-validations:
                         - message: 'timeoutMilliseconds (5000 if absent) must not exceed intervalMilliseconds (10000 if absent):
@@ -1840,13 +1812,12 @@ spec:
                             ? self.intervalMilliseconds : 10000)'
                       properties:
                         intervalMilliseconds:
-                          description: 10000 if absent.
+                          description: Defaults to 10000.
                           maximum: 600000
                           minimum: 1000
                           type: integer
                         timeoutMilliseconds:
-                          description: 5000 if absent; more than 10000 counts as 10000, so that a lost node does not hold
-                            up the others.
+                          description: Defaults to 5000. Capped at 10000, so that a lost node does not delay other checks.
                           maximum: 60000
                           minimum: 100
                           type: integer
@@ -1859,13 +1830,13 @@ spec:
                     owner:
                       type: string
                     backupStore:
-                      description: The store that a Backup without `store` goes to.
+                      description: The default store for Backups.
                       type: string
                     backupKeySecret:
-                      description: With the key of that store.
+                      description: The Secret with that store's key.
                       type: string
                     pooler:
-                      description: The pooler's settings in force.
+                      description: Effective pooler settings.
                       type: object
                       properties:
                         mode:
@@ -1900,7 +1871,7 @@ spec:
                       description: The primary.
                       type: string
                     read:
-                      description: Replicas; it leads nowhere while there is none.
+                      description: The replicas. It has no endpoints without one.
                       type: string
                     any:
                       description: Every ready instance.
@@ -1915,7 +1886,7 @@ spec:
                       description: The Secret with the application's credentials.
                       type: string
                 leadership:
-                  description: What the Lease says, for people; the Lease itself is the truth.
+                  description: Informational copy of the Lease, which is authoritative.
                   type: object
                   properties:
                     epoch:
@@ -1938,13 +1909,13 @@ spec:
                   format: int64
                   type: integer
                 postgresVersion:
-                  description: The running version with its minor number.
+                  description: The running version, including the minor.
                   type: string
                 systemIdentifier:
-                  description: PostgreSQL's identity of this data; a cluster never starts on data of another.
+                  description: PostgreSQL's system identifier. The cluster never starts on data with another.
                   type: string
                 backup:
-                  description: How the cluster's backups are, written by the backup reconciler alone.
+                  description: Backup state, written only by the backup reconciler.
                   type: object
                   properties:
                     lastBackup:
@@ -1962,17 +1933,17 @@ spec:
                     store:
                       type: string
                     keyId:
-                      description: Names the encryption key of the default store without showing it.
+                      description: ID of the default store's encryption key (not secret).
                       type: string
                     stores:
-                      description: As they were last looked at.
+                      description: Observed state of each store.
                       maxItems: 8
                       type: array
                       x-kubernetes-list-map-keys:
                         - name
                       x-kubernetes-list-type: map
                       items:
-                        description: One store as the newest Job saw it.
+                        description: A store as observed by the last Job.
                         required:
                           - name
                         type: object
@@ -1983,7 +1954,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                             type: string
                           place:
-                            description: What is remembered here is of this place only.
+                            description: Store address. A change resets this entry.
                             type: string
                           run:
                             type: integer
@@ -1998,13 +1969,13 @@ spec:
                           error:
                             type: string
                           lookedAt:
-                            description: With success.
+                            description: Last successful check.
                             format: date-time
                             type: string
                           backups:
                             type: integer
                           sequence:
-                            description: Of the newest backup that was ever seen here.
+                            description: Highest backup sequence number seen here.
                             format: int64
                             type: integer
                           newestBackup:
@@ -2014,7 +1985,7 @@ spec:
                           newestSegment:
                             type: string
                           lost:
-                            description: What it had and has no more.
+                            description: What has disappeared from the store.
                             maxItems: 20
                             type: array
                             x-kubernetes-list-type: atomic
@@ -2024,20 +1995,20 @@ spec:
                             format: date-time
                             type: string
                           accepted:
-                            description: The `lostSince` that somebody looked at.
+                            description: The `lostSince` that a user acknowledged.
                             type: string
                           acceptedSequence:
                             format: int64
                             type: integer
                           keyId:
-                            description: Names the key of new backups here without showing it; absent where they are not encrypted.
+                            description: ID of the key for new backups (not secret); unset if unencrypted.
                             type: string
                           otherKeys:
                             maxItems: 5
                             type: array
                             x-kubernetes-list-type: atomic
                             items:
-                              description: A key that backups in a store need and that the store's Secret does not hold.
+                              description: A key that stored backups need but the store's Secret lacks.
                               required:
                                 - keyId
                                 - backups
@@ -2047,10 +2018,10 @@ spec:
                                   maxLength: 16
                                   type: string
                                 backups:
-                                  description: How many.
+                                  description: Backups that need it.
                                   type: integer
                           wal:
-                            description: 'What the newest look at an archive found: what goes, what stays, and why.'
+                            description: Result of the last WAL expiry run.
                             type: object
                             properties:
                               step:
@@ -2071,7 +2042,7 @@ spec:
                               keptFrom:
                                 type: string
                               keptFor:
-                                description: What needs the oldest of it.
+                                description: Why the oldest WAL is kept.
                                 type: string
                               nextAt:
                                 format: date-time
@@ -2086,19 +2057,19 @@ spec:
                                 format: date-time
                                 type: string
                               frozen:
-                                description: Why nothing may be deleted now.
+                                description: Why deletion is on hold.
                                 type: string
                               frozenSince:
                                 format: date-time
                                 type: string
                               gaps:
-                                description: 'The newest ones that a kept physical backup is from before, oldest first; absent:
-                                  nobody could tell.'
+                                description: The newest gaps that follow a retained physical backup, oldest first; unset if
+                                  unknown.
                                 maxItems: 3
                                 type: array
                                 x-kubernetes-list-type: atomic
                                 items:
-                                  description: A time of which no moment can be restored, because WAL is missing in the archive.
+                                  description: A period that cannot be restored because archived WAL is missing.
                                   required:
                                     - since
                                     - lacking
@@ -2108,17 +2079,17 @@ spec:
                                       format: date-time
                                       type: string
                                     until:
-                                      description: 'The end of the first physical backup after it; absent: there is none yet.'
+                                      description: End of the first physical backup after the gap, if any.
                                       format: date-time
                                       type: string
                                     lacking:
                                       description: The missing files.
                                       type: string
                               gapsUnknown:
-                                description: Why nobody could tell.
+                                description: Why the gaps are unknown.
                                 type: string
                     archive:
-                      description: Where WAL is archived, remembered for when the spec does not say.
+                      description: The store used for WAL, remembered in case the spec names none.
                       required:
                         - store
                       type: object
@@ -2129,64 +2100,62 @@ spec:
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                           type: string
                         proven:
-                          description: It has stored something.
+                          description: Whether any WAL was stored.
                           type: boolean
                         begunAt:
-                          description: By itself; while it has yet to store something.
+                          description: Time of the automatic start, until WAL is stored.
                           format: date-time
                           type: string
                         failingSince:
                           format: date-time
                           type: string
                         gaveUpAt:
-                          description: 'Nobody had asked for it, and it could store nothing: the next physical Backup tries
-                            it again.'
+                          description: When automatic archiving gave up without storing WAL. The next physical Backup retries.
                           format: date-time
                           type: string
                         message:
                           maxLength: 1024
                           type: string
                 walArchive:
-                  description: How far the archive reaches, as the primary said last.
+                  description: Archiving progress, as last reported by the primary.
                   type: object
                   properties:
                     store:
-                      description: The one of `spec.backup.stores` that it is in.
+                      description: The store that holds the archive.
                       maxLength: 40
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     lastSegment:
-                      description: The newest segment that is stored since the archiver started.
+                      description: The newest segment archived since the archiver started.
                       maxLength: 64
                       type: string
                     lastLsn:
-                      description: Where it ends.
+                      description: End of that segment.
                       maxLength: 32
                       type: string
                     lastStoredAt:
                       format: date-time
                       type: string
                     pending:
-                      description: Files that are finished and not stored yet.
+                      description: Completed files waiting to be archived.
                       format: int64
                       type: integer
                     oldestPendingSeconds:
-                      description: How long the oldest of them has waited.
+                      description: Age of the oldest pending file.
                       format: int64
                       type: integer
                     message:
-                      description: Why the newest attempt failed.
+                      description: Why the last attempt failed.
                       maxLength: 1024
                       type: string
                 archiveKeys:
-                  description: 'The key of the WAL archive and, after it, those that it had before: what they opened is still
-                    read with them.'
+                  description: The WAL archive's current key, then earlier keys that older WAL still needs.
                   maxItems: 4
                   type: array
                   x-kubernetes-list-type: atomic
                   items:
-                    description: The Secret with the key that backups are encrypted with.
+                    description: The Secret with the backup encryption key.
                     required:
                       - name
                     type: object
@@ -2198,13 +2167,13 @@ spec:
                         pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                         type: string
                       key:
-                        description: The key within it that holds the base64 of 32 random bytes; `key` if absent.
+                        description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
                         maxLength: 253
                         minLength: 1
                         pattern: ^[-._a-zA-Z0-9]+$
                         type: string
                 objectives:
-                  description: Objectives in seconds, beside what the latest good drill measured.
+                  description: Objectives and the results of the last passed drill, in seconds.
                   type: object
                   properties:
                     rpoSeconds:
@@ -2214,7 +2183,7 @@ spec:
                       format: int64
                       type: integer
                     measuredRpoSeconds:
-                      description: At most so much was missing when the latest good drill began.
+                      description: Upper bound on data loss at the start of that drill.
                       format: int64
                       type: integer
                     measuredRtoSeconds:
@@ -2224,43 +2193,42 @@ spec:
                       format: date-time
                       type: string
                     schedule:
-                      description: The BackupSchedule whose drill it was.
+                      description: The BackupSchedule that ran the drill.
                       type: string
                 replica:
-                  description: How a replica cluster follows its source; and what is left of having been one.
+                  description: State of a current or former replica cluster.
                   type: object
                   properties:
                     source:
-                      description: The host, or the archive.
+                      description: The source host or archive.
                       type: string
                     designatedPrimary:
                       description: The instance that follows the source; the others stream from it.
                       type: string
                     streaming:
-                      description: Also false while the source's archive is replayed.
+                      description: False also while replaying the source's archive.
                       type: boolean
                     lastTransactionAt:
-                      description: When the last replayed transaction was committed at the source.
+                      description: Commit time of the last replayed transaction.
                       format: date-time
                       type: string
                     message:
-                      description: What is wrong with the source, or what a promotion waits for.
+                      description: The source's error, or what a promotion waits for.
                       maxLength: 1024
                       type: string
                     forcedAt:
-                      description: 'Where the latest promotion without a token parted from the source: what the source wrote
-                        after it is not here.'
+                      description: Where the last forced promotion diverged from the source. Later source writes are missing.
                       maxLength: 64
                       type: string
                 demotionToken:
-                  description: 'Of this cluster''s demotion: with it another cluster is promoted without a lost write, once.'
+                  description: Single-use token from this cluster's demotion. It promotes another cluster without data loss.
                   maxLength: 1024
                   type: string
                 lastFailoverAt:
                   format: date-time
                   type: string
                 switchover:
-                  description: The latest planned change of the primary.
+                  description: The last planned switchover.
                   type: object
                   properties:
                     to:
@@ -2276,14 +2244,14 @@ spec:
                       format: date-time
                       type: string
                     why:
-                      description: 'Who asked: spec.primary, annotation, rolling update, scale down or forced takeover.'
+                      description: 'Trigger: spec.primary, annotation, rolling update, scale down or forced takeover.'
                       maxLength: 256
                       type: string
                     message:
                       maxLength: 1024
                       type: string
                 handled:
-                  description: Wishes for another primary that were carried out or refused; each is looked at once.
+                  description: Requests for a new primary that were executed or rejected. Each is handled once.
                   type: object
                   properties:
                     primary:
@@ -2298,22 +2266,22 @@ spec:
                       maxLength: 256
                       type: string
                 rollout:
-                  description: How far this cluster is with replacing its Pods.
+                  description: Progress of the rolling update.
                   type: object
                   properties:
                     currentGeneration:
-                      description: The generation of the spec at which every Pod was last as wanted.
+                      description: The last generation at which every Pod was up to date.
                       format: int64
                       type: integer
                     beganAt:
-                      description: 'While Pods are replaced because of the upgrade: since when.'
+                      description: Start of a running rollout for an operator upgrade.
                       format: date-time
                       type: string
                     outdated:
-                      description: A Pod is yet to be replaced or restarted, for whatever reason.
+                      description: Whether any Pod awaits replacement or restart.
                       type: boolean
                 reportedAt:
-                  description: When LSN and lag of the instances were last brought up to date.
+                  description: When the instances' LSN and lag were last updated.
                   format: date-time
                   type: string
                 pendingRestart:

@@ -73,7 +73,7 @@ spec:
                 generateName:
                   type: string
             spec:
-              description: What to restore and where to.
+              description: What to restore and where.
               required:
                 - source
                 - target
@@ -99,7 +99,7 @@ spec:
                     == ''physical'''
               properties:
                 source:
-                  description: What to restore. Exactly one of `backup`, `schedule` and `store` is set.
+                  description: What to restore. Set exactly one of `backup`, `schedule` and `store`.
                   type: object
                   x-kubernetes-validations:
                     - message: set exactly one of backup (a Backup in this namespace), schedule (the newest good one of a
@@ -113,7 +113,7 @@ spec:
                       type: object
                       properties:
                         name:
-                          description: The Backup's name; it must be complete.
+                          description: Name of a completed Backup.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -125,15 +125,15 @@ spec:
                       type: object
                       properties:
                         name:
-                          description: Its newest good Backup is taken; with a recovery target the newest physical one that
-                            ended before it. For `xid` and `name`, and where no Backup object is as old as the target, it
-                            is chosen among all that lie beside its newest one in the store.
+                          description: Uses its newest good Backup or, with a recovery target, the newest physical one that
+                            ended before it. For `xid`, `name` or a target older than every Backup object, the newest Backup's
+                            folder in the store is searched.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                           type: string
                     store:
-                      description: A backup in a store that no Backup object speaks of, such as one of a lost Kubernetes cluster.
+                      description: A stored backup without a Backup object, such as one from a lost Kubernetes cluster.
                       type: object
                       x-kubernetes-validations:
                         - message: 'set exactly one of s3, gcs and local: a store is of one kind'
@@ -145,7 +145,7 @@ spec:
                           rule: '!has(self.local) || has(self.local.claimName)'
                       properties:
                         s3:
-                          description: A bucket of any S3 server.
+                          description: An S3-compatible bucket.
                           required:
                             - bucket
                           type: object
@@ -157,27 +157,25 @@ spec:
                               pattern: ^[a-z0-9][-.a-z0-9]*[a-z0-9]$
                               type: string
                             prefix:
-                              description: Path within the bucket. Every cluster has a folder of its own below it.
+                              description: Key prefix. Each cluster has its own folder under it.
                               maxLength: 256
                               pattern: ^[-_.=a-zA-Z0-9/]*$
                               type: string
                             region:
-                              description: '`us-east-1` if absent.'
+                              description: Defaults to `us-east-1`.
                               maxLength: 64
                               minLength: 1
                               type: string
                             endpoint:
-                              description: Address of the server; absent for Amazon's own.
+                              description: Server URL. Defaults to Amazon S3.
                               maxLength: 512
                               pattern: ^https?://[^/?#\s]+/?$
                               type: string
                             forcePathStyle:
-                              description: Puts the bucket into the path instead of the host name; if absent, exactly when
-                                `endpoint` is set.
+                              description: Uses path-style addressing. Defaults to true only if `endpoint` is set.
                               type: boolean
                             credentials:
-                              description: 'If absent, the role that Amazon gives to the Pods: that of their accounts, or
-                                the node''s.'
+                              description: Defaults to the IAM role of the Pod's ServiceAccount or node.
                               required:
                                 - secretName
                               type: object
@@ -189,19 +187,19 @@ spec:
                                   pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                   type: string
                                 accessKeyIdKey:
-                                  description: Key within the Secret; `ACCESS_KEY_ID` if absent.
+                                  description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
                                   maxLength: 253
                                   minLength: 1
                                   pattern: ^[-._a-zA-Z0-9]+$
                                   type: string
                                 secretAccessKeyKey:
-                                  description: Key within the Secret; `SECRET_ACCESS_KEY` if absent.
+                                  description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
                                   maxLength: 253
                                   minLength: 1
                                   pattern: ^[-._a-zA-Z0-9]+$
                                   type: string
                             ca:
-                              description: Certificates that the endpoint is checked against instead of the public ones.
+                              description: CA certificates that verify the endpoint, replacing the public CAs.
                               required:
                                 - secretName
                               type: object
@@ -213,13 +211,13 @@ spec:
                                   pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                   type: string
                                 key:
-                                  description: Key within the Secret; `ca.crt` if absent.
+                                  description: Key in the Secret. Defaults to `ca.crt`.
                                   maxLength: 253
                                   minLength: 1
                                   pattern: ^[-._a-zA-Z0-9]+$
                                   type: string
                             deleteCredentials:
-                              description: 'Used by retention and expiry alone: `credentials` then need no right to delete.'
+                              description: Used only by retention and expiry, so `credentials` needs no delete permission.
                               required:
                                 - secretName
                               type: object
@@ -231,40 +229,39 @@ spec:
                                   pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                   type: string
                                 accessKeyIdKey:
-                                  description: Key within the Secret; `ACCESS_KEY_ID` if absent.
+                                  description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
                                   maxLength: 253
                                   minLength: 1
                                   pattern: ^[-._a-zA-Z0-9]+$
                                   type: string
                                 secretAccessKeyKey:
-                                  description: Key within the Secret; `SECRET_ACCESS_KEY` if absent.
+                                  description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
                                   maxLength: 253
                                   minLength: 1
                                   pattern: ^[-._a-zA-Z0-9]+$
                                   type: string
                             objectLock:
-                              description: What is written can neither be deleted nor replaced for so long. The bucket must
-                                have been made with it.
+                              description: Protects objects from deletion and overwriting. The bucket must be created with
+                                Object Lock.
                               required:
                                 - mode
                                 - days
                               type: object
                               properties:
                                 mode:
-                                  description: '`Compliance` binds everybody, the account''s owner too; `Governance` yields
-                                    to who may bypass it.'
+                                  description: '`Compliance` binds even the account owner. `Governance` can be bypassed with
+                                    permission.'
                                   enum:
                                     - Governance
                                     - Compliance
                                   type: string
                                 days:
-                                  description: From the moment of writing. Longer than retention keeps backups, and than the
-                                    recovery window.
+                                  description: Days from upload. Should exceed both backup retention and the recovery window.
                                   maximum: 36500
                                   minimum: 1
                                   type: integer
                         gcs:
-                          description: A bucket of Google Cloud Storage.
+                          description: A Google Cloud Storage bucket.
                           required:
                             - bucket
                           type: object
@@ -283,18 +280,17 @@ spec:
                               pattern: ^[a-z0-9][-_.a-z0-9]*[a-z0-9]$
                               type: string
                             prefix:
-                              description: Path within the bucket. Every cluster has a folder of its own below it.
+                              description: Key prefix. Each cluster has its own folder under it.
                               maxLength: 256
                               pattern: ^[-_.=a-zA-Z0-9/]*$
                               type: string
                             endpoint:
-                              description: Address of the server; absent for Google's own. One without TLS is sent no credentials.
+                              description: Server URL. Defaults to Google's. Credentials are sent only over TLS.
                               maxLength: 512
                               pattern: ^https?://[^/?#\s]+/?$
                               type: string
                             credentials:
-                              description: If absent, the identity that Google gives to the Pods (workload identity, or that
-                                of the node).
+                              description: Defaults to the Pod's workload identity or the node's identity.
                               required:
                                 - secretName
                               type: object
@@ -306,14 +302,13 @@ spec:
                                   pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                   type: string
                                 key:
-                                  description: Key within the Secret that holds the JSON which Google gave; `key.json` if
-                                    absent.
+                                  description: Secret key that holds the JSON key file. Defaults to `key.json`.
                                   maxLength: 253
                                   minLength: 1
                                   pattern: ^[-._a-zA-Z0-9]+$
                                   type: string
                             ca:
-                              description: Certificates that the endpoint is checked against instead of the public ones.
+                              description: CA certificates that verify the endpoint, replacing the public CAs.
                               required:
                                 - secretName
                               type: object
@@ -325,19 +320,18 @@ spec:
                                   pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                   type: string
                                 key:
-                                  description: Key within the Secret; `ca.crt` if absent.
+                                  description: Key in the Secret. Defaults to `ca.crt`.
                                   maxLength: 253
                                   minLength: 1
                                   pattern: ^[-._a-zA-Z0-9]+$
                                   type: string
                             projectId:
-                              description: 'The bucket''s project, for the client library. No request needs it: a bucket''s
-                                name is unique among all.'
+                              description: Project for the client library. Optional, because bucket names are globally unique.
                               maxLength: 64
                               pattern: ^[a-z]([-a-z0-9.:]*[a-z0-9])?$
                               type: string
                         local:
-                          description: 'A volume: an existing claim, or one that the operator makes and keeps.'
+                          description: An existing PVC, or one that the operator creates and retains.
                           type: object
                           x-kubernetes-validations:
                             - message: set exactly one of claimName (a claim that exists) and size (a claim to make)
@@ -352,40 +346,39 @@ spec:
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             size:
-                              description: Size of the claim to make.
+                              description: Size of the PVC to create.
                               maxLength: 32
                               minLength: 1
                               pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                               type: string
                             storageClassName:
-                              description: Class of the claim to make; the cluster's default class if absent.
+                              description: StorageClass of the new PVC. Defaults to the default class.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                         cluster:
-                          description: The folder of the backed-up cluster below the store's prefix; needed when the store
-                            holds several clusters.
+                          description: The source cluster's folder under the prefix. Required if the store holds several clusters.
                           maxLength: 256
                           minLength: 1
                           pattern: ^[-_.a-zA-Z0-9/]+$
                           type: string
                         backupId:
-                          description: File name with or without endings, or its id; if absent the newest complete backup,
-                            for a recovery target the newest good one that ended before it. Where nothing tells which one
-                            that is, as for a `name`, it is the oldest from which WAL leads on, and an id makes it faster.
+                          description: Backup ID or file name (extensions optional). Defaults to the newest complete backup,
+                            or the newest good one that ended before the recovery target. If that is unknown, as for `name`,
+                            the oldest with continuous WAL is used; an ID is then faster.
                           maxLength: 200
                           minLength: 1
                           pattern: ^[-_.:%a-zA-Z0-9]+$
                           type: string
                         method:
-                          description: Which backups are looked at; `physical` if `recoveryTarget` is set, else `logical`.
+                          description: Defaults to `physical` if `recoveryTarget` is set, otherwise to `logical`.
                           enum:
                             - logical
                             - physical
                           type: string
                         keySecret:
-                          description: The key it was encrypted with; absent only for a backup that is not encrypted.
+                          description: The backup's encryption key. Required unless it is unencrypted.
                           required:
                             - name
                           type: object
@@ -397,14 +390,14 @@ spec:
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             key:
-                              description: The key within it that holds the base64 of 32 random bytes; `key` if absent.
+                              description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
                               type: string
                         asOf:
-                          description: Reads what the bucket held at this time (RFC 3339, with its zone), for backups that
-                            were deleted or overwritten since. The bucket must keep versions.
+                          description: Reads a versioned bucket as of this time (RFC 3339, with zone), to recover deleted
+                            or overwritten backups.
                           maxLength: 40
                           pattern: ^\d{4}-\d{2}-\d{2}T\d{2}:\d{2}:\d{2}(\.\d{1,9})?(Z|[+-]\d{2}:\d{2})$
                           type: string
@@ -424,7 +417,7 @@ spec:
                       rule: '!self.cluster.endsWith(''-pooler'')'
                   properties:
                     cluster:
-                      description: A new name makes a new DatabaseCluster; an existing one needs `inPlace`.
+                      description: A new name creates a DatabaseCluster. An existing one requires `inPlace`.
                       maxLength: 40
                       minLength: 1
                       pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
@@ -798,7 +791,7 @@ spec:
                           rule: '!has(self.parameters) || !(''syslog_split_messages'' in self.parameters)'
                       properties:
                         instances:
-                          description: As many as the backed-up cluster had if absent.
+                          description: Defaults to the source cluster's count.
                           maximum: 9
                           minimum: 1
                           type: integer
@@ -812,19 +805,19 @@ spec:
                               rule: '!has(self.size) || quantity(self.size).compareTo(quantity(''256Mi'')) >= 0'
                           properties:
                             size:
-                              description: At least what the data takes.
+                              description: Must fit the restored data.
                               maxLength: 32
                               minLength: 1
                               pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                               type: string
                             storageClassName:
-                              description: The Kubernetes cluster's default class if absent.
+                              description: Defaults to the default StorageClass.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                         resources:
-                          description: What each instance's container asks for, as in a Pod.
+                          description: Compute resources of each instance.
                           type: object
                           x-kubernetes-validations:
                             - message: requests and limits hold Kubernetes quantities, such as 500m, 2 and 4Gi
@@ -841,7 +834,7 @@ spec:
                                 || quantity(string(self.limits[''memory''])).compareTo(quantity(''128Mi'')) >= 0'
                           properties:
                             requests:
-                              description: 'What the scheduler keeps free, such as `cpu: 2` and `memory: 4Gi`.'
+                              description: 'Resource requests, such as `cpu: 2` and `memory: 4Gi`.'
                               maxProperties: 16
                               type: object
                               additionalProperties:
@@ -850,7 +843,7 @@ spec:
                                 pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                                 x-kubernetes-int-or-string: true
                             limits:
-                              description: 'A CPU limit is accepted with a warning: a throttled instance misses its heartbeats.'
+                              description: 'Resource limits. A CPU limit causes a warning: throttling delays heartbeats.'
                               maxProperties: 16
                               type: object
                               additionalProperties:
@@ -870,48 +863,48 @@ spec:
                                 maxLength: 63
                                 type: string
                             tolerations:
-                              description: Taints that instances put up with.
+                              description: Tolerations of the instances.
                               maxItems: 16
                               type: array
                               x-kubernetes-list-type: atomic
                               items:
-                                description: A taint that instances put up with, as in a Pod.
+                                description: A toleration, as in a Pod.
                                 type: object
                                 properties:
                                   key:
-                                    description: 'The taint''s key; absent with `Exists`: every key.'
+                                    description: Taint key. If unset, `Exists` matches all keys.
                                     maxLength: 316
                                     type: string
                                   operator:
-                                    description: '`Equal` if absent.'
+                                    description: Defaults to `Equal`.
                                     enum:
                                       - Exists
                                       - Equal
                                     type: string
                                   value:
-                                    description: The taint's value; absent with `Exists`.
+                                    description: Taint value. Omit with `Exists`.
                                     maxLength: 63
                                     type: string
                                   effect:
-                                    description: Every effect if absent.
+                                    description: Defaults to all effects.
                                     enum:
                                       - NoSchedule
                                       - PreferNoSchedule
                                       - NoExecute
                                     type: string
                                   tolerationSeconds:
-                                    description: How long a `NoExecute` taint is put up with; for ever if absent.
+                                    description: How long to tolerate a `NoExecute` taint. Defaults to forever.
                                     format: int64
                                     type: integer
                             spread:
-                              description: If absent, instances prefer different nodes.
+                              description: By default, instances prefer different nodes.
                               maxItems: 4
                               type: array
                               x-kubernetes-list-map-keys:
                                 - topologyKey
                               x-kubernetes-list-type: map
                               items:
-                                description: Keeps instances of this cluster apart.
+                                description: Spreads instances across a topology.
                                 required:
                                   - topologyKey
                                 type: object
@@ -922,27 +915,27 @@ spec:
                                     minLength: 1
                                     type: string
                                   rule:
-                                    description: '`preferred` if absent. With `required` an instance without a place of its
-                                      own stays Pending.'
+                                    description: Defaults to `preferred`. With `required`, an instance without a free domain
+                                      stays Pending.
                                     enum:
                                       - required
                                       - preferred
                                     type: string
                             priorityClassName:
-                              description: PriorityClass of the Pods, also of those that back up and restore.
+                              description: PriorityClass of all Pods, including backup and restore Jobs.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                         parameters:
-                          description: Merged over the backed-up cluster's parameters, name by name.
+                          description: Merged by name over the source cluster's parameters.
                           maxProperties: 200
                           type: object
                           additionalProperties:
                             maxLength: 4096
                             x-kubernetes-int-or-string: true
                         backup:
-                          description: In place of the backed-up cluster's stores.
+                          description: Replaces the source cluster's stores.
                           required:
                             - stores
                           type: object
@@ -959,15 +952,15 @@ spec:
                                 || has(s.gcs))) : size(self.stores) > 0 && (has(self.stores[0].s3) || has(self.stores[0].gcs)))'
                           properties:
                             stores:
-                              description: The first is the default of Backup and BackupSchedule.
+                              description: Backup stores. The first is the default.
                               maxItems: 8
                               type: array
                               x-kubernetes-list-map-keys:
                                 - name
                               x-kubernetes-list-type: map
                               items:
-                                description: A place for a cluster's backups, maybe with a key of its own. Exactly one of
-                                  `s3`, `gcs` and `local` is set.
+                                description: A backup store, optionally with its own key. Set exactly one of `s3`, `gcs` and
+                                  `local`.
                                 required:
                                   - name
                                 type: object
@@ -980,13 +973,13 @@ spec:
                                     rule: '!has(self.encryption) || has(self.encryption.keySecret) || has(self.encryption.disabled)'
                                 properties:
                                   name:
-                                    description: What Backup and BackupSchedule call it.
+                                    description: Name used by Backup and BackupSchedule.
                                     maxLength: 40
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                   s3:
-                                    description: A bucket of any S3 server.
+                                    description: An S3-compatible bucket.
                                     required:
                                       - bucket
                                     type: object
@@ -998,27 +991,25 @@ spec:
                                         pattern: ^[a-z0-9][-.a-z0-9]*[a-z0-9]$
                                         type: string
                                       prefix:
-                                        description: Path within the bucket. Every cluster has a folder of its own below it.
+                                        description: Key prefix. Each cluster has its own folder under it.
                                         maxLength: 256
                                         pattern: ^[-_.=a-zA-Z0-9/]*$
                                         type: string
                                       region:
-                                        description: '`us-east-1` if absent.'
+                                        description: Defaults to `us-east-1`.
                                         maxLength: 64
                                         minLength: 1
                                         type: string
                                       endpoint:
-                                        description: Address of the server; absent for Amazon's own.
+                                        description: Server URL. Defaults to Amazon S3.
                                         maxLength: 512
                                         pattern: ^https?://[^/?#\s]+/?$
                                         type: string
                                       forcePathStyle:
-                                        description: Puts the bucket into the path instead of the host name; if absent, exactly
-                                          when `endpoint` is set.
+                                        description: Uses path-style addressing. Defaults to true only if `endpoint` is set.
                                         type: boolean
                                       credentials:
-                                        description: 'If absent, the role that Amazon gives to the Pods: that of their accounts,
-                                          or the node''s.'
+                                        description: Defaults to the IAM role of the Pod's ServiceAccount or node.
                                         required:
                                           - secretName
                                         type: object
@@ -1030,20 +1021,19 @@ spec:
                                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                             type: string
                                           accessKeyIdKey:
-                                            description: Key within the Secret; `ACCESS_KEY_ID` if absent.
+                                            description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
                                             maxLength: 253
                                             minLength: 1
                                             pattern: ^[-._a-zA-Z0-9]+$
                                             type: string
                                           secretAccessKeyKey:
-                                            description: Key within the Secret; `SECRET_ACCESS_KEY` if absent.
+                                            description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
                                             maxLength: 253
                                             minLength: 1
                                             pattern: ^[-._a-zA-Z0-9]+$
                                             type: string
                                       ca:
-                                        description: Certificates that the endpoint is checked against instead of the public
-                                          ones.
+                                        description: CA certificates that verify the endpoint, replacing the public CAs.
                                         required:
                                           - secretName
                                         type: object
@@ -1055,14 +1045,13 @@ spec:
                                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                             type: string
                                           key:
-                                            description: Key within the Secret; `ca.crt` if absent.
+                                            description: Key in the Secret. Defaults to `ca.crt`.
                                             maxLength: 253
                                             minLength: 1
                                             pattern: ^[-._a-zA-Z0-9]+$
                                             type: string
                                       deleteCredentials:
-                                        description: 'Used by retention and expiry alone: `credentials` then need no right
-                                          to delete.'
+                                        description: Used only by retention and expiry, so `credentials` needs no delete permission.
                                         required:
                                           - secretName
                                         type: object
@@ -1074,40 +1063,40 @@ spec:
                                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                             type: string
                                           accessKeyIdKey:
-                                            description: Key within the Secret; `ACCESS_KEY_ID` if absent.
+                                            description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
                                             maxLength: 253
                                             minLength: 1
                                             pattern: ^[-._a-zA-Z0-9]+$
                                             type: string
                                           secretAccessKeyKey:
-                                            description: Key within the Secret; `SECRET_ACCESS_KEY` if absent.
+                                            description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
                                             maxLength: 253
                                             minLength: 1
                                             pattern: ^[-._a-zA-Z0-9]+$
                                             type: string
                                       objectLock:
-                                        description: What is written can neither be deleted nor replaced for so long. The
-                                          bucket must have been made with it.
+                                        description: Protects objects from deletion and overwriting. The bucket must be created
+                                          with Object Lock.
                                         required:
                                           - mode
                                           - days
                                         type: object
                                         properties:
                                           mode:
-                                            description: '`Compliance` binds everybody, the account''s owner too; `Governance`
-                                              yields to who may bypass it.'
+                                            description: '`Compliance` binds even the account owner. `Governance` can be bypassed
+                                              with permission.'
                                             enum:
                                               - Governance
                                               - Compliance
                                             type: string
                                           days:
-                                            description: From the moment of writing. Longer than retention keeps backups,
-                                              and than the recovery window.
+                                            description: Days from upload. Should exceed both backup retention and the recovery
+                                              window.
                                             maximum: 36500
                                             minimum: 1
                                             type: integer
                                   gcs:
-                                    description: A bucket of Google Cloud Storage.
+                                    description: A Google Cloud Storage bucket.
                                     required:
                                       - bucket
                                     type: object
@@ -1126,19 +1115,17 @@ spec:
                                         pattern: ^[a-z0-9][-_.a-z0-9]*[a-z0-9]$
                                         type: string
                                       prefix:
-                                        description: Path within the bucket. Every cluster has a folder of its own below it.
+                                        description: Key prefix. Each cluster has its own folder under it.
                                         maxLength: 256
                                         pattern: ^[-_.=a-zA-Z0-9/]*$
                                         type: string
                                       endpoint:
-                                        description: Address of the server; absent for Google's own. One without TLS is sent
-                                          no credentials.
+                                        description: Server URL. Defaults to Google's. Credentials are sent only over TLS.
                                         maxLength: 512
                                         pattern: ^https?://[^/?#\s]+/?$
                                         type: string
                                       credentials:
-                                        description: If absent, the identity that Google gives to the Pods (workload identity,
-                                          or that of the node).
+                                        description: Defaults to the Pod's workload identity or the node's identity.
                                         required:
                                           - secretName
                                         type: object
@@ -1150,15 +1137,13 @@ spec:
                                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                             type: string
                                           key:
-                                            description: Key within the Secret that holds the JSON which Google gave; `key.json`
-                                              if absent.
+                                            description: Secret key that holds the JSON key file. Defaults to `key.json`.
                                             maxLength: 253
                                             minLength: 1
                                             pattern: ^[-._a-zA-Z0-9]+$
                                             type: string
                                       ca:
-                                        description: Certificates that the endpoint is checked against instead of the public
-                                          ones.
+                                        description: CA certificates that verify the endpoint, replacing the public CAs.
                                         required:
                                           - secretName
                                         type: object
@@ -1170,19 +1155,19 @@ spec:
                                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                             type: string
                                           key:
-                                            description: Key within the Secret; `ca.crt` if absent.
+                                            description: Key in the Secret. Defaults to `ca.crt`.
                                             maxLength: 253
                                             minLength: 1
                                             pattern: ^[-._a-zA-Z0-9]+$
                                             type: string
                                       projectId:
-                                        description: 'The bucket''s project, for the client library. No request needs it:
-                                          a bucket''s name is unique among all.'
+                                        description: Project for the client library. Optional, because bucket names are globally
+                                          unique.
                                         maxLength: 64
                                         pattern: ^[a-z]([-a-z0-9.:]*[a-z0-9])?$
                                         type: string
                                   local:
-                                    description: 'A volume: an existing claim, or one that the operator makes and keeps.'
+                                    description: An existing PVC, or one that the operator creates and retains.
                                     type: object
                                     x-kubernetes-validations:
                                       - message: set exactly one of claimName (a claim that exists) and size (a claim to make)
@@ -1197,20 +1182,19 @@ spec:
                                         pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                         type: string
                                       size:
-                                        description: Size of the claim to make.
+                                        description: Size of the PVC to create.
                                         maxLength: 32
                                         minLength: 1
                                         pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                                         type: string
                                       storageClassName:
-                                        description: Class of the claim to make; the cluster's default class if absent.
+                                        description: StorageClass of the new PVC. Defaults to the default class.
                                         maxLength: 253
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                         type: string
                                   encryption:
-                                    description: 'In place of `spec.backup.encryption` for what goes to this store: backups,
-                                      and the WAL archive if it is here.'
+                                    description: Overrides `spec.backup.encryption` for backups and WAL in this store.
                                     type: object
                                     x-kubernetes-validations:
                                       - fieldPath: .disabled
@@ -1221,8 +1205,8 @@ spec:
                                         rule: '!(has(self.disabled) && has(self.keySecret))'
                                     properties:
                                       keySecret:
-                                        description: 'The key. If absent, the operator makes one in the Secret `<cluster>-backup-key`:
-                                          keep a copy elsewhere.'
+                                        description: Defaults to a key generated in the Secret `<cluster>-backup-key`. Keep
+                                          a copy elsewhere.
                                         required:
                                           - name
                                         type: object
@@ -1234,18 +1218,17 @@ spec:
                                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                             type: string
                                           key:
-                                            description: The key within it that holds the base64 of 32 random bytes; `key`
-                                              if absent.
+                                            description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
                                             maxLength: 253
                                             minLength: 1
                                             pattern: ^[-._a-zA-Z0-9]+$
                                             type: string
                                       disabled:
-                                        description: '`i-accept-plaintext-backups` and nothing else stores backups unencrypted.'
+                                        description: Set to `i-accept-plaintext-backups` to store backups unencrypted.
                                         maxLength: 64
                                         type: string
                             encryption:
-                              description: For all stores that say nothing else.
+                              description: Default encryption for all stores.
                               type: object
                               x-kubernetes-validations:
                                 - fieldPath: .disabled
@@ -1255,8 +1238,8 @@ spec:
                                   rule: '!(has(self.disabled) && has(self.keySecret))'
                               properties:
                                 keySecret:
-                                  description: 'The key. If absent, the operator makes one in the Secret `<cluster>-backup-key`:
-                                    keep a copy elsewhere.'
+                                  description: Defaults to a key generated in the Secret `<cluster>-backup-key`. Keep a copy
+                                    elsewhere.
                                   required:
                                     - name
                                   type: object
@@ -1268,24 +1251,24 @@ spec:
                                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                       type: string
                                     key:
-                                      description: The key within it that holds the base64 of 32 random bytes; `key` if absent.
+                                      description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
                                       maxLength: 253
                                       minLength: 1
                                       pattern: ^[-._a-zA-Z0-9]+$
                                       type: string
                                 disabled:
-                                  description: '`i-accept-plaintext-backups` and nothing else stores backups unencrypted.'
+                                  description: Set to `i-accept-plaintext-backups` to store backups unencrypted.
                                   maxLength: 64
                                   type: string
                             compression:
-                              description: '`gzip` if absent.'
+                              description: Defaults to `gzip`.
                               enum:
                                 - gzip
                                 - none
                               type: string
                             walArchive:
-                              description: Continuous archiving. If absent, it begins by itself with the first physical Backup
-                                into the first of `stores`, if that is of kind `s3` or `gcs`.
+                              description: Continuous archiving. If unset, it starts with the first physical Backup to the
+                                first store, provided that store is `s3` or `gcs`.
                               type: object
                               x-kubernetes-validations:
                                 - fieldPath: .maxRate
@@ -1294,52 +1277,49 @@ spec:
                                   rule: '!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
                               properties:
                                 enabled:
-                                  description: '`false`: never. Switching between never and ever replaces the Pods one by
-                                    one, with a switchover.'
+                                  description: '`false` disables archiving. Changing to or from `false` causes a rolling update
+                                    with a switchover.'
                                   type: boolean
                                 store:
-                                  description: The one of `stores` that it goes to, of kind `s3` or `gcs`. If absent, the
-                                    first, and once it has worked there, that one also when another is put in front.
+                                  description: An `s3` or `gcs` store in `stores`. Defaults to the first; once archiving has
+                                    worked there, reordering `stores` has no effect.
                                   maxLength: 40
                                   minLength: 1
                                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                   type: string
                                 maxRate:
-                                  description: Bytes a second that an instance may send, such as `20Mi`; not limited if absent.
-                                    It must be more than the cluster writes in the long run, or the volumes fill with what
-                                    waits.
+                                  description: Upload limit per instance in bytes per second, such as `20Mi`. Unlimited by
+                                    default. It must exceed the average WAL rate, or the volumes fill up.
                                   maxLength: 32
                                   minLength: 1
                                   pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                                   type: string
                                 recoveryWindowDays:
-                                  description: For so many days back WAL stays, and the physical backup that its first moment
-                                    needs; 30 if absent. What a backup needs stays for longer.
+                                  description: Days for which WAL, and the base backup it needs, are kept. Defaults to 30.
+                                    WAL that a backup needs is kept longer.
                                   maximum: 36500
                                   minimum: 0
                                   type: integer
                                 expiry:
-                                  description: '`Automatic` (if absent) deletes the rest; `Manual` only says in `status.backup.stores`
-                                    what would go.'
+                                  description: '`Automatic` (default) deletes expired WAL. `Manual` only reports it in `status.backup.stores`.'
                                   enum:
                                     - Automatic
                                     - Manual
                                   type: string
                             jobMemory:
-                              description: The least memory limit of Jobs that read or write backups, such as `2Gi`, for rows
-                                of more than 50 MB of text. If absent, what databases of this size need, from 256Mi on.
+                              description: Minimum memory limit of backup and restore Jobs, such as `2Gi` for rows over 50
+                                MB of text. The default grows with database size, from 256Mi.
                               maxLength: 32
                               minLength: 1
                               pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                               type: string
                         image:
-                          description: The backed-up cluster's own if absent.
+                          description: Defaults to the source cluster's image.
                           maxLength: 512
                           minLength: 1
                           type: string
                         imagePullSecrets:
-                          description: Secrets for the registry of the images. The backed-up cluster's own if absent; when
-                            that is gone, none.
+                          description: Image pull Secrets. Defaults to those of the source cluster, if it still exists.
                           maxItems: 8
                           type: array
                           x-kubernetes-list-map-keys:
@@ -1358,16 +1338,15 @@ spec:
                                 pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                 type: string
                         serviceAccountAnnotations:
-                          description: The backed-up cluster's own if absent.
+                          description: Defaults to those of the source cluster.
                           maxProperties: 16
                           type: object
                           additionalProperties:
                             maxLength: 1024
                             type: string
                         bootstrap:
-                          description: The application's database and its owner, to which the Secret `<cluster>-app` leads.
-                            If absent those of the backed-up cluster's spec; when that is gone, those that the backup names,
-                            else `app`.
+                          description: Database and owner for the Secret `<cluster>-app`. Defaults to the source cluster's
+                            spec, then to the names in the backup, then to `app`.
                           type: object
                           x-kubernetes-validations:
                             - fieldPath: .database
@@ -1383,20 +1362,20 @@ spec:
                                 ''current_role'', ''session_user''] || self.owner.startsWith(''pg_'') || self.owner.startsWith(''matriarch_''))'
                           properties:
                             database:
-                              description: Name of the application's database; `app` if absent.
+                              description: The application database. Defaults to `app`.
                               maxLength: 63
                               minLength: 1
                               pattern: ^[a-zA-Z_][-a-zA-Z0-9_]*$
                               type: string
                             owner:
-                              description: Name of the role that owns it; `app` if absent. Its password is in the Secret `<cluster>-app`.
+                              description: The database owner. Defaults to `app`. Its password is in the Secret `<cluster>-app`.
                               maxLength: 63
                               minLength: 1
                               pattern: ^[a-zA-Z_][-a-zA-Z0-9_]*$
                               type: string
                 recoveryTarget:
-                  description: For physical backups, whose WAL archive is replayed. If absent, a backup is restored as it
-                    ended, without the archive.
+                  description: Target for point-in-time recovery (PITR) of a physical backup. If unset, no archived WAL is
+                    replayed.
                   type: object
                   x-kubernetes-validations:
                     - message: set exactly one of to (latest or immediate), time, lsn, xid and name
@@ -1404,53 +1383,52 @@ spec:
                         == 1'
                   properties:
                     to:
-                      description: '`latest`: the end of all archived WAL; `immediate`: as soon as the backup is consistent.'
+                      description: '`latest` replays all archived WAL. `immediate` stops once the backup is consistent.'
                       enum:
                         - latest
                         - immediate
                       type: string
                     time:
-                      description: All that was committed up to and with this moment, such as `2026-03-01T14:05:00Z`; the
-                        zone is needed.
+                      description: Includes commits up to and at this time, such as `2026-03-01T14:05:00Z`. The zone is required.
                       maxLength: 40
                       pattern: ^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d([.]\d{1,6})?(Z|[+-]\d\d:\d\d)$
                       type: string
                     lsn:
-                      description: A position in the write-ahead log, such as `0/3000148`; what was committed before it. A
-                        record that begins there is not replayed.
+                      description: Includes commits before this LSN, such as `0/3000148`. A record that starts at the LSN
+                        is not replayed.
                       maxLength: 17
                       pattern: ^[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}$
                       type: string
                     xid:
-                      description: A transaction's number, the last one that counts.
+                      description: ID of the last transaction to include.
                       maxLength: 20
                       pattern: ^[0-9]{1,20}$
                       type: string
                     name:
-                      description: A restore point, made by `pg_create_restore_point`.
+                      description: A restore point from `pg_create_restore_point`.
                       maxLength: 63
                       minLength: 1
                       type: string
                 inPlace:
-                  description: 'Replaces the data of a cluster, after a safety backup of it. Clients are refused from before
-                    the safety backup until the data is replaced. By a logical backup it is replaced database by database.
-                    By a physical one all of it: the instances are stopped, and the replaced data is kept on the primary''s
-                    volume until that is confirmed to be superfluous.'
+                  description: Replaces a cluster's data after a safety backup. Clients are rejected from before the safety
+                    backup until the data is replaced. A logical restore replaces one database at a time. A physical restore
+                    stops the instances, replaces everything, and keeps the old data on the primary's volume until its removal
+                    is confirmed.
                   required:
                     - confirm
                   type: object
                   properties:
                     confirm:
-                      description: The name of the cluster whose data is to be replaced.
+                      description: Must equal `target.cluster`.
                       maxLength: 63
                       type: string
                     skipSafetyBackup:
-                      description: 'For a physical backup: replace also what cannot be backed up any more. The replaced data
-                        is kept in any case.'
+                      description: Lets a physical restore replace data that can no longer be backed up. The old data is still
+                        kept.
                       type: boolean
                     applicationSelector:
-                      description: Deployments and StatefulSets that are scaled to nothing before the safety backup, and back
-                        to what they were when the Restore is over, however it ends.
+                      description: Deployments and StatefulSets to scale to zero before the safety backup. They are scaled
+                        back when the Restore ends, even on failure.
                       required:
                         - matchLabels
                       type: object
@@ -1461,7 +1439,7 @@ spec:
                           rule: self.matchLabels.all(k, k.matches('^([a-z0-9.-]{1,253}/)?[A-Za-z0-9]([A-Za-z0-9_.-]{0,61}[A-Za-z0-9])?$'))
                       properties:
                         matchLabels:
-                          description: Labels that a Deployment or StatefulSet has, all of them.
+                          description: Labels that a Deployment or StatefulSet must all have.
                           maxProperties: 16
                           minProperties: 1
                           type: object
@@ -1470,23 +1448,23 @@ spec:
                             pattern: ^([A-Za-z0-9]([A-Za-z0-9_.-]*[A-Za-z0-9])?)?$
                             type: string
                 maxRate:
-                  description: Bytes a second of the backup, and of WAL, that are fetched and written at most, counted as
-                    they are once decompressed, such as `50Mi`; not limited if absent.
+                  description: Limit for backup data and WAL in uncompressed bytes per second, such as `50Mi`. Unlimited by
+                    default.
                   maxLength: 32
                   minLength: 1
                   pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                   type: string
             status:
-              description: The restore as it was last seen.
+              description: Observed state of the restore.
               type: object
               properties:
                 observedGeneration:
-                  description: The generation of the spec that the operator has looked at; -1 until it has.
+                  description: The last generation that the operator reconciled; initially -1.
                   format: int64
                   type: integer
                   default: -1
                 phase:
-                  description: One word for people. Programs read `conditions`.
+                  description: Summary for display. Programs should read `conditions`.
                   maxLength: 64
                   type: string
                 conditions:
@@ -1506,7 +1484,7 @@ spec:
                     type: object
                     properties:
                       type:
-                        description: CamelCase name of the aspect.
+                        description: Condition type, in CamelCase.
                         maxLength: 316
                         type: string
                       status:
@@ -1516,7 +1494,7 @@ spec:
                           - Unknown
                         type: string
                       observedGeneration:
-                        description: The generation of the spec that this was seen at.
+                        description: The generation that this condition is based on.
                         format: int64
                         type: integer
                       lastTransitionTime:
@@ -1524,45 +1502,45 @@ spec:
                         format: date-time
                         type: string
                       reason:
-                        description: One CamelCase word for programs.
+                        description: Machine-readable CamelCase reason.
                         maxLength: 128
                         minLength: 1
                         pattern: ^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$
                         type: string
                       message:
-                        description: 'One sentence for people: what, why, what to do.'
+                        description: Human-readable cause and next step.
                         maxLength: 4096
                         type: string
                 backupName:
-                  description: The backup that is restored, resolved to its file name.
+                  description: File name of the backup being restored.
                   type: string
                 checked:
-                  description: What the check of the backup found; the restore takes this one and no other.
+                  description: The backup that was checked. The restore uses only this backup.
                   type: object
                   properties:
                     folder:
-                      description: The backed-up cluster's, below what `source.store` says; absent where that says all.
+                      description: The source cluster's folder under `source.store`; unset if that is already the full path.
                       maxLength: 1024
                       type: string
                     manifestSha256:
                       type: string
                     takenAt:
-                      description: 'The moment whose data it holds: when a logical backup began, when a physical one ended.'
+                      description: 'Time of the data: the start of a logical backup or the end of a physical one.'
                       format: date-time
                       type: string
                     postgresVersion:
                       type: string
                     sizeBytes:
-                      description: Before compression.
+                      description: Uncompressed size.
                       format: int64
                       type: integer
                     database:
-                      description: The largest database in it.
+                      description: The backup's largest database.
                       type: string
                     owner:
                       type: string
                 sourceWal:
-                  description: What the archive has to hold; absent where the source could not be asked.
+                  description: WAL position that the archive must reach; unset if the source could not be queried.
                   required:
                     - timeline
                     - lsn
@@ -1577,7 +1555,7 @@ spec:
                   maxLength: 1024
                   type: string
                 targetUid:
-                  description: uid of the DatabaseCluster that is restored into.
+                  description: UID of the target DatabaseCluster.
                   type: string
                 safetyBackup:
                   description: The Backup taken before data was replaced.
@@ -1589,7 +1567,7 @@ spec:
                   format: date-time
                   type: string
                 step:
-                  description: The step at work.
+                  description: The current step.
                   maxLength: 64
                   type: string
                 steps:
@@ -1623,15 +1601,15 @@ spec:
                         maxLength: 1024
                         type: string
                 progress:
-                  description: How far a Job is, written by the Job.
+                  description: Progress as reported by the Job.
                   type: object
                   properties:
                     step:
-                      description: What it does now.
+                      description: The current step.
                       maxLength: 64
                       type: string
                     percent:
-                      description: By the estimated size; absent while no estimate exists.
+                      description: Based on the estimated size; unset without an estimate.
                       maximum: 100
                       minimum: 0
                       type: integer
@@ -1642,11 +1620,11 @@ spec:
                       format: int64
                       type: integer
                     bytesPerSecond:
-                      description: Of the last ten seconds; absent while nothing moves.
+                      description: Rate over the last ten seconds; unset while idle.
                       format: int64
                       type: integer
                     estimatedCompletion:
-                      description: When this step ends if it goes on at that rate; absent while no estimate exists.
+                      description: Expected end of this step at that rate; unset without an estimate.
                       format: date-time
                       type: string
                     updatedAt:
@@ -1656,17 +1634,17 @@ spec:
                       maxLength: 1024
                       type: string
                 verification:
-                  description: How the restored data compares with the backup's manifest.
+                  description: Comparison of the restored data with the manifest.
                   type: object
                   properties:
                     tables:
-                      description: Tables whose row count and hash are the manifest's.
+                      description: Tables whose row count and hash match.
                       type: integer
                     rows:
                       format: int64
                       type: integer
                     differing:
-                      description: Tables that are not as the manifest says; the restore has failed when there is one.
+                      description: Tables that do not match. Any entry fails the restore.
                       maxItems: 100
                       type: array
                       x-kubernetes-list-type: atomic
@@ -1677,45 +1655,44 @@ spec:
                       maxLength: 1024
                       type: string
                 recovered:
-                  description: For a physical backup.
+                  description: Result of a physical restore.
                   type: object
                   properties:
                     lsn:
-                      description: Replayed up to here.
+                      description: Where replay ended.
                       type: string
                     timeline:
-                      description: That the copy began there.
+                      description: The timeline started at `lsn`.
                       type: integer
                     lastCommit:
-                      description: When the last transaction in the copy was committed; absent if none was replayed.
+                      description: Commit time of the last replayed transaction, if any.
                       format: date-time
                       type: string
                     archivedUntil:
-                      description: When the store received the newest WAL that leads on from the backup.
+                      description: When the newest WAL reachable from the backup was archived.
                       format: date-time
                       type: string
                     systemIdentifier:
                       type: string
                     sizeBytes:
-                      description: Of the backup's files.
+                      description: Size of the backup's files.
                       format: int64
                       type: integer
                     walBytes:
-                      description: Replayed.
+                      description: Amount of WAL replayed.
                       format: int64
                       type: integer
                     reusedBytes:
-                      description: 'In place: taken from the data that was there, instead of fetched from the store.'
+                      description: Existing data that an in-place restore reused instead of downloading.
                       format: int64
                       type: integer
                 rtoSeconds:
-                  description: From the making of this Restore until the restored data took writes.
+                  description: Time from the Restore's creation until the cluster accepted writes.
                   format: int64
                   type: integer
                 rpoSeconds:
-                  description: 'How much older than what was asked for the data can be: 0 for a moment, which was reached
-                    exactly; for `latest` the time from the last commit in the copy to the making of this Restore; without
-                    a target and for `immediate` that from `checked.takenAt`.'
+                  description: 'Upper bound on data loss: 0 for an exact target. Otherwise the time until the Restore''s creation
+                    from the last replayed commit (`latest`) or from `checked.takenAt` (`immediate` or no target).'
                   format: int64
                   type: integer
                 job:
@@ -1727,11 +1704,11 @@ spec:
                   type: object
                   properties:
                     reason:
-                      description: One CamelCase word for programs.
+                      description: Machine-readable CamelCase reason.
                       maxLength: 128
                       type: string
                     message:
-                      description: 'One sentence for people: what, why, what to do.'
+                      description: Human-readable cause and next step.
                       maxLength: 4096
                       type: string
               default:

@@ -1,4 +1,4 @@
-"""The drill of a BackupSchedule: what it asks of a restored backup, and what the latest ones found."""
+"""Restore drills of a BackupSchedule: their settings and results."""
 
 from __future__ import annotations
 
@@ -15,56 +15,57 @@ Amount = Annotated[str, *int_or_string(32)]
 Timing = Annotated[str, Field(max_length=256)]
 
 ANNOTATION = "matriarch.dev/drill"
-"""On a BackupSchedule: another value makes one drill now."""
+"""Changing this annotation on a BackupSchedule starts one drill."""
 
 
 class DrillQuery(Model):
-    """A question whose answer shows that the right data came back: read-only, as a role that reads everything."""
+    """A query that checks the restored data. It runs read-only, as a role that can read all data."""
 
     name: Annotated[str, Field(min_length=1, max_length=63, pattern=r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")]
-    """What a failure calls it."""
+    """Name used in failure messages."""
     sql: Annotated[str, Field(min_length=1, max_length=2000)]
     """One statement, with qualified names, such as `SELECT count(*) > 0 FROM shop.orders`."""
     database: Annotated[str, Field(min_length=1, max_length=63)] | None = None
-    """The application's database (`spec.bootstrap.database` of the cluster) if absent."""
+    """Defaults to the cluster's `spec.bootstrap.database`."""
     expect: Annotated[str, Field(max_length=256)] | None = None
-    """The one value that comes back, as text. If absent, the statement must not fail, and when it gives one column of
-    booleans, there must be rows, and all of them true."""
+    """Expected single value, as text. If unset, the query must succeed, and a single boolean column must have at least
+    one row and be true in all.
+    """
     timeout_seconds: Annotated[int, Field(ge=1, le=3600)] | None = None
-    """60 if absent."""
+    """Defaults to 60."""
 
 
 class DrillStorage(Model):
-    """The volume of the throwaway instance, which goes with it."""
+    """Ephemeral volume of the drill's instance."""
 
     size: Quantity | None = None
-    """If absent, twice a physical backup or four times a logical one, and 2Gi for WAL."""
+    """Defaults to 2 times a physical or 4 times a logical backup, plus 2Gi for WAL."""
     storage_class_name: ObjectName | None = None
-    """A volume of this class is made for each drill; if absent, the node's own disk is used (an emptyDir)."""
+    """StorageClass of the volume created for each drill. If unset, an emptyDir is used."""
 
 
 class DrillResources(Model):
-    """What the drill's container asks for, as in a Pod."""
+    """Compute resources of the drill's container."""
 
     requests: Annotated[dict[str, Amount], Field(max_length=16)] | None = None
-    """`cpu: 100m` and `memory: 512Mi` if absent."""
+    """Defaults to `cpu: 100m` and `memory: 512Mi`."""
     limits: Annotated[dict[str, Amount], Field(max_length=16)] | None = None
-    """`memory: 1Gi` if absent, or the cluster's `spec.backup.jobMemory` where that is more."""
+    """Memory defaults to 1Gi, or to the cluster's `spec.backup.jobMemory` if larger."""
 
 
 class Drill(Model):
-    """When to restore the newest good backup of this schedule for a proof, and what to ask of it."""
+    """When to test-restore the schedule's newest good backup, and what to check."""
 
     cron: Annotated[str, Field(min_length=1, max_length=120)]
-    """Five fields, in the schedule's time zone, such as `0 5 * * 0` for every Sunday at five."""
+    """Cron expression in the schedule's time zone, such as `0 5 * * 0` (Sundays, 05:00)."""
     queries: Annotated[list[DrillQuery], Field(max_length=16, json_schema_extra=list_map("name"))] | None = None
-    """What to ask; pg_amcheck runs in any case."""
+    """Queries to run in addition to pg_amcheck."""
     amcheck: Literal["structure", "heapallindexed"] | None = None
-    """`structure` (if absent) of every table and index; `heapallindexed` also looks up every row in every index."""
+    """`structure` (default) checks all tables and indexes. `heapallindexed` also checks that every row is indexed."""
     timeout_seconds: Annotated[int, Field(ge=60, le=604_800)] | None = None
-    """A drill that takes longer has failed; 14400 (4 h) if absent."""
+    """Time after which a drill fails. Defaults to 14400 (4 h)."""
     max_rate: Quantity | None = None
-    """As in a Restore; not limited if absent. The time that it costs is in `rtoSeconds` and in `timeoutSeconds`."""
+    """As in a Restore. Unlimited by default. Throttling counts toward `rtoSeconds` and `timeoutSeconds`."""
     resources: DrillResources | None = None
     storage: DrillStorage | None = None
 
@@ -72,39 +73,39 @@ class Drill(Model):
 
 
 class ActiveDrill(Model):
-    """The drill at work. It is written down before its Job exists."""
+    """The running drill, recorded before its Job is created."""
 
     backup: str
-    """The Backup."""
+    """The Backup being tested."""
     job: str
     job_seen: bool | None = None
     started_at: Time
     scheduled_for: Time | None = None
-    """Absent when it was asked for."""
+    """Unset for a manual drill."""
     archive_behind_seconds: Int64 | None = None
-    """How long WAL waited for the store when it began; absent when nothing reliable was known."""
+    """WAL archiving lag at the start; unset if unknown."""
 
 
 class DrillStatus(Model):
-    """When drills are made."""
+    """State of the drill schedule."""
 
     since: Time | None = None
-    """Times before this are not made up for."""
+    """Drills due before this are skipped."""
     timing: Timing | None = None
-    """The cron line and the time zone that count since."""
+    """The cron expression and time zone in effect."""
     next_run: Time | None = None
     last_run: Time | None = None
-    """The latest scheduled time that a drill was begun for."""
+    """Scheduled time of the last drill that started."""
     handled: Annotated[str, Field(max_length=256)] | None = None
-    """Value of the annotation `matriarch.dev/drill` that was carried out last."""
+    """Last handled value of the annotation `matriarch.dev/drill`."""
     active: ActiveDrill | None = None
 
 
 class DrillRecord(Model):
-    """One drill that is over. Durations are in seconds."""
+    """A finished drill. Durations are in seconds."""
 
     backup: str | None = None
-    """The Backup; absent when there was none."""
+    """The tested Backup, if any."""
     backup_id: str | None = None
     result: Annotated[str, Field(max_length=16)]
     """Passed or Failed."""
@@ -114,16 +115,17 @@ class DrillRecord(Model):
     finished_at: Time
     scheduled_for: Time | None = None
     download_seconds: float | None = None
-    """To fetch, decrypt and check the backup."""
+    """Time to fetch, decrypt and check the backup."""
     replay_seconds: float | None = None
-    """To replay WAL, or to load SQL."""
+    """Time to replay WAL or load SQL."""
     check_seconds: float | None = None
-    """For the comparison, pg_amcheck and the queries."""
+    """Time for the comparison, pg_amcheck and the queries."""
     rto_seconds: float | None = None
-    """From nothing to a server that takes writes: `downloadSeconds` and `replaySeconds`."""
+    """Time until the server accepted writes: `downloadSeconds` + `replaySeconds`."""
     rpo_seconds: float | None = None
-    """At most so much was missing: the age of the newest transaction that came back when the drill began, or, when that
-    is less, how far the WAL archive was behind."""
+    """Upper bound on data loss at the drill's start: the age of the newest restored transaction, or the archiving lag
+    if smaller.
+    """
     newest_transaction_at: Time | None = None
     size_bytes: Int64 | None = None
     tables: Int64 | None = None

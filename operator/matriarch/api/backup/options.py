@@ -9,7 +9,7 @@ from pydantic import Field
 from matriarch.api.model import Model, Rule
 from matriarch.api.quantities import quantity
 
-LEAST = 1 << 20  # bytes a second
+LEAST = 1 << 20  # bytes per second
 
 MAX_RATE = Rule(
     cel="!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity('1Mi')) >= 0",
@@ -21,7 +21,7 @@ MAX_RATE = Rule(
 
 
 Format = Literal["plain", "directory"]
-Jobs = Annotated[int, Field(ge=1, le=8)]  # the Job's memory is made for so many
+Jobs = Annotated[int, Field(ge=1, le=8)]  # the Job's memory limit is sized for this many sessions
 
 DIRECTORY = (
     Rule(
@@ -40,13 +40,12 @@ DIRECTORY = (
 
 
 class Incremental(Model):
-    """A backup then holds the pages that changed since its parent, and is restored together with its chain.
-
-    It is full where there is nothing to build on; the status says why.
+    """An incremental backup holds the pages changed since its parent. Without a usable parent, a full backup is taken
+    and the status gives the reason.
     """
 
     max_increments: Annotated[int, Field(ge=1, le=100)] | None = None
-    """After so many a full one is made again; 6 if absent. A restore reads all of a chain."""
+    """Incremental backups between full ones. A restore reads the whole chain. Defaults to 6."""
 
 
 INCREMENTAL = Rule(

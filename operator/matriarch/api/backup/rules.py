@@ -1,7 +1,7 @@
-"""Rules of BackupSchedule, in CEL for the API server and in Python for the controller.
+"""Validation rules for cron expressions, in CEL for the API server and in Python for the controller.
 
-Of a cron line the API server checks the form and the usual ways to never come; the controller, which has a real parser,
-reports the rest in the schedule's conditions.
+The API server checks the syntax and the common dates that never occur. The controller has a full parser and reports
+other errors in the schedule's conditions.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from matriarch.api.model import Rule
 CRON_FORM = r"^[0-9*,/-]+[ \t]+[0-9*,/-]+[ \t]+[0-9*,/LWlw-]+[ \t]+[0-9A-Za-z*,/-]+[ \t]+[0-9A-Za-z*,/#-]+$"
 _SHORT = "(0?[2469]|11|feb|apr|jun|sep|nov)"
 NEVER = rf"^[^ ]+[ ]+[^ ]+[ ]+((30|31)([,-](30|31))*[ ]+(0?2|feb)|31[ ]+{_SHORT}([,]{_SHORT})*)[ ]+[*]$"
-"""The 30th of February, the 31st of a short month."""
+"""Matches dates that never occur: 30 February, or the 31st of a short month."""
 
 CRON: tuple[Rule, ...] = (
     Rule(

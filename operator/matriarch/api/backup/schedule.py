@@ -1,4 +1,4 @@
-"""BackupSchedule: when backups are made and which of them stay."""
+"""The BackupSchedule resource: backup times and retention."""
 
 from __future__ import annotations
 
@@ -17,122 +17,125 @@ TimeZone = Annotated[str, Field(min_length=1, max_length=64, pattern=r"^[A-Za-z]
 
 
 class Retention(Model):
-    """Which backups stay in the store. A backup stays while any rule keeps it. The newest good one always stays, so do
-    the newest that a restore or drill has proven, what increments build on, what an unfinished Restore reads, and
-    Backups with the label `matriarch.dev/pinned: "true"`."""
+    """Retention policy. A backup is kept while any rule matches. Always kept: the newest good backup, the newest one
+    verified by a restore or drill, parents of incremental backups, sources of unfinished Restores, and Backups labelled
+    `matriarch.dev/pinned: "true"`.
+    """
 
     days: Annotated[int, Field(ge=1, le=36_500)] | None = None
-    """Keeps what is at most this old, and the newest good one of each of the latest 3 days that have one (fewer if this
-    is less), however old; 30 if no rule is set."""
+    """Maximum age. The newest good backup of each of the last 3 days that have one (at most `days`) is kept at any age.
+    Defaults to 30 if no rule is set.
+    """
     count: Annotated[int, Field(ge=1, le=10_000)] | None = None
-    """Keeps the newest so many good ones."""
+    """Number of newest good backups to keep."""
     daily: Annotated[int, Field(ge=1, le=3660)] | None = None
-    """Keeps the newest good one of each of the latest so many days that have one, in UTC."""
+    """Keeps the newest good backup of each of the last N UTC days that have one."""
     weekly: Annotated[int, Field(ge=1, le=1040)] | None = None
-    """The same by ISO weeks."""
+    """Like `daily`, by ISO week."""
     monthly: Annotated[int, Field(ge=1, le=1200)] | None = None
-    """The same by months."""
+    """Like `daily`, by month."""
     yearly: Annotated[int, Field(ge=1, le=100)] | None = None
-    """The same by years."""
+    """Like `daily`, by year."""
     grace_hours: Annotated[int, Field(ge=0, le=8760)] | None = None
-    """A backup that no rule keeps any more is announced in the status, and deleted by the first pass so long after; 0
-    if absent: by the pass that finds it."""
+    """Hours that an expired backup is listed in the status before a retention run deletes it. Defaults to 0."""
     dry_run: bool | None = None
-    """True deletes nothing; the status says what would go."""
+    """Lists expired backups in the status without deleting them."""
 
 
 class History(Model):
-    """How many finished Backup objects stay in Kubernetes. What lies in the store is retention's business."""
+    """How many finished Backup objects to keep. This does not affect stored backups."""
 
     successful: Annotated[int, Field(ge=1, le=1000)] | None = None
-    """Complete ones; 7 if absent."""
+    """Completed Backups. Defaults to 7."""
     failed: Annotated[int, Field(ge=0, le=1000)] | None = None
-    """Failed ones; 3 if absent."""
+    """Failed Backups. Defaults to 3."""
 
 
 class BackupScheduleSpec(Model):
-    """When to back up, what, and what to keep."""
+    """Backup times, options and retention."""
 
     cluster: ClusterName
     """The DatabaseCluster, in the same namespace."""
     cron: Annotated[str, Field(min_length=1, max_length=120)]
-    """Five fields: minute, hour, day of the month, month, day of the week, such as `0 2 * * *`."""
+    """Cron expression (minute, hour, day of month, month, day of week), such as `0 2 * * *`."""
     time_zone: TimeZone | None = None
-    """A name such as `Europe/Berlin`; `UTC` if absent."""
+    """Time zone, such as `Europe/Berlin`. Defaults to `UTC`."""
     suspend: bool | None = None
-    """True starts no more backups; running ones go on."""
+    """Suspends new backups. Running ones continue."""
     method: Literal["logical", "physical"] | None = None
-    """`logical` (SQL; if absent) or `physical`: the files of an instance, for large databases."""
+    """`logical` (default) dumps SQL. `physical` copies data files and suits large databases."""
     format: Format | None = None
-    """Of a logical one: `plain` (one SQL text; if absent), or `directory`: big tables by several sessions at a time."""
+    """Logical format: `plain` (default) is one SQL file; `directory` dumps large tables in parallel."""
     jobs: Jobs | None = None
-    """How many sessions that are, also when it is restored; 2 if absent."""
+    """Parallel sessions for `directory` backup and restore. Defaults to 2."""
     incremental: Incremental | None = None
-    """Of physical backups only what changed since the one before; `{}` for the defaults. Full ones if absent."""
+    """Makes physical backups incremental; `{}` uses the defaults. If unset, backups are full."""
     store: StoreName | None = None
-    """One of the cluster's `spec.backup.stores`; the first if absent."""
+    """A store in the cluster's `spec.backup.stores`. Defaults to the first."""
     target: Literal["prefer-replica", "primary"] | None = None
-    """The instance to read from; `prefer-replica` if absent."""
+    """The instance to read from. Defaults to `prefer-replica`."""
     max_rate: Quantity | None = None
-    """Bytes a second that a backup reads of the database at most, before compression, such as `20Mi`; not limited if
-    absent. Drills have a limit of their own."""
+    """Read limit in uncompressed bytes per second, such as `20Mi`. Unlimited by default. Drills have their own
+    limit.
+    """
     retention: Retention | None = None
-    """30 days if absent."""
+    """Retention policy. Defaults to 30 days."""
     history: History | None = None
     concurrency: Literal["Forbid", "Allow"] | None = None
-    """`Forbid` (if absent) skips a run while the one before is still at work."""
+    """`Forbid` (default) skips a run while the previous one is active."""
 
     starting_deadline_seconds: Annotated[int, Field(ge=10, le=86_400)] | None = None
-    """A run that could not start in time is skipped after this long; if absent, after half of the time to the next."""
+    """A run that is later than this is skipped. Defaults to half the time until the next run."""
 
     drill: Drill | None = None
-    """Restores the newest good backup into a throwaway instance; if absent, only when the annotation
-    `matriarch.dev/drill` asks for it."""
+    """Test-restores the newest good backup into a temporary instance. If unset, only the annotation
+    `matriarch.dev/drill` starts a drill.
+    """
 
     rules: ClassVar[tuple[Rule, ...]] = (*CRON, INCREMENTAL, *DIRECTORY, MAX_RATE)
 
 
 class Expiring(Model):
-    """A backup that no rule keeps any more."""
+    """A backup that no retention rule keeps."""
 
     backup: Annotated[str, Field(max_length=256)]
     """Its name in the store."""
     after: Time
-    """The first pass from then on deletes it; in a dry run it would."""
+    """Earliest time of deletion, unless `dryRun` is set."""
 
 
 class RetentionStatus(Model):
-    """What the latest pass of retention did."""
+    """Result of the last retention run."""
 
     after: str | None = None
-    """The Backup that it ran after."""
+    """The Backup that triggered the run."""
     finished_at: Time | None = None
     kept: int | None = None
     deleted: int | None = None
     frozen: Annotated[str, Field(max_length=1024)] | None = None
-    """Why nothing may be deleted now; absent when all is well."""
+    """Why deletion is on hold, if it is."""
     frozen_reason: Annotated[str, Field(max_length=64)] | None = None
-    """`DrillFailed` while a failed drill keeps retention on hold; otherwise absent."""
+    """`DrillFailed` while a failed drill keeps retention on hold."""
     expiring: Annotated[list[Expiring], Field(max_length=20, json_schema_extra=LIST_ATOMIC)] | None = None
-    """What goes next, soonest first, 20 at most."""
+    """Up to 20 backups due for deletion, soonest first."""
     expiring_total: int | None = None
 
 
 class BackupScheduleStatus(Status):
-    """The schedule as it was last seen."""
+    """Observed state of the schedule."""
 
     since: Time | None = None
-    """When the cron line or the time zone was last changed; what was due before is neither made up for nor missed."""
+    """When `cron` or `timeZone` last changed. Earlier runs are neither started nor counted as missed."""
     timing: Timing | None = None
-    """The cron line and the time zone that count since."""
+    """The cron expression and time zone in effect."""
     next_run: Time | None = None
     last_run: Time | None = None
-    """The latest time that a backup was due and started."""
+    """Scheduled time of the last backup that started."""
     last_backup: str | None = None
     last_success: Time | None = None
     last_failure: Time | None = None
     active: Annotated[list[str], Field(max_length=100, json_schema_extra=LIST_ATOMIC)] | None = None
-    """Backups at work."""
+    """Running Backups."""
     retention: RetentionStatus | None = None
     drill: DrillStatus | None = None
     last_drill: DrillRecord | None = None
@@ -141,13 +144,13 @@ class BackupScheduleStatus(Status):
 
 
 class BackupSchedule(Resource):
-    """Backs a DatabaseCluster up by the clock and removes what is no longer wanted."""
+    """Backs up a DatabaseCluster on a schedule and deletes expired backups."""
 
     about: ClassVar[Kind] = Kind(
         kind="BackupSchedule",
         plural="backupschedules",
         short="bks",
-        longest_name=48,  # its Backups are called `<schedule>-<14 digits>`
+        longest_name=48,  # its Backups are named `<schedule>-<14 digits>`
         columns=(
             READY,
             Column("Cluster", ".spec.cluster"),

@@ -1,4 +1,4 @@
-"""Backup: one backup of one cluster, by hand or by a schedule. Deleting it never deletes what lies in the store."""
+"""The Backup resource: one manual or scheduled backup. Deleting the object never deletes the stored backup."""
 
 from __future__ import annotations
 
@@ -11,90 +11,88 @@ from matriarch.api.backup.stores import BackupStore, EncryptionKeyRef, StoreName
 from matriarch.api.model import LIST_ATOMIC, ClusterName, Column, Int64, Kind, Model, Quantity, Resource, Rule, Time
 from matriarch.api.status import AGE, MESSAGE, Failure, OneShot, Progress, Status
 
-WARNINGS = 10  # at most
+WARNINGS = 10  # maximum number in the status
 WARNING_LENGTH = 512
 
 
 class BackupSpec(OneShot):
-    """What to back up, how, and where to."""
+    """What to back up, how and where."""
 
     cluster: ClusterName
     """The DatabaseCluster, in the same namespace."""
     method: Literal["logical", "physical"] | None = None
-    """`logical` (SQL; if absent) or `physical`: the files of an instance, for large databases."""
+    """`logical` (default) dumps SQL. `physical` copies data files and suits large databases."""
     format: Format | None = None
-    """Of a logical one: `plain` (one SQL text; if absent), or `directory`: big tables by several sessions at a time."""
+    """Logical format: `plain` (default) is one SQL file; `directory` dumps large tables in parallel."""
     jobs: Jobs | None = None
-    """How many sessions that are, also when it is restored; 2 if absent."""
+    """Parallel sessions for `directory` backup and restore. Defaults to 2."""
     incremental: Incremental | None = None
-    """Of a physical backup only what changed since the one before; `{}` for the defaults. Full if absent."""
+    """Makes a physical backup incremental; `{}` uses the defaults. If unset, the backup is full."""
     store: StoreName | None = None
-    """One of the cluster's `spec.backup.stores`; the first if absent."""
+    """A store in the cluster's `spec.backup.stores`. Defaults to the first."""
     target: Literal["prefer-replica", "primary"] | None = None
-    """The instance to read from; `prefer-replica` if absent."""
+    """The instance to read from. Defaults to `prefer-replica`."""
     max_rate: Quantity | None = None
-    """Bytes a second that are read of the database at most, before compression, such as `20Mi`; not limited if
-    absent."""
+    """Read limit in uncompressed bytes per second, such as `20Mi`. Unlimited by default."""
 
     rules: ClassVar[tuple[Rule, ...]] = (*OneShot.rules, INCREMENTAL, *DIRECTORY, MAX_RATE)
 
 
 class PhysicalBackup(Model):
-    """What only a physical backup has. It is consistent from the status' `lsn` on."""
+    """Details of a physical backup, which is consistent from `status.lsn`."""
 
     start_lsn: str | None = None
-    """Where the WAL that it holds begins."""
+    """Start of the included WAL."""
     files: int | None = None
     pages: Annotated[str, Field(max_length=16)] | None = None
-    """`passed`; `suspect`: pages fail their checksum; `off`: the server has no data checksums."""
+    """Page checksums: `passed`, `suspect` (some failed) or `off` (disabled on the server)."""
     pages_checked: Int64 | None = None
     bad_pages: Int64 | None = None
     type: Annotated[str, Field(max_length=16)] | None = None
     """`full` or `incremental`."""
     parent: Annotated[str, Field(max_length=64)] | None = None
-    """The id of the backup that it builds on: what it lacks is in there."""
+    """ID of the backup that this one depends on."""
     increments: int | None = None
-    """How many there are in its chain after the full one, this one included."""
+    """Incremental backups in the chain, including this one."""
     full_because: Annotated[str, Field(max_length=512)] | None = None
-    """Why it is full although an incremental one was asked for."""
+    """Why a full backup was taken instead of an incremental one."""
     whole_bytes: Int64 | None = None
-    """Of all files as a restore lays them down."""
+    """Total size of the restored files."""
 
 
 class BackupStatus(Status):
-    """The backup as it was last seen."""
+    """Observed state of the backup."""
 
     id: str | None = None
-    """The backup's random id."""
+    """The backup's random ID."""
     backup_name: str | None = None
-    """Its file name in the store: what a restore asks for."""
+    """File name in the store, by which a restore selects it."""
     store: BackupStore | None = None
-    """A copy of the store's settings, so that a restore works when the cluster is gone."""
+    """Copy of the store's settings, for restores after the cluster is deleted."""
     folder: Annotated[str, Field(max_length=256)] | None = None
-    """The cluster's folder below the store's prefix: what `source.store.cluster` of a Restore takes."""
+    """The cluster's folder under the store's prefix, for a Restore's `source.store.cluster`."""
     key_secret: EncryptionKeyRef | None = None
-    """The Secret whose key it was encrypted with."""
+    """The Secret with the encryption key."""
     location: Annotated[str, Field(max_length=1024)] | None = None
-    """Address of the data object, such as `s3://bucket/prefix/…`; of a physical backup that of its map,
-    of one in a directory that of its SQL."""
+    """URL of the data object, such as `s3://bucket/prefix/…`: the file map of a physical backup, otherwise the SQL."""
     manifest_sha256: str | None = None
-    """Of the manifest, which is written last: without it there is no backup."""
+    """Hash of the manifest, which is written last and completes the backup."""
     lacks_since: Time | None = None
-    """Since when something is missing without which it can't begin, such as a Secret. It fails after an hour."""
+    """When the backup began waiting for a prerequisite, such as a Secret. It fails after an hour."""
     started_at: Time | None = None
     finished_at: Time | None = None
     size_bytes: Int64 | None = None
-    """Before compression."""
+    """Uncompressed size."""
     stored_bytes: Int64 | None = None
-    """As stored: compressed and encrypted."""
+    """Size after compression and encryption."""
     sha256: str | None = None
-    """Of that object as stored."""
+    """Hash of the stored data object."""
     encrypted: bool | None = None
     key_id: str | None = None
-    """Names the encryption key without showing it."""
+    """Identifies the encryption key; not secret."""
     compression: str | None = None
     instance: str | None = None
-    """The instance it was read from."""
+    """The instance that was backed up."""
     lsn: str | None = None
     timeline: Int64 | None = None
     system_identifier: str | None = None
@@ -110,7 +108,7 @@ class BackupStatus(Status):
         ]
         | None
     ) = None
-    """What a complete backup lacks, and what else to know of it."""
+    """Omissions and other warnings about a completed backup."""
     job: str | None = None
     attempt: int | None = None
     progress: Progress | None = None

@@ -1,4 +1,4 @@
-"""Where backups go and how they are protected there."""
+"""Backup stores, encryption and WAL archiving: `spec.backup` of a DatabaseCluster."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ StoreName = Annotated[str, Field(min_length=1, max_length=40, pattern=r"^[a-z0-9
 
 
 class EncryptionKeyRef(Model):
-    """The Secret with the key that backups are encrypted with."""
+    """The Secret with the backup encryption key."""
 
     name: ObjectName
     """The Secret's name."""
     key: SecretKey | None = None
-    """The key within it that holds the base64 of 32 random bytes; `key` if absent."""
+    """Secret key that holds 32 random bytes in base64. Defaults to `key`."""
 
 
 class S3Credentials(Model):
@@ -28,75 +28,75 @@ class S3Credentials(Model):
     secret_name: ObjectName
     """The Secret's name, in the same namespace."""
     access_key_id_key: SecretKey | None = None
-    """Key within the Secret; `ACCESS_KEY_ID` if absent."""
+    """Key in the Secret. Defaults to `ACCESS_KEY_ID`."""
     secret_access_key_key: SecretKey | None = None
-    """Key within the Secret; `SECRET_ACCESS_KEY` if absent."""
+    """Key in the Secret. Defaults to `SECRET_ACCESS_KEY`."""
 
 
 class S3Ca(Model):
-    """Certificates that the endpoint is checked against instead of the public ones."""
+    """CA certificates that verify the endpoint, replacing the public CAs."""
 
     secret_name: ObjectName
     """The Secret's name, in the same namespace."""
     key: SecretKey | None = None
-    """Key within the Secret; `ca.crt` if absent."""
+    """Key in the Secret. Defaults to `ca.crt`."""
 
 
 class ObjectLock(Model):
-    """What is written can neither be deleted nor replaced for so long. The bucket must have been made with it."""
+    """Protects objects from deletion and overwriting. The bucket must be created with Object Lock."""
 
     mode: Literal["Governance", "Compliance"]
-    """`Compliance` binds everybody, the account's owner too; `Governance` yields to who may bypass it."""
+    """`Compliance` binds even the account owner. `Governance` can be bypassed with permission."""
     days: Annotated[int, Field(ge=1, le=36_500)]
-    """From the moment of writing. Longer than retention keeps backups, and than the recovery window."""
+    """Days from upload. Should exceed both backup retention and the recovery window."""
 
 
 class S3Bucket(Model):
-    """A bucket of any S3 server, to be read."""
+    """An S3-compatible bucket to read."""
 
     bucket: Annotated[str, Field(min_length=3, max_length=63, pattern=r"^[a-z0-9][-.a-z0-9]*[a-z0-9]$")]
     """An existing bucket."""
     prefix: Annotated[str, Field(max_length=256, pattern=r"^[-_.=a-zA-Z0-9/]*$")] | None = None
-    """Path within the bucket. Every cluster has a folder of its own below it."""
+    """Key prefix. Each cluster has its own folder under it."""
     region: Annotated[str, Field(min_length=1, max_length=64)] | None = None
-    """`us-east-1` if absent."""
+    """Defaults to `us-east-1`."""
     endpoint: Annotated[str, Field(max_length=512, pattern=r"^https?://[^/?#\s]+/?$")] | None = None
-    """Address of the server; absent for Amazon's own."""
+    """Server URL. Defaults to Amazon S3."""
     force_path_style: bool | None = None
-    """Puts the bucket into the path instead of the host name; if absent, exactly when `endpoint` is set."""
+    """Uses path-style addressing. Defaults to true only if `endpoint` is set."""
     credentials: S3Credentials | None = None
-    """If absent, the role that Amazon gives to the Pods: that of their accounts, or the node's."""
+    """Defaults to the IAM role of the Pod's ServiceAccount or node."""
     ca: S3Ca | None = None
 
 
 class S3Store(S3Bucket):
-    """A bucket of any S3 server."""
+    """An S3-compatible bucket."""
 
     delete_credentials: S3Credentials | None = None
-    """Used by retention and expiry alone: `credentials` then need no right to delete."""
+    """Used only by retention and expiry, so `credentials` needs no delete permission."""
     object_lock: ObjectLock | None = None
 
 
 class GcsCredentials(Model):
-    """A Secret with the key of a service account."""
+    """A Secret with a service account key."""
 
     secret_name: ObjectName
     """The Secret's name, in the same namespace."""
     key: SecretKey | None = None
-    """Key within the Secret that holds the JSON which Google gave; `key.json` if absent."""
+    """Secret key that holds the JSON key file. Defaults to `key.json`."""
 
 
 class GcsBucket(Model):
-    """A bucket of Google Cloud Storage, to be read."""
+    """A Google Cloud Storage bucket to read."""
 
     bucket: Annotated[str, Field(min_length=3, max_length=222, pattern=r"^[a-z0-9][-_.a-z0-9]*[a-z0-9]$")]
     """An existing bucket."""
     prefix: Annotated[str, Field(max_length=256, pattern=r"^[-_.=a-zA-Z0-9/]*$")] | None = None
-    """Path within the bucket. Every cluster has a folder of its own below it."""
+    """Key prefix. Each cluster has its own folder under it."""
     endpoint: Annotated[str, Field(max_length=512, pattern=r"^https?://[^/?#\s]+/?$")] | None = None
-    """Address of the server; absent for Google's own. One without TLS is sent no credentials."""
+    """Server URL. Defaults to Google's. Credentials are sent only over TLS."""
     credentials: GcsCredentials | None = None
-    """If absent, the identity that Google gives to the Pods (workload identity, or that of the node)."""
+    """Defaults to the Pod's workload identity or the node's identity."""
     ca: S3Ca | None = None
 
     rules: ClassVar[tuple[Rule, ...]] = (
@@ -115,21 +115,21 @@ class GcsBucket(Model):
 
 
 class GcsStore(GcsBucket):
-    """A bucket of Google Cloud Storage."""
+    """A Google Cloud Storage bucket."""
 
     project_id: Annotated[str, Field(max_length=64, pattern=r"^[a-z]([-a-z0-9.:]*[a-z0-9])?$")] | None = None
-    """The bucket's project, for the client library. No request needs it: a bucket's name is unique among all."""
+    """Project for the client library. Optional, because bucket names are globally unique."""
 
 
 class LocalStore(Model):
-    """A volume: an existing claim, or one that the operator makes and keeps."""
+    """An existing PVC, or one that the operator creates and retains."""
 
     claim_name: ObjectName | None = None
     """An existing PersistentVolumeClaim in the same namespace."""
     size: Quantity | None = None
-    """Size of the claim to make."""
+    """Size of the PVC to create."""
     storage_class_name: ObjectName | None = None
-    """Class of the claim to make; the cluster's default class if absent."""
+    """StorageClass of the new PVC. Defaults to the default class."""
 
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
@@ -153,10 +153,10 @@ ONE_KIND = Rule(
 
 
 class BackupStore(Model):
-    """A place for backups. Exactly one of `s3`, `gcs` and `local` is set."""
+    """A backup store. Set exactly one of `s3`, `gcs` and `local`."""
 
     name: StoreName
-    """What Backup and BackupSchedule call it."""
+    """Name used by Backup and BackupSchedule."""
     s3: S3Store | None = None
     gcs: GcsStore | None = None
     local: LocalStore | None = None
@@ -165,12 +165,12 @@ class BackupStore(Model):
 
 
 class Encryption(Model):
-    """Backups are encrypted unless this says otherwise in so many words."""
+    """Backups are encrypted unless explicitly disabled."""
 
     key_secret: EncryptionKeyRef | None = None
-    """The key. If absent, the operator makes one in the Secret `<cluster>-backup-key`: keep a copy elsewhere."""
+    """Defaults to a key generated in the Secret `<cluster>-backup-key`. Keep a copy elsewhere."""
     disabled: Annotated[str, Field(max_length=64)] | None = None
-    """`i-accept-plaintext-backups` and nothing else stores backups unencrypted."""
+    """Set to `i-accept-plaintext-backups` to store backups unencrypted."""
 
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
@@ -188,10 +188,10 @@ class Encryption(Model):
 
 
 class ClusterStore(BackupStore):
-    """A place for a cluster's backups, maybe with a key of its own. Exactly one of `s3`, `gcs` and `local` is set."""
+    """A backup store, optionally with its own key. Set exactly one of `s3`, `gcs` and `local`."""
 
     encryption: Encryption | None = None
-    """In place of `spec.backup.encryption` for what goes to this store: backups, and the WAL archive if it is here."""
+    """Overrides `spec.backup.encryption` for backups and WAL in this store."""
 
     rules: ClassVar[tuple[Rule, ...]] = (
         *BackupStore.rules,
@@ -208,21 +208,24 @@ class ClusterStore(BackupStore):
 
 
 class WalArchive(Model):
-    """Stores every change within a minute, all the time, so that a restore can end at any moment."""
+    """Archives every change within a minute, for point-in-time recovery (PITR)."""
 
     enabled: bool | None = None
-    """`false`: never. Switching between never and ever replaces the Pods one by one, with a switchover."""
+    """`false` disables archiving. Changing to or from `false` causes a rolling update with a switchover."""
     store: StoreName | None = None
-    """The one of `stores` that it goes to, of kind `s3` or `gcs`. If absent, the first, and once it has worked there,
-    that one also when another is put in front."""
+    """An `s3` or `gcs` store in `stores`. Defaults to the first; once archiving has worked there, reordering `stores`
+    has no effect.
+    """
     max_rate: Quantity | None = None
-    """Bytes a second that an instance may send, such as `20Mi`; not limited if absent. It must be more than the
-    cluster writes in the long run, or the volumes fill with what waits."""
+    """Upload limit per instance in bytes per second, such as `20Mi`. Unlimited by default. It must exceed the average
+    WAL rate, or the volumes fill up.
+    """
     recovery_window_days: Annotated[int, Field(ge=0, le=36_500)] | None = None
-    """For so many days back WAL stays, and the physical backup that its first moment needs; 30 if absent. What a
-    backup needs stays for longer."""
+    """Days for which WAL, and the base backup it needs, are kept. Defaults to 30. WAL that a backup needs is kept
+    longer.
+    """
     expiry: Literal["Automatic", "Manual"] | None = None
-    """`Automatic` (if absent) deletes the rest; `Manual` only says in `status.backup.stores` what would go."""
+    """`Automatic` (default) deletes expired WAL. `Manual` only reports it in `status.backup.stores`."""
 
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
@@ -250,20 +253,22 @@ def _archives_nowhere(b: BackupSettings) -> bool:
 
 
 class BackupSettings(Model):
-    """Where this cluster's backups go."""
+    """Backup settings of the cluster."""
 
     stores: Annotated[list[ClusterStore], Field(max_length=8, json_schema_extra=list_map("name"))]
-    """The first is the default of Backup and BackupSchedule."""
+    """Backup stores. The first is the default."""
     encryption: Encryption | None = None
-    """For all stores that say nothing else."""
+    """Default encryption for all stores."""
     compression: Literal["gzip", "none"] | None = None
-    """`gzip` if absent."""
+    """Defaults to `gzip`."""
     wal_archive: WalArchive | None = None
-    """Continuous archiving. If absent, it begins by itself with the first physical Backup into the first of `stores`,
-    if that is of kind `s3` or `gcs`."""
+    """Continuous archiving. If unset, it starts with the first physical Backup to the first store, provided that store
+    is `s3` or `gcs`.
+    """
     job_memory: Quantity | None = None
-    """The least memory limit of Jobs that read or write backups, such as `2Gi`, for rows of more than 50 MB of text.
-    If absent, what databases of this size need, from 256Mi on."""
+    """Minimum memory limit of backup and restore Jobs, such as `2Gi` for rows over 50 MB of text. The default grows
+    with database size, from 256Mi.
+    """
 
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(

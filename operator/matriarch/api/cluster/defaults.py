@@ -1,7 +1,7 @@
-"""The values that absent fields stand for.
+"""Default values of unset spec fields.
 
-They are computed here and not written into the schema, so that a default may become better with a release and a
-manifest from Git never differs from what the API server stores. `status.effective` shows them.
+Defaults are computed here and are not in the schema, so that a release can improve them and a manifest from Git never
+differs from the stored object. `status.effective` shows them.
 """
 
 from __future__ import annotations
@@ -18,17 +18,17 @@ from matriarch.api.quantities import quantity
 from matriarch.postgres.source_conninfo import SOURCE_ROLE
 
 RETENTION_DAYS = 30
-"""Kept when a schedule says neither days nor count."""
+"""Applies when a schedule sets no retention rule."""
 HISTORY_SUCCESSFUL = 7
 HISTORY_FAILED = 3
 S3_REGION = "us-east-1"
 LONGEST_LOOK = 10_000
-"""Milliseconds. Of a lost node nothing is heard for all of it, and a look at a cluster may take a minute in all."""
+"""Cap on the health check timeout, in milliseconds. A lost node uses all of it, and one reconcile has only a minute."""
 
 
 @dataclass(frozen=True, slots=True)
 class SyncRule:
-    """The rule of synchronous replication: `number` replicas hold a commit before it is acknowledged."""
+    """Synchronous replication settings: `number` replicas must have a commit before it is acknowledged."""
 
     mode: Literal["alone", "quorum", "async"]
     number: int
@@ -54,18 +54,18 @@ class PoolerDefaults:
 
 @dataclass(frozen=True, slots=True)
 class SourceArchiveDefaults:
-    """Where the followed cluster archives to, to be read."""
+    """Location of the source cluster's WAL archive."""
 
     store: BackupStore
     folder: str
     key_secret: str | None
-    """None when it is not encrypted."""
+    """None if the archive is not encrypted."""
     key: str
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicaDefaults:
-    """The server that is followed, and whether it is. `host` and `secret` are empty where only an archive is."""
+    """The source of a replica cluster. `host` and `secret` are empty if only an archive is followed."""
 
     enabled: bool
     host: str
@@ -79,7 +79,7 @@ class ReplicaDefaults:
 
     @property
     def source(self) -> str:
-        """For people."""
+        """The source's name, for messages."""
         if self.host or self.archive is None:
             return self.host
         return f"the archive {self.archive.folder}"
@@ -87,17 +87,17 @@ class ReplicaDefaults:
 
 @dataclass(frozen=True, slots=True)
 class WalArchiveDefaults:
-    """Where every instance archives to."""
+    """Effective WAL archiving settings."""
 
     store: BackupStore
     """A bucket: `s3` or `gcs` is set."""
     max_rate: int | None
-    """Bytes a second."""
+    """Bytes per second."""
     window_days: int = RETENTION_DAYS
     expires: bool = True
-    """By itself."""
+    """Whether expired WAL is deleted automatically."""
     waits: bool = False
-    """Nobody asked for it, and it has not begun by itself: see `controller/backup/auto_archive.py`."""
+    """Archiving was not requested and has not started automatically yet. See `controller/backup/auto_archive.py`."""
 
     @property
     def name(self) -> str:
@@ -106,7 +106,7 @@ class WalArchiveDefaults:
 
 @dataclass(frozen=True, slots=True)
 class ClusterDefaults:
-    """A DatabaseCluster's settings with every absent one filled in. Times are in milliseconds."""
+    """A DatabaseCluster's settings with all defaults applied. Times are in milliseconds."""
 
     engine: str
     version: str
@@ -115,9 +115,9 @@ class ClusterDefaults:
     sync: SyncRule
     priorities: dict[str, int]
     delays: dict[str, int]
-    """Instance → seconds that its replay stays behind."""
+    """Replay delay in seconds, by instance."""
     cascading: dict[str, str]
-    """Instance → the replica that it streams from; empty: any that votes."""
+    """Upstream replica, by instance. An empty string means any voter."""
     reads: Literal["strict", "bounded"]
     health_interval_milliseconds: int
     health_timeout_milliseconds: int
@@ -129,7 +129,7 @@ class ClusterDefaults:
     deletion_policy: Literal["Retain", "Delete"]
     backup_store: str | None
     backup_keys: dict[str, EncryptionKeyRef | None]
-    """Store → the key that is in force for it, with every field set; None: what goes there is not encrypted."""
+    """Effective key by store, with every field set. None means unencrypted."""
     compression: Literal["gzip", "none"]
     pooler: PoolerDefaults | None = None
     replica: ReplicaDefaults | None = None
@@ -137,10 +137,11 @@ class ClusterDefaults:
 
 
 def sync_rule(spec: DatabaseClusterSpec) -> SyncRule:
-    """Three and more instances: quorum, required. Two: quorum, preferred. One: alone. Async only where it is asked for.
+    """Return the effective synchronous replication settings.
 
-    `number` is half of the instances, at least 1, and 0 for a single one, which has nobody to wait for. Delayed and
-    cascading replicas do not count.
+    The default is a `required` quorum with three or more instances, a `preferred` quorum with two, and `alone` with
+    one. `number` defaults to half of the instances: at least 1, or 0 for a single instance. Delayed and cascading
+    replicas are not counted.
     """
     asked = spec.replication.sync if spec.replication else None
     counted = spec.instances - len(never_primary(spec))
@@ -154,7 +155,7 @@ def sync_rule(spec: DatabaseClusterSpec) -> SyncRule:
 
 
 def pooler(spec: DatabaseClusterSpec) -> PoolerDefaults | None:
-    """None: the cluster has no pooler."""
+    """Return the effective pooler settings, or None without a pooler."""
     asked = spec.pooler
     if asked is None:
         return None
@@ -175,7 +176,7 @@ def pooler(spec: DatabaseClusterSpec) -> PoolerDefaults | None:
 
 
 def replica(spec: DatabaseClusterSpec) -> ReplicaDefaults | None:
-    """None: the cluster knows no other site."""
+    """Return the effective replica cluster settings, or None without `spec.replica`."""
     asked = spec.replica
     if asked is None:
         return None
@@ -207,7 +208,7 @@ def _source_archive(asked: SourceArchive | None) -> SourceArchiveDefaults | None
 
 
 def wal_archive(spec: DatabaseClusterSpec) -> WalArchiveDefaults | None:
-    """None: nothing is archived: it was switched off, or the store that it would go to is no bucket."""
+    """Return the effective archiving settings, or None if archiving is disabled or its store is not a bucket."""
     stores = spec.backup.stores if spec.backup is not None else []
     asked = spec.backup.wal_archive if spec.backup is not None else None
     if not stores or (asked is not None and asked.enabled is False):
@@ -227,7 +228,7 @@ def wal_archive(spec: DatabaseClusterSpec) -> WalArchiveDefaults | None:
 
 
 def backup_key(cluster: str, settings: BackupSettings, store: ClusterStore) -> EncryptionKeyRef | None:
-    """The store's own key, else the cluster's, else the one that the operator makes. None: not encrypted."""
+    """Return the store's key, else the cluster's, else the generated one. Return None if encryption is disabled."""
     asked = store.encryption or settings.encryption
     if asked is not None and asked.disabled is not None:
         return None
@@ -236,7 +237,7 @@ def backup_key(cluster: str, settings: BackupSettings, store: ClusterStore) -> E
 
 
 def fill(name: str, spec: DatabaseClusterSpec) -> ClusterDefaults:
-    """The settings in force for the cluster called `name`."""
+    """Return the effective settings of the cluster `name`."""
     replication, backup = spec.replication, spec.backup
     health = replication.health_check if replication else None
     return ClusterDefaults(
@@ -267,13 +268,15 @@ def fill(name: str, spec: DatabaseClusterSpec) -> ClusterDefaults:
 
 
 def kept_days(rules: Retention) -> int:
-    """For about how long rules by time keep a backup; how long `count` does, only the backups to come can tell."""
+    """Return roughly how many days the time-based rules keep a backup. `count` depends on future backups and is
+    ignored.
+    """
     weeks, months, years = rules.weekly or 0, rules.monthly or 0, rules.yearly or 0
     return max(rules.days or 0, rules.daily or 0, 7 * weeks, 30 * months, 365 * years)
 
 
 def retention(spec: BackupScheduleSpec) -> Retention:
-    """The rules in force: 30 days when none is set."""
+    """Return the effective retention policy, which is 30 days if no rule is set."""
     asked = spec.retention or Retention()
     rules = (asked.days, asked.count, asked.daily, asked.weekly, asked.monthly, asked.yearly)
     if all(rule is None for rule in rules):

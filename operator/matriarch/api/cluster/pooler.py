@@ -1,4 +1,4 @@
-"""PgBouncer between clients and a cluster: the part `spec.pooler`."""
+"""PgBouncer settings: `spec.pooler` of a DatabaseCluster."""
 
 from __future__ import annotations
 
@@ -27,47 +27,50 @@ def _or(value: int | None, default: int) -> int:
 
 
 class PoolerResources(Model):
-    """What each pooler's container asks for, as in a Pod."""
+    """Compute resources of each pooler container."""
 
     requests: Annotated[dict[str, Amount], Field(max_length=16)] | None = None
-    """`cpu: 50m` and `memory: 64Mi` if absent."""
+    """Defaults to `cpu: 50m` and `memory: 64Mi`."""
     limits: Annotated[dict[str, Amount], Field(max_length=16)] | None = None
-    """None if absent."""
+    """No limits by default."""
 
     rules: ClassVar[tuple[Rule, ...]] = RESOURCES
 
 
 class Pooler(Model):
-    """Connection pools in Pods of their own, behind the Services `<cluster>-pooler-rw` and `<cluster>-pooler-ro`.
+    """PgBouncer Pods behind the Services `<cluster>-pooler-rw` and `<cluster>-pooler-ro`.
 
-    A pool is what one Pod keeps for one pair of database and user.
+    Each Pod has one pool per database and user.
     """
 
     mode: Literal["rw", "ro", "both"] | None = None
-    """`rw` (if absent) leads to the primary, `ro` to the replicas; `both` makes both."""
+    """`rw` (default) routes to the primary and `ro` to the replicas. `both` creates both."""
     instances: Annotated[int, Field(ge=1, le=9)] | None = None
-    """Pods of each; 2 if absent."""
+    """Pods per pooler. Defaults to 2."""
     pool_mode: Literal["transaction", "session"] | None = None
-    """When a server's connection goes back to its pool; at the end of each `transaction` if absent. A switchover
-    without an error for clients needs `transaction`: a session cannot be moved."""
+    """When a server connection returns to its pool. Defaults to `transaction`, the only mode in which a switchover
+    causes no client errors.
+    """
     min_connections: Annotated[int, Field(ge=0, le=1000)] | None = None
-    """Connections that a pool in use keeps open; 2 if absent."""
+    """Minimum connections of an active pool. Defaults to 2."""
     max_connections: Annotated[int, Field(ge=1, le=1000)] | None = None
-    """Connections that a pool opens at most; 10 if absent."""
+    """Maximum connections per pool. Defaults to 10."""
     max_clients: Annotated[int, Field(ge=1, le=50_000)] | None = None
-    """Clients that each Pod lets in; 1000 if absent."""
+    """Maximum clients per Pod. Defaults to 1000."""
     acquire_timeout_milliseconds: Milliseconds | None = None
-    """How long a client waits for a connection before it gets an error; if absent 30000, or 10000 more than
-    `pauseTimeoutMilliseconds` where that is longer: clients wait through a pause, too."""
+    """How long a client waits for a connection, including during a pause. Defaults to 30000, or
+    `pauseTimeoutMilliseconds` + 10000 if larger.
+    """
     connect_timeout_milliseconds: Milliseconds | None = None
-    """How long a connection to the server may take to be made; 30000 if absent."""
+    """Timeout for connecting to the server. Defaults to 30000."""
     idle_timeout_milliseconds: Milliseconds | None = None
-    """Connections above the minimum that nobody used for so long are closed; 30000 if absent."""
+    """Idle time after which connections above the minimum are closed. Defaults to 30000."""
     lifetime_milliseconds: Milliseconds | None = None
-    """Connections that are older are closed once nobody uses them; 3600000 if absent."""
+    """Age after which an unused connection is closed. Defaults to 3600000."""
     pause_timeout_milliseconds: Annotated[int, Field(ge=100, le=30_000)] | None = None
-    """How long a switchover waits for transactions to end, while new ones wait; 3000 if absent. What is not done by
-    then gets an error. Of no use to `session`."""
+    """How long a switchover queues new transactions and waits for open ones, which then fail. Defaults to 3000. Has no
+    effect in `session` mode.
+    """
     resources: PoolerResources | None = None
 
     rules: ClassVar[tuple[Rule, ...]] = POOLER

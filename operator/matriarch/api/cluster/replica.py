@@ -1,4 +1,4 @@
-"""A cluster that is a copy of another one, somewhere else: the part `spec.replica`."""
+"""Replica cluster settings: `spec.replica` of a DatabaseCluster."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from pydantic import Field
 from matriarch.api.backup.stores import EncryptionKeyRef, GcsBucket, S3Bucket
 from matriarch.api.model import Model, ObjectName, Rule
 
-_TOKEN = r"^mt1[.][-_a-zA-Z0-9]+[.][0-9a-f]{8}$"  # noqa: S105 - what one looks like
+_TOKEN = r"^mt1[.][-_a-zA-Z0-9]+[.][0-9a-f]{8}$"  # noqa: S105 - a pattern, not a secret
 
 REPLICA: tuple[Rule, ...] = (
-    Rule(  # a forced promotion may have to go without an archive that can't be read
+    Rule(  # a forced promotion may have to drop an unreadable archive from the spec
         cel="has(self.source.host) || has(self.source.archive) || has(self.promotion)",
         message="replica.source names nothing to follow: set host (a server to stream from), archive (its WAL archive),"
         " or both",
@@ -62,14 +62,14 @@ class SourceSecret(Model):
 
 
 class SourceArchive(Model):
-    """The folder that the source's `backup.walArchive` writes to. It is only read."""
+    """The folder that the source's `backup.walArchive` writes to. Access is read-only."""
 
     s3: S3Bucket | None = None
     gcs: GcsBucket | None = None
     cluster: Annotated[str, Field(min_length=1, max_length=256, pattern=r"^[-_.a-zA-Z0-9/]+$")]
-    """The source's folder below the prefix: `prod/orders-7412345678901234567`."""
+    """The source's folder under the prefix, such as `prod/orders-7412345678901234567`."""
     key_secret: EncryptionKeyRef | None = None
-    """The source's key; absent only for an archive that is not encrypted."""
+    """The source's encryption key. Required unless the archive is unencrypted."""
 
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
@@ -81,39 +81,43 @@ class SourceArchive(Model):
 
 
 class Source(Model):
-    """What is followed: a server, its WAL archive, or both: then the archive has what the server can't send."""
+    """A server, its WAL archive, or both. With both, the archive supplies WAL that the server cannot."""
 
     host: (
         Annotated[str, Field(min_length=1, max_length=253, pattern=r"^[a-zA-Z0-9]([-.:a-zA-Z0-9]*[a-zA-Z0-9])?$")]
         | None
     ) = None
-    """Name or address, as the instances reach it: `orders-rw.prod.svc`, or a load balancer in another place. Any
-    PostgreSQL of the same version will do. If absent, only the archive is followed."""
+    """Host name or address of any PostgreSQL server of the same version, such as `orders-rw.prod.svc` or a remote load
+    balancer. If unset, only the archive is followed.
+    """
     port: Annotated[int, Field(ge=1, le=65535)] | None = None
-    """5432 if absent."""
+    """Defaults to 5432."""
     user: Annotated[str, Field(min_length=1, max_length=63, pattern=r"^[a-zA-Z_][-a-zA-Z0-9_]*$")] | None = None
-    """A role that may replicate; `matriarch_replica` if absent, which every cluster of Matriarch's has."""
+    """Replication role. Defaults to `matriarch_replica`, which every Matriarch cluster has."""
     ssl_mode: Literal["require", "verify-ca", "verify-full"] | None = None
-    """`verify-full` if absent: the certificate must name the host. `verify-ca` where it is reached by another name."""
+    """Defaults to `verify-full`. Use `verify-ca` if the certificate does not name `host`."""
     secret: SourceSecret | None = None
-    """Needed with `host`. Holds `ca.crt` and either `tls.crt` and `tls.key` or `password`. A cluster of Matriarch's has
-    it ready as `<cluster>-replica-tls`: copy that."""
+    """Required with `host`. Holds `ca.crt`, plus `tls.crt` and `tls.key` or `password`. For a Matriarch source, copy
+    its Secret `<cluster>-replica-tls`.
+    """
     archive: SourceArchive | None = None
 
     rules: ClassVar[tuple[Rule, ...]] = SOURCE
 
 
 class Replica(Model):
-    """Makes this a replica cluster, which follows another one and takes no writes; or ends that."""
+    """Configures a read-only replica cluster that follows a source, or promotes it."""
 
     enabled: bool
-    """true: follow the source. A cluster that takes writes is demoted by it. false: be a cluster of its own; one that
-    follows is promoted by it, with `promotionToken` or `promotion`."""
+    """`true` follows the source, demoting a writable cluster. `false` promotes a replica cluster, given
+    `promotionToken` or `promotion`.
+    """
     source: Source
     promotion_token: Annotated[str, Field(min_length=1, max_length=1024)] | None = None
-    """`status.demotionToken` of the cluster that was primary: this one is promoted when it holds all of its writes."""
+    """`status.demotionToken` of the old primary cluster. Promotion waits until all its writes have arrived."""
     promotion: Literal["forced"] | None = None
-    """`forced`: promote without a token, because the source is gone for good. What it wrote last may be lost, and if
-    it lives on, there are two primaries."""
+    """`forced` promotes without a token when the source is permanently lost. Its last writes can be lost, and if it
+    still runs there are two primaries.
+    """
 
     rules: ClassVar[tuple[Rule, ...]] = REPLICA

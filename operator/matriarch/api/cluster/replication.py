@@ -1,4 +1,4 @@
-"""How the instances of a DatabaseCluster copy each other: the part `spec.replication`."""
+"""Replication settings: `spec.replication` of a DatabaseCluster."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def _chained(replication: Replication) -> bool:
 
 
 NOT_YET = ("master-master", "cluster")
-"""Words of replication.mode that the schema knows and this release refuses."""
+"""Values of `replication.mode` that are in the schema but not supported yet."""
 
 
 def _mode_is(mode: str) -> Any:
@@ -70,74 +70,77 @@ class Sync(Model):
     """How many replicas must have a commit on disk before it is acknowledged."""
 
     mode: Literal["quorum", "async"] | None = None
-    """`quorum` if absent: a commit waits until `number` replicas have it, and no failover loses it. `async`: no commit
-    waits; a failover may lose the newest writes, comes after 15 s, and the primary stops after 10 s without the API
-    server. May be changed at any time."""
+    """`quorum` (default): commits wait for `number` replicas and survive failover. `async`: commits do not wait,
+    failover starts after 15 s and can lose recent writes, and the primary stops after 10 s without the API server. Can
+    be changed at any time.
+    """
     number: Annotated[int, Field(ge=1, le=8)] | None = None
-    """How many replicas; half of `instances`, rounded down, if absent."""
+    """Replicas to wait for. Defaults to half of `instances`, rounded down."""
     durability: Literal["required", "preferred"] | None = None
-    """`required`: with too few replicas writes wait. `preferred`: the primary goes on with those that are
-    there, or alone, and says so. If absent, `required` with three or more instances that are neither delayed
-    nor cascading, and `preferred` with two."""
+    """With too few replicas, `required` blocks writes; `preferred` continues with fewer or none and reports it.
+    Defaults to `required` with three or more instances that are neither delayed nor cascading, and to `preferred` with
+    two.
+    """
 
     rules: ClassVar[tuple[Rule, ...]] = SYNC
 
 
 class Priority(Model):
-    """How much an instance is wanted as primary, among those that hold the same data."""
+    """Election priority among instances that have the same data."""
 
     instance: InstanceName
     """`<cluster>-N`."""
     priority: Annotated[int, Field(ge=0, le=1000)]
-    """Higher wins; 100 if absent. Never outweighs data: the replica with the most data wins first."""
+    """Higher wins. Defaults to 100. A replica with more data always wins first."""
 
 
 class Delayed(Model):
-    """A replica that stays behind on purpose, to look at, or to take back, what a mistake destroyed."""
+    """A replica that lags on purpose, to inspect or recover data after a mistake."""
 
     instance: InstanceName
-    """`<cluster>-N`. It is never primary, acknowledges nothing, and serves no reads of the Services."""
+    """`<cluster>-N`. It is never primary, acknowledges no commits and is in no read Service."""
     delay_seconds: Annotated[int, Field(ge=1, le=604_800)]
-    """How long after its commit a change is replayed; the WAL of that time must fit on the volumes."""
+    """Replay delay after each commit. The volumes must fit the WAL of this period."""
 
 
 class Cascading(Model):
-    """A replica that streams from another replica, which saves the primary the work."""
+    """A replica that streams from another replica to offload the primary."""
 
     instance: InstanceName
-    """`<cluster>-N`. It is never primary and acknowledges nothing; the Services for reading lead to it."""
+    """`<cluster>-N`. It is never primary and acknowledges no commits, but is in the read Services."""
     upstream: InstanceName | None = None
-    """The replica that it streams from, as long as that streams from the primary; one that votes if absent."""
+    """The replica to stream from, while that streams from the primary. Defaults to a voter."""
 
 
 class HealthCheck(Model):
-    """How often the controller looks at each instance by itself. Failover never waits for it."""
+    """How often the controller polls each instance. Failover does not depend on it."""
 
     interval_milliseconds: Annotated[int, Field(ge=1000, le=600_000)] | None = None
-    """10000 if absent."""
+    """Defaults to 10000."""
     timeout_milliseconds: Annotated[int, Field(ge=100, le=60_000)] | None = None
-    """5000 if absent; more than 10000 counts as 10000, so that a lost node does not hold up the others."""
+    """Defaults to 5000. Capped at 10000, so that a lost node does not delay other checks."""
 
     rules: ClassVar[tuple[Rule, ...]] = HEALTH
 
 
 class Replication(Model):
-    """How instances copy each other."""
+    """Replication settings."""
 
     mode: Literal["primary-replica", "master-slave", "master-master", "cluster"] | None = None
-    """`primary-replica` if absent; `master-slave` is its older name."""
+    """Defaults to `primary-replica`. `master-slave` is an older alias."""
     sync: Sync | None = None
     priorities: Annotated[list[Priority], Field(max_length=9, json_schema_extra=list_map("instance"))] | None = None
-    """Which instance is preferred as primary; all alike if absent."""
+    """Election priorities. All are equal by default."""
     delayed: Annotated[list[Delayed], Field(max_length=8, json_schema_extra=list_map("instance"))] | None = None
-    """Which replicas stay behind; none if absent."""
+    """Delayed replicas. None by default."""
     cascading: Annotated[list[Cascading], Field(max_length=7, json_schema_extra=list_map("instance"))] | None = None
-    """Which replicas stream from another replica; none if absent: all stream from the primary."""
+    """Cascading replicas. By default, all replicas stream from the primary."""
     health_check: HealthCheck | None = None
     sync_interval_milliseconds: Annotated[int, Field(ge=1000, le=3_600_000)] | None = None
-    """How often each replica's progress is checked and reported; 30000 if absent. PostgreSQL streams all the time."""
+    """How often replica progress is checked and reported. Defaults to 30000. Streaming is continuous."""
     reads: Literal["strict", "bounded"] | None = None
-    """`strict` (if absent): a deposed primary answers no read after a newer one acknowledged a write. `bounded`: such
-    reads may be at most two seconds old, and a failover ends sooner."""
+    """`strict` (default): an old primary serves no reads once a new one has acknowledged a write. `bounded`: reads can
+    be up to two seconds stale, but failover is faster.
+    """
 
     rules: ClassVar[tuple[Rule, ...]] = REPLICATION

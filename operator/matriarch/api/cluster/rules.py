@@ -1,7 +1,7 @@
-"""The rules of a DatabaseCluster that span fields, in CEL for the API server and in Python for the controller.
+"""Cross-field validation of a DatabaseCluster, in CEL for the API server and in Python for the controller.
 
-Every message says what is wrong, why, and what to do. The API server weighs each expression before it accepts a
-definition, so all lists, maps and strings that a rule looks at have bounds in the models.
+Every message states what is wrong, why, and what to do. The API server estimates the cost of each expression before it
+accepts a CRD, so the models bound every list, map and string that a rule reads.
 """
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ def _sets(name: str) -> Callable[[Any], bool]:
     return lambda spec: name in (spec.parameters or {})
 
 
-# One rule a name: looking a key up costs next to nothing, while a message that names a key found by a search would
-# exceed the budget that the API server grants to a definition.
+# There is one rule per name because a key lookup is cheap. A single rule that searched for the key to name in its
+# message would exceed the CRD's CEL cost budget.
 PARAMETERS: tuple[Rule, ...] = (
     LOWER_CASE,
     *(
@@ -106,12 +106,12 @@ def _delayed(spec: SpecFields) -> set[str]:
 
 
 def _cascading(spec: SpecFields) -> dict[str, str | None]:
-    """Each with its upstream."""
+    """Map each cascading replica to its upstream."""
     return {c.instance: c.upstream for c in (spec.replication.cascading if spec.replication else None) or []}
 
 
 def never_primary(spec: SpecFields) -> set[str]:
-    """Replicas that acknowledge nothing either."""
+    """Return the delayed and cascading replicas, which are never primary and acknowledge no commits."""
     return _delayed(spec) | set(_cascading(spec))
 
 
@@ -138,7 +138,10 @@ def _too_many_cascading(spec: SpecFields) -> bool:
 
 
 def _is_instance(name: str) -> str:
-    """CEL: `name` is `<cluster>-N` with N up to instances. Its schema says that it ends in a dash and one digit."""
+    """Return CEL that checks that `name` is `<cluster>-N` with N <= instances.
+
+    The schema already ensures that the name ends in a dash and one digit.
+    """
     return (
         f"{name}.size() == self.metadata.name.size() + 2 && {name}.startsWith(self.metadata.name) &&"
         f" int({name}.substring({name}.size() - 1)) <= self.spec.instances"
@@ -146,7 +149,7 @@ def _is_instance(name: str) -> str:
 
 
 def not_pooler(cel: str, field: str, name: Callable[[Any], str]) -> Rule:
-    """`orders-pooler-rw` is a Service of `orders`, and would be one of a cluster called `orders-pooler`."""
+    """Reject names ending in `-pooler`: `orders` and `orders-pooler` would both own the Service `orders-pooler-rw`."""
     return Rule(
         cel=f"!{cel}.endsWith('-pooler')",
         message="a cluster's name cannot end in -pooler, because another cluster's objects may be called so: choose"
@@ -157,7 +160,7 @@ def not_pooler(cel: str, field: str, name: Callable[[Any], str]) -> Rule:
 
 
 def not_backup(cel: str, field: str, name: Callable[[Any], str]) -> Rule:
-    """`orders-backup` is the ServiceAccount of the Jobs of `orders`: no cluster can be called so."""
+    """Reject names ending in `-backup`: `orders-backup` is the ServiceAccount of the Jobs of `orders`."""
     return Rule(
         cel=f"!{cel}.endsWith('-backup')",
         message="a cluster's name cannot end in -backup, because another cluster's objects may be called so: choose"
@@ -183,7 +186,7 @@ CLUSTER_OBJECT: tuple[Rule, ...] = (
         field=".spec.primary",
         broken=lambda c: c.spec.primary is not None and c.spec.primary not in _instances(c),
     ),
-    Rule(  # against the volumes and not the former size: where they could not grow, that is taken back
+    Rule(  # compares with the volumes, not the old spec, so that a failed expansion can be reverted
         cel="!has(self.status) || !has(self.status.volumeSize) ||"
         " self.spec.storage.size == oldSelf.spec.storage.size ||"
         " quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0",
@@ -292,9 +295,9 @@ CLUSTER_SPEC: tuple[Rule, ...] = (
 )
 
 _DATABASES = ("postgres", "template0", "template1", "pgbouncer")
-"""What is there already and not the application's; the pooler's console answers under the last."""
+"""Reserved databases. The last is the pooler's admin console."""
 _ROLES = ("postgres", "public", "none", "current_user", "current_role", "session_user")
-"""PostgreSQL's superuser, and words that mean somebody else in SQL."""
+"""Reserved roles: the superuser, and names with a special meaning in SQL."""
 
 
 def _is_taken(name: str | None, names: tuple[str, ...], *beginnings: str) -> bool:

@@ -1,7 +1,7 @@
-"""DatabaseCluster: one PostgreSQL cluster of one primary and its replicas.
+"""The DatabaseCluster resource: one PostgreSQL primary and its replicas.
 
-No default is in the schema but `status.observedGeneration`: the operator computes the rest and shows the values in
-force in `status.effective`, so that a manifest from Git never differs from what the API server stores.
+The schema has no defaults except `status.observedGeneration`, so a manifest from Git never differs from the stored
+object. The operator computes the defaults and shows them in `status.effective`.
 """
 
 from __future__ import annotations
@@ -44,46 +44,46 @@ class Storage(Model):
     """The volume of each instance."""
 
     size: Quantity
-    """Can grow, never shrink."""
+    """Volume size. It cannot shrink."""
     storage_class_name: ObjectName | None = None
-    """The Kubernetes cluster's default class if absent. Cannot change."""
+    """Defaults to the default StorageClass. Immutable."""
 
     rules: ClassVar[tuple[Rule, ...]] = STORAGE
 
 
 class Resources(Model):
-    """What each instance's container asks for, as in a Pod."""
+    """Compute resources of each instance."""
 
     requests: Annotated[dict[str, Amount], Field(max_length=16)] | None = None
-    """What the scheduler keeps free, such as `cpu: 2` and `memory: 4Gi`."""
+    """Resource requests, such as `cpu: 2` and `memory: 4Gi`."""
     limits: Annotated[dict[str, Amount], Field(max_length=16)] | None = None
-    """A CPU limit is accepted with a warning: a throttled instance misses its heartbeats."""
+    """Resource limits. A CPU limit causes a warning: throttling delays heartbeats."""
 
     rules: ClassVar[tuple[Rule, ...]] = MEMBER_RESOURCES
 
 
 class Toleration(Model):
-    """A taint that instances put up with, as in a Pod."""
+    """A toleration, as in a Pod."""
 
     key: Annotated[str, Field(max_length=316)] | None = None
-    """The taint's key; absent with `Exists`: every key."""
+    """Taint key. If unset, `Exists` matches all keys."""
     operator: Literal["Exists", "Equal"] | None = None
-    """`Equal` if absent."""
+    """Defaults to `Equal`."""
     value: Annotated[str, Field(max_length=63)] | None = None
-    """The taint's value; absent with `Exists`."""
+    """Taint value. Omit with `Exists`."""
     effect: Literal["NoSchedule", "PreferNoSchedule", "NoExecute"] | None = None
-    """Every effect if absent."""
+    """Defaults to all effects."""
     toleration_seconds: Int64 | None = None
-    """How long a `NoExecute` taint is put up with; for ever if absent."""
+    """How long to tolerate a `NoExecute` taint. Defaults to forever."""
 
 
 class Spread(Model):
-    """Keeps instances of this cluster apart."""
+    """Spreads instances across a topology."""
 
     topology_key: Annotated[str, Field(min_length=1, max_length=316)]
     """A node label, such as `kubernetes.io/hostname` or `topology.kubernetes.io/zone`."""
     rule: Literal["preferred", "required"] | None = None
-    """`preferred` if absent. With `required` an instance without a place of its own stays Pending."""
+    """Defaults to `preferred`. With `required`, an instance without a free domain stays Pending."""
 
 
 class Scheduling(Model):
@@ -92,20 +92,20 @@ class Scheduling(Model):
     node_selector: Annotated[dict[str, Annotated[str, Field(max_length=63)]], Field(max_length=16)] | None = None
     """Labels that a node must have."""
     tolerations: Annotated[list[Toleration], Field(max_length=16, json_schema_extra=LIST_ATOMIC)] | None = None
-    """Taints that instances put up with."""
+    """Tolerations of the instances."""
     spread: Annotated[list[Spread], Field(max_length=4, json_schema_extra=list_map("topologyKey"))] | None = None
-    """If absent, instances prefer different nodes."""
+    """By default, instances prefer different nodes."""
     priority_class_name: ObjectName | None = None
-    """PriorityClass of the Pods, also of those that back up and restore."""
+    """PriorityClass of all Pods, including backup and restore Jobs."""
 
 
 class Bootstrap(Model):
-    """What is made when the cluster is born. Cannot change."""
+    """Initial database and owner. Immutable."""
 
     database: Annotated[str, Field(min_length=1, max_length=63, pattern=r"^[a-zA-Z_][-a-zA-Z0-9_]*$")] | None = None
-    """Name of the application's database; `app` if absent."""
+    """The application database. Defaults to `app`."""
     owner: Annotated[str, Field(min_length=1, max_length=63, pattern=r"^[a-zA-Z_][-a-zA-Z0-9_]*$")] | None = None
-    """Name of the role that owns it; `app` if absent. Its password is in the Secret `<cluster>-app`."""
+    """The database owner. Defaults to `app`. Its password is in the Secret `<cluster>-app`."""
 
     rules: ClassVar[tuple[Rule, ...]] = BOOTSTRAP
 
@@ -118,52 +118,56 @@ class SecretName(Model):
 
 
 class DatabaseClusterSpec(Model):
-    """The wanted cluster."""
+    """Desired state of the cluster."""
 
     engine: Literal["postgresql", "sqlite"] | None = None
-    """`postgresql` if absent. Cannot change."""
+    """Defaults to `postgresql`. Immutable."""
     version: Annotated[str, *int_or_string(16)]
-    """Major version of PostgreSQL: `"17"`. The minor version comes with the operator's image."""
+    """PostgreSQL major version: `"17"`. The operator's image sets the minor version."""
     instances: Annotated[int, Field(ge=1, le=9)]
     """One primary and `instances` - 1 replicas."""
     primary: InstanceName | None = None
-    """The instance that should be primary. Changing it is a planned switchover; after a failover it is not enforced
-    again until it changes."""
+    """The desired primary. Changing it starts a switchover. After a failover it is not enforced until it changes
+    again.
+    """
     replication: Replication | None = None
     replica: Replica | None = None
-    """The other site that this cluster follows, or could; none if absent."""
+    """Replica cluster settings, for following another site."""
     storage: Storage
     resources: Resources | None = None
     scheduling: Scheduling | None = None
     parameters: Annotated[dict[str, ParameterValue], Field(max_length=200)] | None = None
-    """PostgreSQL's configuration parameters: numbers, or strings (`"on"`, `"1.1"` and `"64MB"` want their quotes)."""
+    """PostgreSQL parameters, as numbers or strings. Quote values such as `"on"`, `"1.1"` and `"64MB"`."""
     superuser_access: bool | None = None
-    """Lets `postgres` log in with the password of the Secret `<cluster>-superuser`; false if absent."""
+    """Lets `postgres` log in with the password in the Secret `<cluster>-superuser`. Defaults to false."""
     bootstrap: Bootstrap | None = None
     pooler: Pooler | None = None
-    """PgBouncer; none if absent."""
+    """PgBouncer pooling. Off by default."""
     backup: BackupSettings | None = None
     objectives: Objectives | None = None
-    """How much may be lost and how long a restore may take; compared with what is measured. None if absent."""
+    """Optional RPO and RTO targets, which are compared with measured values."""
     deletion_policy: Literal["Retain", "Delete"] | None = None
-    """What happens to volumes, credentials and keys when this resource is deleted; `Retain` if absent. Backups in
-    stores are never deleted with it."""
+    """What happens to volumes, credentials and keys when this resource is deleted. Defaults to `Retain`. Stored backups
+    are always kept.
+    """
     image: Annotated[str, Field(min_length=1, max_length=512)] | None = None
-    """PostgreSQL image in place of the operator's own, made from it. Whether it has the libraries and locales that
-    `parameters` name is not checked then, and without them PostgreSQL does not start."""
+    """Custom PostgreSQL image, built from the default one. It must have the libraries and locales named in
+    `parameters`, or PostgreSQL fails to start; this is not checked.
+    """
     image_pull_secrets: Annotated[list[SecretName], Field(max_length=8, json_schema_extra=list_map("name"))] | None = (
         None
     )
-    """Secrets for the registry of the image."""
+    """Image pull Secrets."""
     service_account_annotations: Annotations | None = None
-    """For the accounts of instances and of Jobs, such as `eks.amazonaws.com/role-arn`: the role that they have at a
-    store without `credentials`. A change replaces the Pods one by one."""
+    """Annotations for the instance and Job ServiceAccounts, such as `eks.amazonaws.com/role-arn` for stores without
+    `credentials`. A change causes a rolling update.
+    """
 
     rules: ClassVar[tuple[Rule, ...]] = CLUSTER_SPEC
 
 
 class DatabaseCluster(Resource):
-    """A PostgreSQL cluster: one primary, its replicas, and where its backups go."""
+    """A PostgreSQL cluster: one primary, its replicas and its backup stores."""
 
     about: ClassVar[Kind] = Kind(
         kind="DatabaseCluster",
@@ -189,5 +193,5 @@ class DatabaseCluster(Resource):
 
     @property
     def name(self) -> ClusterName:
-        """The cluster's name, which all its objects carry."""
+        """The cluster's name, from which the names of its objects are derived."""
         return self.metadata.name

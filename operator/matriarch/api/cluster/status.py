@@ -1,4 +1,4 @@
-"""The status of a DatabaseCluster: what was last seen, rebuilt from the world whenever it is lost."""
+"""The status of a DatabaseCluster. If it is lost, the controller rebuilds it from the observed state."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from matriarch.api.status import Status
 
 
 class InstanceStatus(Model):
-    """One instance as it was last seen."""
+    """Observed state of one instance."""
 
     name: InstanceName
     role: Annotated[str, Field(max_length=32)] | None = None
@@ -24,15 +24,15 @@ class InstanceStatus(Model):
     ready: bool | None = None
     timeline: Int64 | None = None
     lsn: Annotated[str, Field(max_length=20)] | None = None
-    """Written (primary) or replayed (replica)."""
+    """Last written (primary) or replayed (replica) LSN."""
     lag_bytes: Int64 | None = None
     lag_seconds: float | None = None
     summaries_behind_bytes: Int64 | None = None
-    """WAL that PostgreSQL's summarizer, which incremental backups need, has not read yet; absent where it is off."""
+    """WAL not yet summarized for incremental backups; unset if the summarizer is off."""
     epoch: Int64 | None = None
     incarnation: Annotated[str, Field(max_length=64)] | None = None
     voter: bool | None = None
-    """Its acknowledgements count, and it can be elected."""
+    """Whether it counts toward the quorum and can be elected."""
     upstream: InstanceName | None = None
     """The instance that it streams from."""
     node: Annotated[str, Field(max_length=253)] | None = None
@@ -41,7 +41,7 @@ class InstanceStatus(Model):
 
 
 class EffectiveSync(Model):
-    """The rule of synchronous replication in force."""
+    """Effective synchronous replication settings."""
 
     mode: Annotated[str, Field(max_length=16)] | None = None
     """`alone`, `quorum` or `async`."""
@@ -50,7 +50,7 @@ class EffectiveSync(Model):
 
 
 class EffectivePooler(Model):
-    """The pooler's settings in force."""
+    """Effective pooler settings."""
 
     mode: Annotated[str, Field(max_length=16)] | None = None
     instances: int | None = None
@@ -66,7 +66,7 @@ class EffectivePooler(Model):
 
 
 class Effective(Model):
-    """The values that absent fields of the spec stand for."""
+    """Effective settings, with defaults applied."""
 
     engine: str | None = None
     version: str | None = None
@@ -80,9 +80,9 @@ class Effective(Model):
     database: str | None = None
     owner: str | None = None
     backup_store: str | None = None
-    """The store that a Backup without `store` goes to."""
+    """The default store for Backups."""
     backup_key_secret: str | None = None
-    """With the key of that store."""
+    """The Secret with that store's key."""
     pooler: EffectivePooler | None = None
 
 
@@ -92,7 +92,7 @@ class Endpoints(Model):
     write: str | None = None
     """The primary."""
     read: str | None = None
-    """Replicas; it leads nowhere while there is none."""
+    """The replicas. It has no endpoints without one."""
     any: str | None = None
     """Every ready instance."""
     pooled_write: str | None = None
@@ -104,17 +104,17 @@ class Endpoints(Model):
 
 
 class WalGap(Model):
-    """A time of which no moment can be restored, because WAL is missing in the archive."""
+    """A period that cannot be restored because archived WAL is missing."""
 
     since: Time
     until: Time | None = None
-    """The end of the first physical backup after it; absent: there is none yet."""
+    """End of the first physical backup after the gap, if any."""
     lacking: str
     """The missing files."""
 
 
 class WalExpiryStatus(Model):
-    """What the newest look at an archive found: what goes, what stays, and why."""
+    """Result of the last WAL expiry run."""
 
     step: str | None = None
     """`Nothing`, `Mark`, `Wait`, `Delete` or `Unmark`."""
@@ -124,75 +124,75 @@ class WalExpiryStatus(Model):
     kept_bytes: Int64 | None = None
     kept_from: str | None = None
     kept_for: str | None = None
-    """What needs the oldest of it."""
+    """Why the oldest WAL is kept."""
     next_at: Time | None = None
     deleted_files: Int64 | None = None
     deleted_bytes: Int64 | None = None
     deleted_at: Time | None = None
     frozen: str | None = None
-    """Why nothing may be deleted now."""
+    """Why deletion is on hold."""
     frozen_since: Time | None = None
     gaps: Annotated[list[WalGap], Field(max_length=3, json_schema_extra=LIST_ATOMIC)] | None = None
-    """The newest ones that a kept physical backup is from before, oldest first; absent: nobody could tell."""
+    """The newest gaps that follow a retained physical backup, oldest first; unset if unknown."""
     gaps_unknown: str | None = None
-    """Why nobody could tell."""
+    """Why the gaps are unknown."""
 
 
 class KeyNeeded(Model):
-    """A key that backups in a store need and that the store's Secret does not hold."""
+    """A key that stored backups need but the store's Secret lacks."""
 
     key_id: Annotated[str, Field(max_length=16)]
     backups: int
-    """How many."""
+    """Backups that need it."""
 
 
 class StoreStatus(Model):
-    """One store as the newest Job saw it."""
+    """A store as observed by the last Job."""
 
     name: StoreName
     place: str | None = None
-    """What is remembered here is of this place only."""
+    """Store address. A change resets this entry."""
     run: int | None = None
     started_at: Time | None = None
     finished_at: Time | None = None
     failures: int | None = None
     error: str | None = None
     looked_at: Time | None = None
-    """With success."""
+    """Last successful check."""
     backups: int | None = None
     sequence: Int64 | None = None
-    """Of the newest backup that was ever seen here."""
+    """Highest backup sequence number seen here."""
     newest_backup: str | None = None
     manifest_sha256: str | None = None
     newest_segment: str | None = None
     lost: Annotated[list[str], Field(max_length=20, json_schema_extra=LIST_ATOMIC)] | None = None
-    """What it had and has no more."""
+    """What has disappeared from the store."""
     lost_since: Time | None = None
     accepted: str | None = None
-    """The `lostSince` that somebody looked at."""
+    """The `lostSince` that a user acknowledged."""
     accepted_sequence: Int64 | None = None
     key_id: str | None = None
-    """Names the key of new backups here without showing it; absent where they are not encrypted."""
+    """ID of the key for new backups (not secret); unset if unencrypted."""
     other_keys: Annotated[list[KeyNeeded], Field(max_length=5, json_schema_extra=LIST_ATOMIC)] | None = None
     wal: WalExpiryStatus | None = None
 
 
 class ArchiveBegun(Model):
-    """Where WAL is archived, remembered for when the spec does not say."""
+    """The store used for WAL, remembered in case the spec names none."""
 
     store: StoreName
     proven: bool | None = None
-    """It has stored something."""
+    """Whether any WAL was stored."""
     begun_at: Time | None = None
-    """By itself; while it has yet to store something."""
+    """Time of the automatic start, until WAL is stored."""
     failing_since: Time | None = None
     gave_up_at: Time | None = None
-    """Nobody had asked for it, and it could store nothing: the next physical Backup tries it again."""
+    """When automatic archiving gave up without storing WAL. The next physical Backup retries."""
     message: Annotated[str, Field(max_length=1024)] | None = None
 
 
 class ClusterBackupStatus(Model):
-    """How the cluster's backups are, written by the backup reconciler alone."""
+    """Backup state, written only by the backup reconciler."""
 
     last_backup: str | None = None
     """The newest complete Backup."""
@@ -202,32 +202,32 @@ class ClusterBackupStatus(Model):
     last_failure_at: Time | None = None
     store: str | None = None
     key_id: str | None = None
-    """Names the encryption key of the default store without showing it."""
+    """ID of the default store's encryption key (not secret)."""
     stores: Annotated[list[StoreStatus], Field(max_length=8, json_schema_extra=list_map("name"))] | None = None
-    """As they were last looked at."""
+    """Observed state of each store."""
     archive: ArchiveBegun | None = None
 
 
 class WalArchiveStatus(Model):
-    """How far the archive reaches, as the primary said last."""
+    """Archiving progress, as last reported by the primary."""
 
     store: StoreName | None = None
-    """The one of `spec.backup.stores` that it is in."""
+    """The store that holds the archive."""
     last_segment: Annotated[str, Field(max_length=64)] | None = None
-    """The newest segment that is stored since the archiver started."""
+    """The newest segment archived since the archiver started."""
     last_lsn: Annotated[str, Field(max_length=32)] | None = None
-    """Where it ends."""
+    """End of that segment."""
     last_stored_at: Time | None = None
     pending: Int64 | None = None
-    """Files that are finished and not stored yet."""
+    """Completed files waiting to be archived."""
     oldest_pending_seconds: Int64 | None = None
-    """How long the oldest of them has waited."""
+    """Age of the oldest pending file."""
     message: Annotated[str, Field(max_length=1024)] | None = None
-    """Why the newest attempt failed."""
+    """Why the last attempt failed."""
 
 
 class SwitchoverStatus(Model):
-    """The latest planned change of the primary."""
+    """The last planned switchover."""
 
     to: str | None = None
     state: Annotated[str, Field(max_length=16)] | None = None
@@ -235,23 +235,23 @@ class SwitchoverStatus(Model):
     started_at: Time | None = None
     finished_at: Time | None = None
     why: Annotated[str, Field(max_length=256)] | None = None
-    """Who asked: spec.primary, annotation, rolling update, scale down or forced takeover."""
+    """Trigger: spec.primary, annotation, rolling update, scale down or forced takeover."""
     message: Annotated[str, Field(max_length=1024)] | None = None
 
 
 class RolloutStatus(Model):
-    """How far this cluster is with replacing its Pods."""
+    """Progress of the rolling update."""
 
     current_generation: Int64 | None = None
-    """The generation of the spec at which every Pod was last as wanted."""
+    """The last generation at which every Pod was up to date."""
     began_at: Time | None = None
-    """While Pods are replaced because of the upgrade: since when."""
+    """Start of a running rollout for an operator upgrade."""
     outdated: bool | None = None
-    """A Pod is yet to be replaced or restarted, for whatever reason."""
+    """Whether any Pod awaits replacement or restart."""
 
 
 class Handled(Model):
-    """Wishes for another primary that were carried out or refused; each is looked at once."""
+    """Requests for a new primary that were executed or rejected. Each is handled once."""
 
     primary: str | None = None
     """Value of `spec.primary`."""
@@ -262,7 +262,7 @@ class Handled(Model):
 
 
 class LeadershipStatus(Model):
-    """What the Lease says, for people; the Lease itself is the truth."""
+    """Informational copy of the Lease, which is authoritative."""
 
     epoch: Int64 | None = None
     holder: str | None = None
@@ -272,32 +272,32 @@ class LeadershipStatus(Model):
 
 
 class ReplicaStatus(Model):
-    """How a replica cluster follows its source; and what is left of having been one."""
+    """State of a current or former replica cluster."""
 
     source: str | None = None
-    """The host, or the archive."""
+    """The source host or archive."""
     designated_primary: str | None = None
     """The instance that follows the source; the others stream from it."""
     streaming: bool | None = None
-    """Also false while the source's archive is replayed."""
+    """False also while replaying the source's archive."""
     last_transaction_at: Time | None = None
-    """When the last replayed transaction was committed at the source."""
+    """Commit time of the last replayed transaction."""
     message: Annotated[str, Field(max_length=1024)] | None = None
-    """What is wrong with the source, or what a promotion waits for."""
+    """The source's error, or what a promotion waits for."""
     forced_at: Annotated[str, Field(max_length=64)] | None = None
-    """Where the latest promotion without a token parted from the source: what the source wrote after it is not here."""
+    """Where the last forced promotion diverged from the source. Later source writes are missing."""
 
 
 class DatabaseClusterStatus(Status):
-    """The cluster as it was last seen."""
+    """Observed state of the cluster."""
 
     primary: str | None = None
-    """The instance that takes writes."""
+    """The instance that accepts writes."""
     instances: int | None = None
     """How many instances exist."""
     ready_instances: int | None = None
     volume_size: Quantity | None = None
-    """What the largest of the instances' claims asks for: `storage.size` cannot go below."""
+    """Largest request among the instance PVCs, and the minimum for `storage.size`."""
     selector: str | None = None
     """Label selector of the instances' Pods, for the scale subresource."""
     instance_statuses: Annotated[list[InstanceStatus], Field(max_length=9, json_schema_extra=list_map("name"))] = Field(
@@ -308,22 +308,22 @@ class DatabaseClusterStatus(Status):
     leadership: LeadershipStatus | None = None
     timeline: Int64 | None = None
     postgres_version: str | None = None
-    """The running version with its minor number."""
+    """The running version, including the minor."""
     system_identifier: str | None = None
-    """PostgreSQL's identity of this data; a cluster never starts on data of another."""
+    """PostgreSQL's system identifier. The cluster never starts on data with another."""
     backup: ClusterBackupStatus | None = None
     wal_archive: WalArchiveStatus | None = None
     archive_keys: Annotated[list[EncryptionKeyRef], Field(max_length=4, json_schema_extra=LIST_ATOMIC)] | None = None
-    """The key of the WAL archive and, after it, those that it had before: what they opened is still read with them."""
+    """The WAL archive's current key, then earlier keys that older WAL still needs."""
     objectives: ObjectivesStatus | None = None
     replica: ReplicaStatus | None = None
     demotion_token: Annotated[str, Field(max_length=1024)] | None = None
-    """Of this cluster's demotion: with it another cluster is promoted without a lost write, once."""
+    """Single-use token from this cluster's demotion. It promotes another cluster without data loss."""
     last_failover_at: Time | None = None
     switchover: SwitchoverStatus | None = None
     handled: Handled | None = None
     rollout: RolloutStatus | None = None
     reported_at: Time | None = None
-    """When LSN and lag of the instances were last brought up to date."""
+    """When the instances' LSN and lag were last updated."""
     pending_restart: Annotated[list[str], Field(max_length=200, json_schema_extra=LIST_ATOMIC)] | None = None
     """Parameters that wait for a restart."""
