@@ -1,6 +1,6 @@
-"""`matriarch` and `kubectl matriarch`: one grammar, with Kubernetes or without.
+"""Entry point of `matriarch` and `kubectl matriarch`. The same commands work with or without Kubernetes.
 
-Each command imports what it needs when it runs, so that `--help` and shell completion answer at once.
+Each command imports its modules when it runs, so that `--help` and shell completion start quickly.
 """
 
 from __future__ import annotations
@@ -46,7 +46,10 @@ for _command in (
 def status(
     name: Annotated[str, typer.Argument(help="a DatabaseCluster")], namespace: Namespace = None, output: Json = "text"
 ) -> None:
-    """Is it well, who leads, when was it backed up. Exit code 0 well, 1 not."""
+    """Show cluster health, the primary and the last backup.
+
+    Exits with 1 if the cluster is not ready or its backups are unhealthy.
+    """
     from matriarch.cli.kubernetes import cluster
 
     cluster.status(name, namespace, as_json=wants_json(output))
@@ -58,7 +61,7 @@ def list_(
     all_namespaces: Annotated[bool, typer.Option("--all-namespaces", "-A")] = False,
     output: Json = "text",
 ) -> None:
-    """All clusters of a namespace, or of all."""
+    """List the clusters in one or all namespaces."""
     from matriarch.cli.kubernetes import cluster
 
     cluster.list_clusters(namespace, all_namespaces=all_namespaces, as_json=wants_json(output))
@@ -74,7 +77,10 @@ def promote(
     yes: Annotated[bool, typer.Option("--yes", "-y", help="do not ask")] = False,
     namespace: Namespace = None,
 ) -> None:
-    """Make this instance the primary, by a switchover that loses nothing. Exit code 1: it was refused or given up."""
+    """Make the given instance the primary.
+
+    Without --force this is a switchover, which loses no data. Exits with 1 if it is rejected or aborted.
+    """
     if force:
         from matriarch.cli.commands import force_promote as forced
 
@@ -87,7 +93,10 @@ def promote(
 
 @app.command()
 def switchover(name: Annotated[str, typer.Argument(help="a DatabaseCluster")], namespace: Namespace = None) -> None:
-    """Make the best replica the primary. Exit code 1: it was refused or given up."""
+    """Make the best replica the primary.
+
+    Exits with 1 if the switchover is rejected or aborted.
+    """
     from matriarch.cli.commands import switchover as switchover_command
 
     switchover_command.switchover(name, None, namespace)
@@ -95,7 +104,10 @@ def switchover(name: Annotated[str, typer.Argument(help="a DatabaseCluster")], n
 
 @app.command()
 def restart(name: Annotated[str, typer.Argument(help="a DatabaseCluster")], namespace: Namespace = None) -> None:
-    """Replace every instance's Pod, one after the other, the primary last by a switchover. Does not wait."""
+    """Start a rolling restart of a cluster.
+
+    Pods are replaced one at a time. The primary is replaced last, after a switchover. The command does not wait.
+    """
     from matriarch.cli.kubernetes import cluster as kubernetes_cluster
 
     kubernetes_cluster.restart(name, namespace)
@@ -103,16 +115,17 @@ def restart(name: Annotated[str, typer.Argument(help="a DatabaseCluster")], name
 
 @app.command()
 def version() -> None:
-    """The version of this program."""
+    """Show the version of this program."""
     typer.echo(__version__)
 
 
 def main() -> None:
-    if "" in sys.argv[1:]:  # it would mean what is meant without it: this folder, any replica, all clusters
+    # an empty argument would select a default: the current directory, any replica or all clusters
+    if "" in sys.argv[1:]:
         usage("An argument is empty: is a variable unset?")
     try:
         app()
-    except MatriarchError as error:  # before a command's own work began: a store's address, a key's file
+    except MatriarchError as error:  # raised before the command's main work, for example by a bad store URL or key file
         fail(error)
 
 

@@ -1,7 +1,7 @@
-"""Options that a command has for one of its ways of working, and that another way does not carry out.
+"""Reject options that do not apply to the mode in which a command runs.
 
-An option that is given and ignored does harm: whoever restores one database must not lose the others. So each of them
-is refused, in a sentence that says what there is instead.
+Ignoring an option can be harmful: a user who asks to restore one database must not lose the others. Each table maps a
+parameter name to an error message that gives the alternative.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ BACKUP: Mapping[str, str] = {
     " decides about it.",
     "level": "--level goes with --url: in Kubernetes the level of a physical backup is fixed; leave it out.",
 }
-"""Of `matriarch backup NAME`: parameter → why not."""
+"""Options that `matriarch backup NAME` rejects."""
 
 BACKUPS: Mapping[str, str] = _STORE
-"""Of `matriarch backups NAME`."""
+"""Options that `matriarch backups NAME` rejects."""
 
 RESTORE: Mapping[str, str] = {
     **_STORE,
@@ -53,7 +53,7 @@ RESTORE: Mapping[str, str] = {
     " themselves; leave it out.",
     "jobs": "--jobs goes with --store: a Restore in Kubernetes takes as many as its Backup had; leave it out.",
 }
-"""Of `matriarch restore NAME`."""
+"""Options that `matriarch restore NAME` rejects."""
 
 _MOMENT = "is for a physical backup, by --to-directory: a logical one is restored as it was made; leave it out."
 
@@ -68,7 +68,7 @@ RESTORE_TO: Mapping[str, str] = {
         for name in ("target", "target_time", "target_lsn", "target_xid", "target_name", "wal_archive")
     },
 }
-"""Of `matriarch restore --store S --to URL`."""
+"""Options that `matriarch restore --store S --to URL` rejects."""
 
 RESTORE_DIRECTORY: Mapping[str, str] = {
     "new": "--as goes with NAME and --from in Kubernetes: with --store, --to-directory says where the data goes.",
@@ -82,7 +82,7 @@ RESTORE_DIRECTORY: Mapping[str, str] = {
     " them out.",
     "trust_source": "--trust-source goes with --to: a physical backup holds no dump; leave it out.",
 }
-"""Of `matriarch restore --store S --to-directory DIR`."""
+"""Options that `matriarch restore --store S --to-directory DIR` rejects."""
 
 DRILL: Mapping[str, str] = {
     **_STORE,
@@ -95,17 +95,17 @@ DRILL: Mapping[str, str] = {
     "allow_unencrypted": "--allow-unencrypted goes with --store: in Kubernetes the cluster's spec.backup.encryption"
     " decides about it.",
 }
-"""Of `matriarch drill SCHEDULE`."""
+"""Options that `matriarch drill SCHEDULE` rejects."""
 
 
 def given(context: typer.Context, name: str) -> bool:
-    """The option stands on the command line, also with the value that it has without."""
+    """Return whether the option is on the command line, even with its default value."""
     source = context.get_parameter_source(name)
     return source is not None and source.name == "COMMANDLINE"
 
 
 def refuse(context: typer.Context, refused: Mapping[str, str]) -> None:
-    """A usage error for the first of these options that is given."""
+    """Exit with a usage error if any of these options is on the command line."""
     for name, why in refused.items():
         if given(context, name):
             usage(why)

@@ -1,4 +1,4 @@
-"""Options that several commands share, with one wording."""
+"""Options that several commands share."""
 
 from __future__ import annotations
 
@@ -42,12 +42,12 @@ def wants_json(output: str) -> bool:
     return output == "json"
 
 
-_LEAST = 1 << 20  # as in api.max_rate, which would bring pydantic into every command
+_LEAST = 1 << 20  # same as api.backup.options.LEAST; importing it would load pydantic for every command
 _UNITS = {"": 1, "k": 10**3, "M": 10**6, "G": 10**9, "Ki": 1 << 10, "Mi": 1 << 20, "Gi": 1 << 30}
 
 
 def bytes_a_second(text: str | None) -> int | None:
-    """Of `--max-rate`, by the rule that the field `maxRate` of resources has."""
+    """Parse `--max-rate` into bytes per second, with the same minimum as the resources' `maxRate` field."""
     if text is None:
         return None
     found = re.fullmatch(r"(\d{1,15})([kMG]|[KMG]i|)", text)

@@ -1,7 +1,7 @@
-"""What the commands print: tables, a progress line, and errors with the exit code that fits them.
+"""Terminal output: tables, a progress line, and errors with their exit codes.
 
-Data goes to stdout, everything else to stderr. Colour and a moving line only on a terminal, never with NO_COLOR; every
-state is a word too.
+Data goes to stdout and everything else to stderr. Colour and in-place progress need a terminal, and NO_COLOR disables
+colour. No state is shown by colour alone.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 
 class Exit(IntEnum):
-    """0 well, 1 not well (also: the command failed), 2 wrong usage, 3 not found, 4 the other side does not answer."""
+    """Exit codes. DEGRADED means unhealthy or failed; UNREACHABLE means that a server did not respond."""
 
     OK = 0
     DEGRADED = 1
@@ -61,7 +61,7 @@ def usage(message: str) -> NoReturn:
 
 
 def confirm(question: str, *, yes: bool) -> None:
-    """Asks before something is lost. Where nobody can answer, a script has to say `--yes`: silence is no consent."""
+    """Ask for confirmation before data is lost. Without a terminal, `--yes` is required."""
     if yes:
         return
     if not sys.stdin.isatty():
@@ -83,7 +83,7 @@ def show_json(value: Any) -> None:
 
 
 def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """Columns as wide as their widest cell, two spaces between; control characters of names are made harmless."""
+    """Format aligned columns, two spaces apart. Control characters in the rows are replaced."""
     cells = [list(head), *([printable(c) for c in row] for row in rows)]
     widths = [max(len(row[i]) for row in cells) for i in range(len(head))]
     return "\n".join("  ".join(c.ljust(w) for c, w in zip(row, widths, strict=True)).rstrip() for row in cells)
@@ -94,7 +94,7 @@ def printable(text: str) -> str:
 
 
 def ago(moment: str, now: datetime | None = None) -> str:
-    """`7h ago` of an RFC 3339 time; the text itself when it is none."""
+    """Format an RFC 3339 time as an age such as `7h ago`. Return any other text unchanged."""
     try:
         seconds = ((now or datetime.now(UTC)) - datetime.fromisoformat(moment)).total_seconds()
     except ValueError:
@@ -114,7 +114,7 @@ def _paint(text: str, code: int) -> str:
 
 
 def checked(work: Callable[[], T]) -> T:
-    """Its result; an error of ours ends the program with its sentence."""
+    """Return the result of `work`. On a MatriarchError, print it and exit."""
     try:
         return work()
     except MatriarchError as error:
@@ -128,7 +128,10 @@ def run(
     stop: Callable[[], None] | None = None,
     interrupted: str = "nothing half done is left behind",
 ) -> T:
-    """Run to the end, with `line()` as progress after 2 s. Ctrl-C calls `stop`, ends it and says `interrupted`."""
+    """Run `work` to completion, showing `line()` as progress after 2 s.
+
+    Ctrl-C calls `stop`, cancels the work and prints `interrupted`.
+    """
     try:
         return asyncio.run(_watched(work, line, stop))
     except MatriarchError as error:
@@ -142,7 +145,7 @@ async def _watched(work: Coroutine[Any, Any, T], line: Callable[[], str] | None,
     task = asyncio.ensure_future(work)
 
     def interrupt() -> None:
-        if task.cancelling():  # what tidies up may wait for a store that hangs
+        if task.cancelling():  # second signal: the clean-up may be blocked on an unresponsive store
             note("interrupted again: what is half done stays")
             os._exit(Exit.INTERRUPTED)
         if stop is not None:
@@ -162,7 +165,7 @@ async def _watched(work: Coroutine[Any, Any, T], line: Callable[[], str] | None,
 
 
 async def _progress(line: Callable[[], str]) -> None:
-    """On a terminal one line that is written over; elsewhere a line every 10 s, for a log."""
+    """Show progress: one line updated in place on a terminal, otherwise a new line every 10 s."""
     moving = sys.stderr.isatty()
     began = time.monotonic()
     await asyncio.sleep(2)

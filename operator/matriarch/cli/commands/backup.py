@@ -1,4 +1,4 @@
-"""The commands that make backups, list, read and delete them."""
+"""The commands that create, list, verify and delete backups."""
 
 from __future__ import annotations
 
@@ -57,7 +57,10 @@ def backup(
     timeout: Timeout = 86400.0,
     output: Json = "text",
 ) -> None:
-    """Back up a cluster (NAME), or any server (--url) into a store (--store)."""
+    """Back up a cluster or any PostgreSQL server.
+
+    Give NAME for a cluster in Kubernetes, or --url and --store for any other server.
+    """
     as_json = wants_json(output)
     if method not in ("logical", "physical"):
         usage(f"--method is logical or physical, not {method}.")
@@ -140,7 +143,7 @@ def backups(
     namespace: Namespace = None,
     output: Json = "text",
 ) -> None:
-    """List the backups of a cluster (NAME), or those in a store (--store)."""
+    """List the backups of a cluster (NAME) or in a store (--store)."""
     as_json = wants_json(output)
     if (name is None) == (store is None):
         usage("Say either NAME, for a cluster in Kubernetes, or --store.")
@@ -175,11 +178,13 @@ def verify(
     max_rate: MaxRate = None,
     output: Json = "text",
 ) -> None:
-    """Read every backup and all archived WAL to the last byte, of all clusters below the store's prefix, and check
-    everything; or compare a live database with a backup (--against URL).
+    """Verify the backups and archived WAL in a store.
 
-    Says what is damaged and what that means, how far each physical backup and the WAL archive reach, and what is
-    missing in between. Exit code 1 when anything is.
+    By default, this reads every byte for all clusters under the store's prefix. It reports damaged objects and their
+    impact, the range that each physical backup and the WAL archive can restore, and any gaps. With --against, it
+    compares a live database with a backup instead.
+
+    Exits with 1 if anything is damaged, missing or different.
     """
     rate = bytes_a_second(max_rate)
     if rate is not None and (recovery or against is not None):
@@ -231,7 +236,10 @@ def delete_backup(
     yes: Annotated[bool, typer.Option("--yes", "-y", help="do not ask")] = False,
     output: Json = "text",
 ) -> None:
-    """Delete a backup from a store. One that an increment builds on is refused, unless that is named too."""
+    """Delete backups from a store.
+
+    A backup that an incremental backup depends on can only be deleted together with it.
+    """
     from matriarch.cli.standalone import delete
 
     delete.delete(
@@ -256,7 +264,10 @@ def expire(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="only say what would go")] = False,
     output: Json = "text",
 ) -> None:
-    """Delete archived WAL that lies before every physical backup: the first run marks, one an hour later deletes."""
+    """Delete archived WAL that precedes every physical backup.
+
+    The first run marks the files. A run at least an hour later deletes them.
+    """
     from matriarch.cli.standalone import archive
 
     archive.expire(

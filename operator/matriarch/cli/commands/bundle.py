@@ -1,4 +1,4 @@
-"""Making keys, and the bundle that a disaster needs."""
+"""Generate key pairs and the disaster recovery bundle."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 
 DECRYPTOR = Path(__file__).with_name("decryptor.txt")
-"""A copy of docs/recovery/matriarch-decrypt.py, so that it is wherever the command is."""
+"""A copy of docs/recovery/matriarch-decrypt.py that is installed with the CLI."""
 
 
 def make_pair(private: Path, public: Path) -> None:
-    """Both files new: a key is never written over."""
+    """Write a new key pair. Neither file may exist, so that no key is overwritten."""
     key = PrivateKey(sealed_box.generate())
     for path in (private, public):
         if path.exists():
@@ -35,7 +35,7 @@ def make_pair(private: Path, public: Path) -> None:
     try:
         _write(public, key.public.text + "\n")
     except Refused:
-        private.unlink()  # half a pair would be in the way of the next try
+        private.unlink()  # a leftover private key would block the next attempt
         raise
     show(key.id)
     note(f"{public} goes to the writer (the cluster's Secret); keep {private} where restores are made, and a copy.")
@@ -101,7 +101,7 @@ def _known(store: Store, endpoint: str | None) -> BundleInfo:
 
 
 def _write(path: Path, text: str) -> None:
-    """For the owner alone, and on the disk before anybody is told so. Raises Refused."""
+    """Create a file that only its owner can read, and fsync it before returning. Raises Refused."""
     try:
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         with os.fdopen(fd, "w", encoding="utf-8") as file:

@@ -1,5 +1,4 @@
-"""`matriarch drill`: asks the controller for a restore drill of a schedule's newest backup, and tells what it found; or
-makes one here, of a store."""
+"""`matriarch drill`: request a restore drill from the controller, or run one locally against a store."""
 
 from __future__ import annotations
 
@@ -27,11 +26,11 @@ from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.factory import open_store
 
 ANNOTATION = "matriarch.dev/drill"
-_EVERY = 2.0  # seconds between looks
+_EVERY = 2.0  # seconds between polls
 
 
 def drill(name: str, namespace: str | None, *, wait: bool, timeout: float, as_json: bool) -> None:
-    """Exit code 1 when the drill failed."""
+    """Request a drill of the schedule `name` and print the result. Exit with 1 if it failed."""
 
     async def work(kube: Kube, here: str) -> Mapping[str, Any] | None:
         if await kube.get("BackupSchedule", here, name) is None:
@@ -39,7 +38,7 @@ def drill(name: str, namespace: str | None, *, wait: bool, timeout: float, as_js
                 f"There is no BackupSchedule {name} in namespace {here}: a drill restores the newest backup of one.",
                 reason="NotFound",
             )
-        wish = f"{time.time_ns() // 1_000_000}"  # another value for each wish
+        wish = f"{time.time_ns() // 1_000_000}"  # unique for each request
         await kube.patch("BackupSchedule", here, name, {"metadata": {"annotations": {ANNOTATION: wish}}})
         note(f"a drill of {name} is requested")
         return await _wait(kube, here, name, wish, timeout) if wait else None
@@ -60,7 +59,7 @@ def drill(name: str, namespace: str | None, *, wait: bool, timeout: float, as_js
 
 
 async def _wait(kube: Kube, namespace: str, name: str, wish: str, timeout: float) -> Mapping[str, Any]:
-    """The record of this drill. Raises Unavailable at `timeout` (seconds)."""
+    """Wait for the requested drill and return its record. Raises Unavailable after `timeout` seconds."""
     end, said = time.monotonic() + timeout, False
     while time.monotonic() < end:
         found = await kube.get("BackupSchedule", namespace, name)
@@ -77,7 +76,7 @@ async def _wait(kube: Kube, namespace: str, name: str, wish: str, timeout: float
 
 
 def record_of(schedule: Object, wish: str) -> Mapping[str, Any] | None:
-    """What became of the drill that was wished for; None until it is over. Pure."""
+    """Return the record of the drill requested as `wish`, or None until it has finished."""
     status = schedule.get("status") or {}
     drills = status.get("drill") or {}
     if drills.get("handled") != wish or drills.get("active"):
@@ -90,7 +89,7 @@ def by_hand(
     store: str, backup_id: str, *, endpoint: str | None, key_files: list[Path], folder: Path | None, archive: bool,
     queries: list[str], database: str, heapallindexed: bool, allow_unencrypted: bool, timeout: float, as_json: bool,
 ) -> None:  # fmt: skip
-    """Of a backup in a store, where PostgreSQL's programs are. `queries` are as in a resource without `expect`."""
+    """Run a drill locally, which needs the PostgreSQL binaries. `queries` act like drill queries without `expect`."""
     stop, clock = StopFlag(), engine.Clock()
 
     async def work() -> tuple[DrillResult, str]:
@@ -98,7 +97,7 @@ def by_hand(
         place = open_store(spec, stop)
         found = await asyncio.to_thread(find_trusted, place, backup_id, keys, allow_unencrypted, None)
         task = DrillTask(
-            backup=found.body.name,  # by its own name from here on: another one may become the newest
+            backup=found.body.name,  # pin the name, because another backup may become the latest
             method=found.body.kind,
             folder=str((folder or Path(tempfile.gettempdir())).absolute()),
             manifest_sha256=found.manifest.sha256,
@@ -112,7 +111,7 @@ def by_hand(
         )
         whole = JobSpec(
             task="drill", cluster=ClusterIdentity(namespace="", name="", uid=""), store=spec, drill=task
-        )  # nothing is stored
+        )  # a drill writes nothing to the store, so it needs no identity
         return await engine.drill(whole, task, place, keys, clock, stop), task.method
 
     done, method = terminal.run(work(), line=lambda: line(clock), stop=stop.set)

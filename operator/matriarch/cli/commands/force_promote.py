@@ -1,4 +1,4 @@
-"""`matriarch promote --force`: what would be lost, the question whether that may be, and what became of the wish."""
+"""`matriarch promote --force`: show the possible data loss, ask for confirmation and request the takeover."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from matriarch.resources.names import TAKEOVER
 
 @dataclass(frozen=True, slots=True)
 class TakeoverChoice:
-    """`holder` is lost, and `instance` would go on at the epoch after `epoch`."""
+    """A forced takeover in which `instance` replaces the lost primary `holder` in the epoch after `epoch`."""
 
     instance: str
     holder: str
     epoch: int
     lsn: int
-    """Where the instance's WAL ends."""
+    """End of the instance's WAL."""
     known: int | None = None
-    """Where that of the holder ended when it last said so."""
+    """End of the old primary's WAL, as it last reported."""
 
 
 def promote(name: str, instance: str, namespace: str | None, *, yes: bool) -> None:
@@ -40,7 +40,7 @@ def promote(name: str, instance: str, namespace: str | None, *, yes: bool) -> No
     confirm(f"Make {instance} the primary of {name} and give that up?", yes=yes)
 
     async def ask(kube: Kube, here: str) -> str:
-        # The time makes a second wish for the same epoch another one.
+        # The timestamp makes a repeated request for the same epoch distinct.
         wish = f"{instance}@{found.epoch}@{int(time.time())}"
         told = await asked(kube, here, name, TAKEOVER, wish)
         if told.get("state") != "done":
@@ -51,7 +51,7 @@ def promote(name: str, instance: str, namespace: str | None, *, yes: bool) -> No
 
 
 def choice(obj: Object, instance: str, lease: LeaseState | None) -> TakeoverChoice:
-    """Raises Refused where there is nothing to force."""
+    """Describe the takeover by `instance`. Raises Refused if a forced takeover is unnecessary or impossible."""
     name, status = obj["metadata"]["name"], obj.get("status", {})
     if status.get("primary"):
         raise Refused(
@@ -71,7 +71,7 @@ def choice(obj: Object, instance: str, lease: LeaseState | None) -> TakeoverChoi
 
 
 def losses(c: TakeoverChoice) -> str:
-    """What the person who is asked should know."""
+    """Describe the possible data loss for the confirmation prompt."""
     if c.known is None:
         how = f"how much {c.holder} and lost replicas had beyond that is not known"
     elif c.known > c.lsn:
@@ -90,7 +90,7 @@ def _size(count: int) -> str:
 
 
 async def _lease(kube: Kube, namespace: str, name: str) -> LeaseState | None:
-    """None where it may not be read: then less is known."""
+    """Read the Lease state. Return None if it is missing or unreadable; the loss is then reported as unknown."""
     try:
         found = await kube.get("Lease", namespace, name)
         return lease_codec.from_manifest(found).state if found is not None else None

@@ -1,6 +1,7 @@
-"""`matriarch import-settings`: backup settings from variables of the environment become resources of Kubernetes.
+"""`matriarch import-settings`: convert BACKUP_* environment variables into Kubernetes resources.
 
-For applications that configured their own backups so. What a variable leaves open has the default that it had there.
+This migrates applications that configured their own backups with these variables. An unset variable keeps the default
+that it had in those applications.
 """
 
 from __future__ import annotations
@@ -39,7 +40,10 @@ def import_settings(
     printed: Annotated[bool, typer.Option("--print", help="write them for Git, and change nothing")] = False,
     namespace: Namespace = None,
 ) -> None:
-    """Give a cluster the stores and schedules that the variables BACKUP_* name."""
+    """Configure a cluster's backups from BACKUP_* variables.
+
+    Creates the stores, schedules and Secrets that the environment variables describe.
+    """
     from matriarch.cli.kubernetes.cluster import call, named
 
     made = resources(name, os.environ, volume=volume, read=Path.read_text, say=note)
@@ -52,7 +56,7 @@ def import_settings(
         await _keep_keys(kube, here, made)
         for obj in made:
             obj["metadata"]["namespace"] = here
-            # The cluster's other stores and all the rest of it are somebody else's, and stay.
+            # Server-side apply leaves the cluster's other stores and fields to their own managers.
             await kube.apply(obj, manager="matriarch-import")
 
     call(apply, namespace)
@@ -61,7 +65,7 @@ def import_settings(
 
 
 async def _keep_keys(kube: Kube, namespace: str, made: list[Object]) -> None:
-    """Raises Refused where a key would be written over another: whatever was backed up with that one needs it."""
+    """Raise Refused if a Secret already holds a different key, which existing backups need."""
     from matriarch.resources.store_secrets import KEY
 
     for obj in made:
@@ -107,10 +111,10 @@ def resources(
     read: Callable[[Path], str],
     say: Callable[[str], None],
 ) -> list[Object]:
-    """Secrets, the part of a DatabaseCluster that backups are about, and a schedule for each store.
+    """Build the Secrets, a DatabaseCluster with only `spec.backup`, and one BackupSchedule per store.
 
-    `say` is told of what was left out, or is taken for something that no variable says.
-    Raises Refused with the variable that is wrong, or lacks its partner.
+    `say` receives a note for each ignored variable or assumed setting. Raises Refused, naming the variable that is
+    invalid or needs another one.
     """
     given = {k: v.strip() for k, v in variables.items() if k.startswith("BACKUP_") and v.strip()}
     if unknown := sorted(given.keys() - _KNOWN):
@@ -190,7 +194,7 @@ def _gcs(
 
 
 def _encryption(cluster: str, given: Mapping[str, str], made: list[Object]) -> Object | None:
-    """None: on, with a key that the operator makes."""
+    """Return the encryption settings, or None for the default: encryption with a generated key."""
     from matriarch.repository.crypto.keys import ENVIRONMENT, Kek
 
     key = given.get(ENVIRONMENT)
@@ -209,8 +213,11 @@ def _encryption(cluster: str, given: Mapping[str, str], made: list[Object]) -> O
 
 
 def _bucket(given: Mapping[str, str], name: str, place: str, say: Callable[[str], None]) -> str | None:
-    """None where there is none. Its keys alone are refused, for somebody wants backups there; `place`, which many set
-    for all that they have in that cloud, is left out."""
+    """Return the bucket name in the variable `name`, or None if it is unset.
+
+    Credentials without a bucket are rejected, because the user evidently wants backups there. The region or project
+    variable `place` is ignored instead, because it is often set for everything in that cloud.
+    """
     if name not in given:
         alone = sorted(k for k in given if k.startswith(name.removesuffix("BUCKET")))
         if keys := [k for k in alone if k != place]:

@@ -1,4 +1,4 @@
-"""`matriarch keys`: who opens what, a new key, and the bundle for the day when all else is gone."""
+"""`matriarch keys`: list, rotate and generate keys, and write a disaster recovery bundle."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ def keys_list(
     endpoint: Endpoint = None,
     output: Json = "text",
 ) -> None:
-    """For each backup and each data key of the archive: the ids of the keys that open it."""
+    """List the keys that decrypt each backup and the WAL archive.
+
+    Shows the key IDs for each backup and for each data key of the archive.
+    """
     from matriarch.cli.standalone import key_rotation
 
     key_rotation.show_keys(store, endpoint=endpoint, as_json=wants_json(output))
@@ -38,7 +41,10 @@ def keys_rotate(
     ] = False,
     output: Json = "text",
 ) -> None:
-    """Let a new key open all that the old one (--key-file) opens. No backup is written again; may be repeated."""
+    """Let a new key decrypt everything that the old key can.
+
+    Give the old key with --key-file. No backup is rewritten, and the command is safe to repeat.
+    """
     from matriarch.cli.standalone import key_rotation
 
     key_rotation.rotate(
@@ -56,7 +62,10 @@ def keys_make(
     private: Annotated[Path, typer.Option("--private", help="new file for the half that reads")],
     public: Annotated[Path, typer.Option("--public", help="new file for the half that only writes")],
 ) -> None:
-    """A pair of keys: backups are written with the public half, and read with the private one alone."""
+    """Generate a public and a private key.
+
+    Backups are encrypted with the public key. Only the private key can decrypt them.
+    """
     from matriarch.cli.commands import bundle
 
     bundle.make_pair(private, public)
@@ -74,9 +83,10 @@ def keys_bundle(
         Path | None, typer.Option("--for", help="seal it for this public key, in place of a passphrase")
     ] = None,
 ) -> None:
-    """One file with the key (sealed), the store's address, what is in it, and how to restore with nothing else.
+    """Write a disaster recovery bundle.
 
-    The passphrase is asked for, or taken from MATRIARCH_PASSPHRASE.
+    The bundle is one file with the encrypted key, the store's address, a list of its backups, and what is needed to
+    restore without Matriarch. The passphrase is read from MATRIARCH_PASSPHRASE or from a prompt.
     """
     from matriarch.cli.commands import bundle
 

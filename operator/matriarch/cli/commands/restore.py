@@ -1,4 +1,4 @@
-"""The commands that bring data back: restore, drill, and the WAL for a recovery by hand."""
+"""The `restore` and `drill` commands, and `wal`, which serves WAL to a manual recovery."""
 
 from __future__ import annotations
 
@@ -82,7 +82,11 @@ def restore(
     timeout: Timeout = 86400.0,
     output: Json = "text",
 ) -> None:
-    """Restore a Backup into a new cluster or in place; or from a store (--store) into any server (--to)."""
+    """Restore a backup into a cluster, a server or a directory.
+
+    In Kubernetes, give NAME and --from, with --as for a new cluster or --in-place. Without Kubernetes, give --store,
+    with --to for a logical backup or --to-directory for a physical one.
+    """
     as_json, rate = wants_json(output), bytes_a_second(max_rate)
     points = {"time": target_time, "lsn": target_lsn, "xid": target_xid, "name": target_name}
     if reuse is not None and to_directory is None:
@@ -124,7 +128,7 @@ def restore(
         if in_place:
             server = terminal.checked(lambda: Server.from_url(to))
             if not database and server.database not in (None, "postgres"):
-                database = [str(server.database)]  # as `backup --url` takes it
+                database = [str(server.database)]  # the same rule as for `backup --url`
             what = f"database {', '.join(database)}" if database else "all databases of the backup"
             confirm(f"Replace {what} at {server.address}?", yes=yes)
 
@@ -200,9 +204,10 @@ def drill(
     timeout: Timeout = 86400.0,
     output: Json = "text",
 ) -> None:
-    """Restore a schedule's newest good backup, or one of a store, into a throwaway instance, check and time it.
+    """Test a backup by restoring it into a temporary instance.
 
-    Exit code 1: it failed. With --store it runs here, where PostgreSQL's programs are, and not as root.
+    The drill checks and times the restore of a schedule's newest good backup, or of a backup in a store. With --store
+    it runs locally, needs the PostgreSQL binaries, and cannot run as root. Exits with 1 if the drill fails.
     """
     from matriarch.cli.commands import drill as drills
 
@@ -236,7 +241,10 @@ def wal(
     key_file: KeyFile = None,
     socket: Annotated[Path | None, typer.Option("--socket", help="<directory>.wal if absent")] = None,
 ) -> None:
-    """Give PostgreSQL the archived WAL while it recovers a restored directory."""
+    """Serve archived WAL to a recovering PostgreSQL server.
+
+    Run this while PostgreSQL recovers a directory written by `matriarch restore --wal-archive`.
+    """
     from matriarch.cli.standalone import physical
 
     physical.serve_wal(store, directory, endpoint=endpoint, key_files=key_file or [], socket=socket)

@@ -1,4 +1,4 @@
-"""`matriarch switchover` and `matriarch promote`: which instance takes over, and what became of the wish."""
+"""`matriarch switchover` and `matriarch promote`: choose the target, request the switchover and await the result."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ from matriarch.kube.client import Kube, Object
 from matriarch.resources.names import SWITCHOVER, TAKEOVER
 
 ANSWER_WITHIN = 75.0
-"""Seconds. The operator begins at once, and gives up on a switchover, or on a silent instance, after a minute."""
+"""Seconds to wait. The operator starts immediately and gives up on a switchover or a silent instance after a minute."""
 LOOK_EVERY = 0.5  # seconds
 _HANDLED = {SWITCHOVER: "switchover", TAKEOVER: "forcedTakeover"}
-"""Annotation → the part of `status.handled` that answers it."""
+"""Maps each annotation to the field of `status.handled` that acknowledges it."""
 NEVER_PRIMARY = ("delayed", "cascading")
-"""Parts of spec.replication that name replicas."""
+"""Fields of `spec.replication` that list replicas which are never primary."""
 
 
 def switchover(name: str, to: str | None, namespace: str | None) -> None:
-    """Ask the controller for another primary, by the annotation it carries out once; the best one without `to`."""
+    """Request a switchover to `to`, or to the best replica, and wait for the result."""
 
     async def work(kube: Kube, here: str) -> str:
         obj = await cluster.named(kube, here, name)
         target = to or best_replica(obj)
         if (problem := obstacle(obj, target)) is not None:
             raise problem
-        # One shot each: the time makes a second wish for the same instance another one.
+        # The controller handles each value once. The timestamp makes a repeated request distinct.
         wish = f"{target}@{int(time.time())}"
         told = await asked(kube, here, name, SWITCHOVER, wish)
         if told.get("state") != "done":
@@ -41,7 +41,7 @@ def switchover(name: str, to: str | None, namespace: str | None) -> None:
 
 
 def goes_on(name: str, annotation: str) -> str:
-    """What holds after a Ctrl-C."""
+    """Return the message for Ctrl-C, which explains that the request stays in effect."""
     return printable(
         f"the operator carries it out once it was asked; `kubectl annotate dbc {name} {annotation}-` takes the wish"
         f" back where it has not begun, and `matriarch status {name}` tells"
@@ -49,13 +49,16 @@ def goes_on(name: str, annotation: str) -> str:
 
 
 async def asked(kube: Kube, namespace: str, name: str, annotation: str, wish: str) -> Object:
-    """Ask by an annotation, and say how it ended. Raises Unavailable; then the wish is taken back unless it began."""
+    """Set the annotation to `wish` and return the resulting `status.switchover`.
+
+    Raises Unavailable on timeout, after withdrawing the request if the operator has not started it.
+    """
     await _annotate(kube, namespace, name, annotation, wish)
     note(printable(f"{wish.partition('@')[0]} is asked to take over"))
     try:
         return await outcome(kube, namespace, name, _HANDLED[annotation], wish)
     except RequestIgnored as error:
-        # Nobody expects another primary, or the loss of writes, hours later, when the operator is back.
+        # Otherwise the primary could change, or writes be lost, hours later when the operator returns.
         await _annotate(kube, namespace, name, annotation, None)
         raise Unavailable(f"{error} Is it running? The wish is taken back.") from None
 
@@ -65,7 +68,7 @@ async def _annotate(kube: Kube, namespace: str, name: str, annotation: str, wish
 
 
 def obstacle(obj: Object, target: str) -> Refused | None:
-    """What is known before the controller is asked."""
+    """Return the error if the cluster object already shows that `target` cannot be promoted."""
     name, status = obj["metadata"]["name"], obj.get("status", {})
     known = [i["name"] for i in status.get("instanceStatuses") or ()]
     if target not in known:
@@ -81,9 +84,9 @@ def obstacle(obj: Object, target: str) -> Refused | None:
 
 
 def best_replica(obj: Object) -> str:
-    """The one that the controller would take: a voter that is ready and not far behind, by priority, then by lag."""
+    """Choose a target as the controller does: a ready voter with little lag, by priority and then by lag."""
     status = obj.get("status", {})
-    # In a replica cluster nobody votes, and who leads is no primary.
+    # A replica cluster has no voters, and its designated primary has the replica role.
     follows = (status.get("leadership") or {}).get("mode") == "follow"
     leader = (status.get("replica") or {}).get("designatedPrimary")
     replicas = [
@@ -109,18 +112,19 @@ def _named(obj: Object, part: str) -> set[str]:
 
 
 class RequestIgnored(Unavailable):
-    """The operator did not even look at a wish."""
+    """The operator did not acknowledge the request in time."""
 
 
 async def outcome(kube: Kube, namespace: str, name: str, kind: str, wish: str) -> Object:
-    """`status.switchover` once it tells how this wish ended; `kind` is that of `status.handled`.
+    """Poll until the request has finished, and return `status.switchover`. `kind` is a field of `status.handled`.
 
-    Raises Unheard, or Unavailable when it has begun and has not ended in time."""
+    Raises RequestIgnored if the operator does not respond, or Unavailable if it started but did not finish in time.
+    """
     heard, until = False, time.monotonic() + ANSWER_WITHIN
     while time.monotonic() < until:
         try:
             status: Any = (await cluster.named(kube, namespace, name)).get("status", {})
-        except Unavailable:  # the API server's, which may be back in a moment
+        except Unavailable:  # the API server may be back soon
             status = {}
         told: Object = status.get("switchover") or {}
         if (status.get("handled") or {}).get(kind) == wish:

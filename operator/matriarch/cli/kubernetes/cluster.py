@@ -36,7 +36,7 @@ WRONG_WHEN_TRUE = frozenset(
         "VolumePressure",
     }
 )
-"""Conditions that speak of something to look at; of the others False does."""
+"""Conditions that indicate a problem when True. All others indicate one when False."""
 
 
 def call(
@@ -45,7 +45,7 @@ def call(
     *,
     interrupted: str = "what was asked of Kubernetes before goes on there",
 ) -> T:
-    """Connect, run, and say in one sentence what Kubernetes had against it; after a Ctrl-C `interrupted`."""
+    """Connect to Kubernetes, run `work`, and report API errors in one sentence. Print `interrupted` on Ctrl-C."""
 
     async def whole() -> T:
         kube = Kube.connect(timeout=15.0)
@@ -80,7 +80,7 @@ async def named(kube: Kube, namespace: str, name: str) -> Object:
 
 
 def _word(obj: Object) -> str:
-    """READY, or the reason why not."""
+    """Return READY, or STALLED or NOT READY with the reason."""
     ready = condition(obj, "Ready")
     if is_true(obj, "Stalled"):
         return f"STALLED ({condition(obj, 'Stalled').get('reason', '?')})"
@@ -127,7 +127,7 @@ def status(name: str, namespace: str | None, *, as_json: bool) -> None:
 
 
 def render_status(obj: Object, now: datetime) -> str:
-    """The page that answers: is it well, who leads, when was it backed up, what needs me."""
+    """Format the output of `matriarch status`: health, instances, the last backup and warnings."""
     meta, spec, state = obj["metadata"], obj["spec"], obj.get("status", {})
     seen, generation = state.get("observedGeneration", -1), meta.get("generation")
     lines = [
@@ -185,7 +185,7 @@ def list_backups(name: str, namespace: str | None, *, as_json: bool) -> None:
 
 
 def render_backups(found: list[Object]) -> str:
-    """Newest first. Warnings are the newest complete one's: a schedule's backups all have the same."""
+    """Format the backup table. Only the newest complete backup's warnings are shown, as a schedule repeats them."""
     rows = [
         (
             b["metadata"]["name"],
@@ -210,7 +210,7 @@ def make_backup(
     name: str, namespace: str | None, *, store: str | None, method: str, jobs: int | None, max_increments: int | None,
     max_rate: str | None, wait: bool, timeout: float, as_json: bool,
 ) -> None:  # fmt: skip
-    """`jobs`: of one in a directory; None: plain, or physical."""
+    """Create a Backup. `jobs` selects the directory format; pass None for a plain or physical backup."""
     how: Object = {} if max_increments is None else {"incremental": {"maxIncrements": max_increments}}
     if jobs is not None:
         how |= {"format": "directory", "jobs": jobs}
@@ -234,13 +234,13 @@ def make_backup(
 
 
 def _deletable(obj: Object) -> str:
-    """Of an object that a command makes: a Backup or a Restore."""
+    """Return the message for Ctrl-C, which explains how to cancel the Backup or Restore."""
     kind, name = obj["kind"], obj["metadata"]["name"]
     return f"{kind} {name} goes on in Kubernetes if it was made; `kubectl delete {kind.lower()} {name}` cancels it"
 
 
 def recovery_target(moment: Target) -> Object:
-    """As a Restore has it: the kinds that take no value are said in `to`."""
+    """Convert a target to a Restore's `recoveryTarget`. Kinds without a value go in `to`."""
     return {moment.kind: moment.value} if moment.value else {"to": moment.kind}
 
 
@@ -249,9 +249,10 @@ def make_restore(
     moment: Target | None, application: Mapping[str, str], max_rate: str | None, wait: bool, timeout: float,
     as_json: bool,
 ) -> None:  # fmt: skip
-    """From the Backup of `cluster` that `wanted` names, into the new cluster `to` or over the one of that name.
-    `moment`: of the WAL archive.
-    `application`: labels of the workloads that are stopped meanwhile; none if empty."""
+    """Create a Restore from the Backup `wanted` of `cluster` into the cluster `to`, new or in place.
+
+    `moment` is the recovery target. `application` holds the labels of workloads to stop during the restore, if any.
+    """
     confirmed: Object = {
         "confirm": to,
         **({"skipSafetyBackup": True} if skip_safety else {}),
@@ -290,8 +291,10 @@ def make_restore(
 
 
 async def wait_for(kube: Kube, obj: Object, timeout: float) -> Object:
-    """Until the one-shot object is complete or has failed; tells each new step. An API server that is away for a while
-    is waited for, too. Raises Unavailable at `timeout`."""
+    """Poll a Backup or Restore until it completes or fails, and print its progress.
+
+    Polling continues while the API server is unavailable. Raises Unavailable after `timeout` seconds.
+    """
     kind, meta = obj["kind"], obj["metadata"]
     said, end = "", time.monotonic() + timeout
     while time.monotonic() < end:
@@ -316,7 +319,7 @@ async def wait_for(kube: Kube, obj: Object, timeout: float) -> Object:
 
 
 def progress_line(obj: Object) -> str:
-    """Where the Job of a Backup or Restore is, and when its step ends; older Jobs say less."""
+    """Format a Job's current step and its estimated end. Jobs of older releases report fewer fields."""
     progress = obj.get("status", {}).get("progress") or {}
     percent = f"{progress['percent']} %" if progress.get("percent") is not None else ""
     message = progress.get("message") or condition(obj, "Ready").get("message", "")

@@ -1,4 +1,4 @@
-"""The WAL archive by hand: what of it goes, and how far it reaches."""
+"""Expire archived WAL and show the recovery window, without Kubernetes."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What the commands without Kubernetes share: the store, the key, the server and the cluster's prefix. Also takes
-backups.
+"""Shared helpers of the commands that work without Kubernetes, and the logical backup command.
 
-Reading a store is in `listing.py` and `logical_restore.py`, because their imports would slow down every backup.
+Commands that read a store are in `listing.py` and `logical_restore.py`, because their imports would slow down every
+backup.
 """
 
 from __future__ import annotations
@@ -31,9 +31,10 @@ from matriarch.repository.stores.factory import open_store
 
 
 def parse_store(text: str, endpoint: str | None) -> StoreSpec:
-    """`s3://bucket/prefix` or `gs://bucket/prefix` with the environment of AWS or Google for credentials, or a folder.
+    """Parse `s3://bucket/prefix`, `gs://bucket/prefix` or a directory path.
 
-    `?as-of=2026-03-01T14:05:00Z` behind an S3 bucket's prefix reads what it held then. Raises Refused (BadSpec).
+    Credentials come from the usual AWS or Google environment. `?as-of=2026-03-01T14:05:00Z` after an S3 prefix reads
+    the bucket as of that time. Raises Refused (BadSpec).
     """
     try:
         parts = urlsplit(text)
@@ -82,7 +83,7 @@ def _gcs(text: str, endpoint: str | None) -> GcsStore:
 
 
 def read_keys(files: list[Path]) -> tuple[Kek, ...]:
-    """Those of the files, then that of BACKUP_ENCRYPTION_KEY."""
+    """Return the keys in `files`, followed by the one in BACKUP_ENCRYPTION_KEY."""
     found = [Kek.read(path) for path in files]
     if (key := Kek.from_environment()) is not None:
         found.append(key)
@@ -90,7 +91,7 @@ def read_keys(files: list[Path]) -> tuple[Kek, ...]:
 
 
 def working(max_rate: int | None) -> tuple[StopFlag, ProgressTracker]:
-    """What a long command is ended and watched by. `max_rate`: bytes a second."""
+    """Return the stop flag and progress tracker for a long command. `max_rate` is in bytes per second."""
     stop = StopFlag()
     return stop, ProgressTracker(throttle=Throttle(max_rate, stop.sleep) if max_rate is not None else None)
 
@@ -104,7 +105,7 @@ def backup(
     async def work() -> tuple[OpenedManifest, tuple[str, ...], Store]:
         keys = read_keys(key_files)
         server = Server.from_url(url)
-        # A URL that names an application's database means that one; `postgres` or none means all of them.
+        # A URL that names an application database selects it. `postgres` or no database selects all.
         chosen = tuple(databases) or ((server.database,) if server.database not in (None, "postgres") else ())
         where = open_store(parse_store(store, endpoint), stop)
         task = BackupTask(
@@ -180,10 +181,10 @@ def describe(manifest: Manifest) -> dict[str, Any]:
 
 
 def cluster_store(text: str, endpoint: str | None, stop: StopFlag | None = None) -> StoreSpec:
-    """The folder that is named, or the only cluster's below it: in a bucket that Kubernetes fills each cluster has one,
-    and who lost everything knows the bucket.
+    """Resolve a store URL to one cluster's folder: the URL itself, or the only cluster under it.
 
-    Raises Refused (BadSpec; BackupNotFound where there is none, or several: it names them), Unavailable.
+    The operator gives each cluster its own folder, but after a disaster the user may know only the bucket. Raises
+    Refused (BadSpec, or BackupNotFound for no cluster or several, which it lists) and Unavailable.
     """
     spec = parse_store(text, endpoint)
     store = open_store(spec, stop)

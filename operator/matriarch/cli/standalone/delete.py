@@ -1,4 +1,4 @@
-"""Backups that somebody names are deleted from a store, by the rules that the engine has for it."""
+"""Delete named backups from a store, subject to the checks in `repository/expire.py`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def delete(
     wanted: list[str], store: str, *, endpoint: str | None, key_files: list[Path], last_good: bool, yes: bool,
     as_json: bool,
 ) -> None:  # fmt: skip
-    """`last_good`: also when no good one is left after it."""
+    """Delete the backups after confirmation. `last_good` allows deleting the last good backup."""
     where, keys = open_store(parse_store(store, endpoint)), read_keys(key_files)
 
     async def look() -> dict[str, Manifest]:
@@ -34,7 +34,7 @@ def delete(
     terminal.confirm(f"Delete this from {where.address} for good?", yes=yes)
 
     async def work() -> tuple[str, ...]:
-        # By their ids from here on: meanwhile another one may have become the newest.
+        # Use the IDs, because another backup may have become the latest.
         return await asyncio.to_thread(expire.delete, where, tuple(chosen), keys, allow_last_good=last_good)
 
     said = "a backup whose deletion had begun is gone; `matriarch backups` lists the others"

@@ -1,4 +1,4 @@
-"""Keys of a store: who opens what, and a new key for all of it."""
+"""List and rotate the encryption keys of a store."""
 
 from __future__ import annotations
 

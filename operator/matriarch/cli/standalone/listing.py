@@ -1,4 +1,4 @@
-"""What a store holds, listed and read, without Kubernetes."""
+"""List the backups in a store and verify a single backup, without Kubernetes."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def _type(manifest: Manifest) -> str:
 
 
 def _state(store: Store, manifest: Manifest, keys: tuple[Kek, ...], looks: lineage.ChainInspector) -> _State:
-    """One word that says what can be said without reading the data."""
+    """Determine a backup's state without reading its data."""
     stored = store.size(manifest.body.object.path)
     if stored is None:
         return _State("incomplete: its data is missing", usable=False)

@@ -1,4 +1,4 @@
-"""A logical backup of a store into a server, without Kubernetes."""
+"""Restore a logical backup from a store into a server, without Kubernetes."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def restore_to(
     async def work() -> Any:
         keys = read_keys(key_files)
         server = Server.from_url(to)
-        await choose([server], "any")  # before the store is read for minutes
+        await choose([server], "any")  # test the connection before spending minutes on the store
         where = await asyncio.to_thread(cluster_store, store, endpoint, stop)
         request = RestoreRequest(
             store=open_store(where, stop),

@@ -1,4 +1,4 @@
-"""Physical backups by hand, where the server's files are; and a directory filled from one."""
+"""Take and restore physical backups without Kubernetes, on the machine that has the data directory."""
 
 from __future__ import annotations
 
@@ -83,7 +83,11 @@ def restore(
     restore_command: str | None, allow_unencrypted: bool, accept_suspect: bool, reuse: Path | None, jobs: int,
     max_rate: int | None, as_json: bool,
 ) -> None:  # fmt: skip
-    """`restore_command` None: without the archive. `reuse`: a data directory whose files are taken where they fit."""
+    """Restore a physical backup into `directory`.
+
+    Without `restore_command`, the WAL archive is not used. Files in the data directory `reuse` that match the backup
+    are copied instead of downloaded.
+    """
     stop, tracker = working(max_rate)
     directory = directory.absolute()
 
@@ -93,9 +97,9 @@ def restore(
         if restore_command is not None:
             archived = read_archive(place, keys)
             body = _newest_good(place, keys, target, archived, accept_suspect) if backup_id == "latest" else None
-            # Where none is good, the newest says why, or it is taken for what was accepted of it.
+            # If no backup is good, use the newest: it either fails with the reason or has an accepted fault.
             body = body or physical_restore.find(place, backup_id, keys, allow_unencrypted).body
-            # By its own name from here on: meanwhile another one may have become the newest.
+            # Pin the name, because another backup may become the latest.
             way = look_for(archived, body, target, torn=True)
             if target.kind == "latest" and (early := ends_early(way, base_of(body))):
                 note(early)
@@ -137,7 +141,10 @@ def restore(
 def _newest_good(
     store: Store, keys: tuple[Kek, ...], target: Target, archived: Archive, accept_suspect: bool
 ) -> Body | None:
-    """The backup to take for `target`; None when no physical one is good. Raises Refused when all ended after it."""
+    """Choose the backup for `target`, or return None if no physical backup is good.
+
+    Raises Refused if all of them ended after the target.
+    """
     try:
         found, choice = newest_for(store, keys, target, archived, accept_suspect=accept_suspect)
     except Refused as error:
@@ -152,10 +159,11 @@ def _newest_good(
 
 
 def serve_wal(store: str, directory: Path, *, endpoint: str | None, key_files: list[Path], socket: Path | None) -> None:
-    """Give the recovery of `directory` its WAL, until interrupted. Read ahead lies beside it and is removed."""
+    """Serve WAL to the recovery of `directory` until interrupted. Prefetched WAL is kept beside it until then."""
     directory = directory.absolute()
     config = ArchiveConfig(
-        cluster=ClusterIdentity(namespace="", name="", uid=""),  # nothing is stored
+        # nothing is written to the store, so no identity is needed
+        cluster=ClusterIdentity(namespace="", name="", uid=""),
         store=parse_store(store, endpoint),
         pgdata=str(directory),
         socket=str(socket or wal_socket(directory)),
@@ -165,7 +173,7 @@ def serve_wal(store: str, directory: Path, *, endpoint: str | None, key_files: l
     keys = read_keys(key_files)
 
     async def look() -> ArchiveConfig:
-        """What the service would meet later, and only log, is said now."""
+        """Check the directory and the archive now, because the service would only log their errors."""
         try:
             system = WalDirectory(directory).system_identifier()
         except Unavailable:
@@ -192,5 +200,5 @@ def serve_wal(store: str, directory: Path, *, endpoint: str | None, key_files: l
 
 
 def wal_socket(directory: Path) -> Path:
-    """Where `serve_wal` listens unless told otherwise."""
+    """Return the default socket path of `serve_wal`."""
     return directory.absolute().with_name(f"{directory.name}.wal")

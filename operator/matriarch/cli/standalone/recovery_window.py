@@ -1,4 +1,4 @@
-"""How far backups and archive reach, as people and programs read it."""
+"""Format the recovery window of the backups and the WAL archive as text or JSON."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from matriarch.postgres.lsn import format_lsn
 
 
 def tell_recovery(found: Restorable) -> None:
-    """Nothing where there is neither a physical backup nor an archive."""
+    """Print the restorable ranges and gaps. Print nothing if there is no physical backup and no archive."""
     if found.recovery.reaches:
         head = ("BACKUP", "TIMELINE", "FROM", "TO", "FROM LSN", "TO LSN", "STATE")
         rows = [
@@ -47,7 +47,7 @@ def tell_recovery(found: Restorable) -> None:
 
 
 def windows(found: Restorable) -> list[tuple[datetime, datetime]]:
-    """From when to when every moment can be restored, by whichever good backup."""
+    """Merge the ranges of all good backups into continuous recovery windows."""
     spans: list[tuple[datetime, datetime]] = []
     for first, last in sorted((r.first_time, r.last_time) for r in found.recovery.reaches if r.backup in found.good):
         if spans and first <= spans[-1][1]:
@@ -58,7 +58,7 @@ def windows(found: Restorable) -> list[tuple[datetime, datetime]]:
 
 
 def lost_with(name: WalName, found: Restorable) -> str:
-    """What cannot be restored because this archived file is damaged."""
+    """Describe what cannot be restored because this archived file is damaged."""
     if name.kind == "history":
         return f"timeline {name.timeline} cannot be followed, unless a backup was made on it"
     if name.kind != "segment":

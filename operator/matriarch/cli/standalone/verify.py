@@ -1,4 +1,4 @@
-"""All that lies in a store, read to its last byte: what is damaged, and from when to when can be restored."""
+"""Read every byte in a store to find damaged objects and the restorable time ranges."""
 
 from __future__ import annotations
 
@@ -95,7 +95,8 @@ def verify_all(
         except MatriarchError as error:
             if not reading.found:
                 raise
-            return [one.address for one in reading.found], error  # what was found in hours is told first
+            # report the results so far first: they may have taken hours
+            return [one.address for one in reading.found], error
 
     folders, broken_off = terminal.run(as_far_as_it_goes(), line=reading.progress, stop=stop.set)
     if as_json:

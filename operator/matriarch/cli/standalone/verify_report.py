@@ -1,4 +1,4 @@
-"""What reading all of a store has found, as people and programs read it."""
+"""Format the result of a full store verification as text or JSON."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from matriarch.repository.ownership import OWNER
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoreVerification:
-    """What one cluster's folder holds. `small`: objects beside backups and WAL, by their keys, each with its fault."""
+    """The result for one cluster's folder. `small` maps the keys of faulty metadata objects to their errors."""
 
     address: str
     backups: tuple[BackupVerification, ...]
@@ -39,7 +39,7 @@ class StoreVerification:
 
 
 def tell(found: StoreVerification, *, named: bool) -> None:
-    """`named`: it is one of several, or was not asked for by its own name."""
+    """Print the result. `named` adds the address as a heading, for a folder that was found under a prefix."""
     if named:
         show(f"{found.address}:")
     if found.backups:
@@ -87,7 +87,7 @@ def _tell_unopened(found: StoreVerification) -> None:
 
 
 def _damaged(found: StoreVerification) -> list[tuple[str, str, str]]:
-    """Key, why, and what it means; backups that were read are in their table."""
+    """Return the key, error and impact of each damaged object, except the backups already in the table."""
     all_of_it = [(one.key, str(one.error), "what it stood for can't be restored") for one in found.broken]
     all_of_it += [(key, _sentence(why), _means(key)) for key, why in sorted(found.small.items())]
     for key, why in sorted(found.wal.damaged.items()):
@@ -98,7 +98,7 @@ def _damaged(found: StoreVerification) -> list[tuple[str, str, str]]:
 
 def _wal_name(key: str) -> WalName:
     name = parse(key.rpartition("/")[2].removesuffix(ENCRYPTED).removesuffix(PLAIN))
-    assert name is not None  # the listing has no others
+    assert name is not None  # the listing contains only valid WAL names
     return name
 
 
