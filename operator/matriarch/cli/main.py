@@ -19,8 +19,8 @@ from matriarch.common.errors import MatriarchError
 
 app = typer.Typer(
     name="matriarch",
-    help="PostgreSQL clusters on Kubernetes: status, backup, restore, switchover. "
-    "With --store and --url it works without Kubernetes.",
+    help="Inspect, back up, restore and switch over PostgreSQL clusters on Kubernetes. "
+    "With --store and --url, backups also work without Kubernetes.",
     no_args_is_help=True,
     add_completion=False,
     pretty_exceptions_enable=False,
@@ -44,7 +44,9 @@ for _command in (
 
 @app.command()
 def status(
-    name: Annotated[str, typer.Argument(help="a DatabaseCluster")], namespace: Namespace = None, output: Json = "text"
+    name: Annotated[str, typer.Argument(help="Name of a DatabaseCluster.")],
+    namespace: Namespace = None,
+    output: Json = "text",
 ) -> None:
     """Show cluster health, the primary and the last backup.
 
@@ -69,12 +71,17 @@ def list_(
 
 @app.command()
 def promote(
-    name: Annotated[str, typer.Argument(help="a DatabaseCluster")],
-    instance: Annotated[str, typer.Argument(help="the instance that is to be the primary")],
+    name: Annotated[str, typer.Argument(help="Name of a DatabaseCluster.")],
+    instance: Annotated[str, typer.Argument(help="The instance to promote.")],
     force: Annotated[
-        bool, typer.Option("--force", help="the primary is lost and nobody can be elected: give up what only it had")
+        bool,
+        typer.Option(
+            "--force",
+            help="Promote when the primary is lost and no election is possible. Writes that this instance lacks are "
+            "lost.",
+        ),
     ] = False,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="do not ask")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     namespace: Namespace = None,
 ) -> None:
     """Make the given instance the primary.
@@ -92,7 +99,9 @@ def promote(
 
 
 @app.command()
-def switchover(name: Annotated[str, typer.Argument(help="a DatabaseCluster")], namespace: Namespace = None) -> None:
+def switchover(
+    name: Annotated[str, typer.Argument(help="Name of a DatabaseCluster.")], namespace: Namespace = None
+) -> None:
     """Make the best replica the primary.
 
     Exits with 1 if the switchover is rejected or aborted.
@@ -103,7 +112,9 @@ def switchover(name: Annotated[str, typer.Argument(help="a DatabaseCluster")], n
 
 
 @app.command()
-def restart(name: Annotated[str, typer.Argument(help="a DatabaseCluster")], namespace: Namespace = None) -> None:
+def restart(
+    name: Annotated[str, typer.Argument(help="Name of a DatabaseCluster.")], namespace: Namespace = None
+) -> None:
     """Start a rolling restart of a cluster.
 
     Pods are replaced one at a time. The primary is replaced last, after a switchover. The command does not wait.

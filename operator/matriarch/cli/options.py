@@ -10,30 +10,45 @@ import typer
 
 from matriarch.cli.terminal import usage
 
-Name = Annotated[str | None, typer.Argument(help="a DatabaseCluster", show_default=False)]
-Namespace = Annotated[str | None, typer.Option("--namespace", "-n", help="default: that of the kubeconfig's context")]
+Name = Annotated[str | None, typer.Argument(help="Name of a DatabaseCluster.", show_default=False)]
+Namespace = Annotated[
+    str | None, typer.Option("--namespace", "-n", help="Defaults to the namespace of the kubeconfig context.")
+]
 Store = Annotated[
     str | None,
     typer.Option(
-        "--store", help="s3://bucket/prefix, gs://bucket/prefix or a folder; ?as-of=TIME: an earlier state (s3)"
+        "--store",
+        help="s3://bucket/prefix, gs://bucket/prefix or a directory. Append ?as-of=TIME to read an earlier S3 state.",
     ),
 ]
-Endpoint = Annotated[str | None, typer.Option("--endpoint", help="URL of a store that is neither at AWS nor at Google")]
+Endpoint = Annotated[str | None, typer.Option("--endpoint", help="Server URL, for a store outside AWS and Google.")]
 KeyFile = Annotated[
-    list[Path] | None, typer.Option("--key-file", help="encryption key; else the variable BACKUP_ENCRYPTION_KEY")
+    list[Path] | None,
+    typer.Option("--key-file", help="Encryption key file. BACKUP_ENCRYPTION_KEY can supply the key instead."),
 ]
-Json = Annotated[str, typer.Option("--output", "-o", help="text or json")]
-BackupId = Annotated[str, typer.Option("--backup", help="name, id, or day and start of the id; or latest")]
-Databases = Annotated[list[str] | None, typer.Option("--database", "-d", help="only this one; may be repeated")]
+Json = Annotated[str, typer.Option("--output", "-o", help="Output format: text or json.")]
+BackupId = Annotated[str, typer.Option("--backup", help="Backup name, ID, backup-DATE-IDPREFIX, or latest.")]
+Databases = Annotated[
+    list[str] | None, typer.Option("--database", "-d", help="Include only this database. Can be repeated.")
+]
 Jobs = Annotated[
-    int, typer.Option("--jobs", "-j", min=1, max=16, help="physical: threads of about 50 MiB; directory: sessions")
+    int,
+    typer.Option(
+        "--jobs",
+        "-j",
+        min=1,
+        max=16,
+        help="Threads for a physical backup (about 50 MiB each), or sessions for the directory format.",
+    ),
 ]
 MaxRate = Annotated[
-    str | None, typer.Option("--max-rate", help="at most so many bytes a second, before compression: 20Mi")
+    str | None, typer.Option("--max-rate", help="Limit in uncompressed bytes per second, such as 20Mi.")
 ]
-Unencrypted = Annotated[bool, typer.Option("--allow-unencrypted", help="accept a backup that nothing authenticates")]
-Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="until it is complete or has failed")]
-Timeout = Annotated[float, typer.Option("--timeout", help="seconds to wait at most")]
+Unencrypted = Annotated[
+    bool, typer.Option("--allow-unencrypted", help="Accept an unencrypted backup, which cannot be authenticated.")
+]
+Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the operation completes or fails.")]
+Timeout = Annotated[float, typer.Option("--timeout", help="Maximum time to wait, in seconds.")]
 
 
 def wants_json(output: str) -> bool:

@@ -31,26 +31,29 @@ from matriarch.decide.backup.chain import MAX_INCREMENTS
 def backup(
     context: typer.Context,
     name: Name = None,
-    url: Annotated[str | None, typer.Option("--url", help="postgresql://user@host/database")] = None,
+    url: Annotated[str | None, typer.Option("--url", help="Server to back up: postgresql://user@host/database")] = None,
     store: Store = None,
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
-    unencrypted: Annotated[bool, typer.Option("--unencrypted", help="write everybody's data in the clear")] = False,
+    unencrypted: Annotated[bool, typer.Option("--unencrypted", help="Store the backup unencrypted.")] = False,
     compress: Annotated[bool, typer.Option("--compress/--no-compress")] = True,
     database: Databases = None,
-    method: Annotated[str, typer.Option("--method", help="logical, or physical: the server's files")] = "logical",
+    method: Annotated[str, typer.Option("--method", help="logical (SQL) or physical (data files).")] = "logical",
     form: Annotated[
-        str, typer.Option("--format", help="logical: plain, or directory: by --jobs sessions, for large databases")
+        str,
+        typer.Option(
+            "--format", help="Logical format: plain, or directory to dump large databases with --jobs sessions."
+        ),
     ] = "plain",
-    pgdata: Annotated[Path | None, typer.Option("--pgdata", help="physical: the server's data directory")] = None,
+    pgdata: Annotated[Path | None, typer.Option("--pgdata", help="Data directory, for a physical backup.")] = None,
     jobs: Jobs = 2,
     max_rate: MaxRate = None,
-    level: Annotated[int, typer.Option("--level", min=-7, max=19, help="physical: zstd's level")] = 1,
+    level: Annotated[int, typer.Option("--level", min=-7, max=19, help="zstd level of a physical backup.")] = 1,
     incremental: Annotated[
-        bool, typer.Option("--incremental", help="physical: only what changed since the newest one that fits")
+        bool, typer.Option("--incremental", help="Store only the changes since the newest usable physical backup.")
     ] = False,
     max_increments: Annotated[
-        int, typer.Option("--max-increments", min=1, max=100, help="after so many a full one again")
+        int, typer.Option("--max-increments", min=1, max=100, help="Incremental backups between full ones.")
     ] = MAX_INCREMENTS,
     namespace: Namespace = None,
     wait: Wait = True,
@@ -160,20 +163,22 @@ def backups(
 
 
 def verify(
-    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a folder")],
+    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a directory.")],
     backup_id: Annotated[
-        str | None, typer.Option("--backup", help="read only this one: name, id, or day and start of the id; or latest")
+        str | None, typer.Option("--backup", help="Verify only this backup: name, ID, backup-DATE-IDPREFIX, or latest.")
     ] = None,
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
-    against: Annotated[str | None, typer.Option("--against", help="compare this server's content instead")] = None,
+    against: Annotated[
+        str | None, typer.Option("--against", help="Compare the backup with the server at this URL.")
+    ] = None,
     recovery: Annotated[
-        bool, typer.Option("--recovery", help="read no backup: only say from when to when can be restored")
+        bool, typer.Option("--recovery", help="Show the recovery window without reading any backup.")
     ] = False,
     quick: Annotated[
-        bool, typer.Option("--quick", help="read only the newest backup, and of the WAL only the listing")
+        bool, typer.Option("--quick", help="Read only the newest backup and the list of WAL files.")
     ] = False,
-    everything: Annotated[bool, typer.Option("--all", help="read all that there is, as without it")] = False,
+    everything: Annotated[bool, typer.Option("--all", help="Read all backups and WAL. This is the default.")] = False,
     allow_unencrypted: Unencrypted = False,
     max_rate: MaxRate = None,
     output: Json = "text",
@@ -228,12 +233,12 @@ def verify(
 
 
 def delete_backup(
-    backup_ids: Annotated[list[str], typer.Argument(metavar="BACKUP", help="name, id, or day and start of the id")],
-    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a folder")],
+    backup_ids: Annotated[list[str], typer.Argument(metavar="BACKUP", help="Backup name, ID or backup-DATE-IDPREFIX.")],
+    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a directory.")],
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
-    last_good: Annotated[bool, typer.Option("--last-good", help="also when no good one is left after it")] = False,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="do not ask")] = False,
+    last_good: Annotated[bool, typer.Option("--last-good", help="Allow deleting the last good backup.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     output: Json = "text",
 ) -> None:
     """Delete backups from a store.
@@ -254,14 +259,14 @@ def delete_backup(
 
 
 def expire(
-    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a folder")],
+    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a directory.")],
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
     window: Annotated[
         int | None,
-        typer.Option("--window-days", min=0, max=36500, help="also keep what was stored within so many days"),
+        typer.Option("--window-days", min=0, max=36500, help="Also keep the WAL of this many recent days."),
     ] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="only say what would go")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")] = False,
     output: Json = "text",
 ) -> None:
     """Delete archived WAL that precedes every physical backup.

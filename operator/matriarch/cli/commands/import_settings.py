@@ -35,9 +35,9 @@ _KNOWN = {
 
 
 def import_settings(
-    name: Annotated[str, typer.Argument(help="the DatabaseCluster that is to be backed up")],
-    volume: Annotated[str, typer.Option("--volume", help="size of the volume of BACKUP_LOCAL")] = "50Gi",
-    printed: Annotated[bool, typer.Option("--print", help="write them for Git, and change nothing")] = False,
+    name: Annotated[str, typer.Argument(help="The DatabaseCluster to back up.")],
+    volume: Annotated[str, typer.Option("--volume", help="Volume size for BACKUP_LOCAL.")] = "50Gi",
+    printed: Annotated[bool, typer.Option("--print", help="Print the manifests instead of applying them.")] = False,
     namespace: Namespace = None,
 ) -> None:
     """Configure a cluster's backups from BACKUP_* variables.

@@ -12,12 +12,12 @@ import typer
 from matriarch.cli.options import Endpoint, Json, KeyFile, wants_json
 from matriarch.cli.terminal import usage
 
-keys_app = typer.Typer(help="Which keys open the backups and the archive of a store.", no_args_is_help=True)
+keys_app = typer.Typer(help="Manage the encryption keys of backups and archived WAL.", no_args_is_help=True)
 
 
 @keys_app.command("list")
 def keys_list(
-    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a folder")],
+    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a directory.")],
     endpoint: Endpoint = None,
     output: Json = "text",
 ) -> None:
@@ -32,13 +32,11 @@ def keys_list(
 
 @keys_app.command("rotate")
 def keys_rotate(
-    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a folder")],
-    new_key: Annotated[Path, typer.Option("--new-key", help="file of the key that is to open everything")],
+    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a directory.")],
+    new_key: Annotated[Path, typer.Option("--new-key", help="File with the new key.")],
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
-    retire: Annotated[
-        bool, typer.Option("--retire", help="change nothing: say what would still need another key")
-    ] = False,
+    retire: Annotated[bool, typer.Option("--retire", help="Only report what still needs another key.")] = False,
     output: Json = "text",
 ) -> None:
     """Let a new key decrypt everything that the old key can.
@@ -59,8 +57,8 @@ def keys_rotate(
 
 @keys_app.command("make")
 def keys_make(
-    private: Annotated[Path, typer.Option("--private", help="new file for the half that reads")],
-    public: Annotated[Path, typer.Option("--public", help="new file for the half that only writes")],
+    private: Annotated[Path, typer.Option("--private", help="File to create for the private key.")],
+    public: Annotated[Path, typer.Option("--public", help="File to create for the public key.")],
 ) -> None:
     """Generate a public and a private key.
 
@@ -73,14 +71,14 @@ def keys_make(
 
 @keys_app.command("bundle")
 def keys_bundle(
-    out: Annotated[Path, typer.Argument(help="new file", show_default=False)],
+    out: Annotated[Path, typer.Argument(help="File to create.", show_default=False)],
     store: Annotated[
-        str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a folder: of one cluster")
+        str, typer.Option("--store", help="One cluster's s3://bucket/prefix, gs://bucket/prefix or directory.")
     ],
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
     recipient: Annotated[
-        Path | None, typer.Option("--for", help="seal it for this public key, in place of a passphrase")
+        Path | None, typer.Option("--for", help="Encrypt with this public key file instead of a passphrase.")
     ] = None,
 ) -> None:
     """Write a disaster recovery bundle.

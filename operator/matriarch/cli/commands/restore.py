@@ -32,51 +32,80 @@ if TYPE_CHECKING:
 
 def restore(
     context: typer.Context,
-    name: Annotated[str | None, typer.Argument(help="a DatabaseCluster; needs --from", show_default=False)] = None,
-    source: Annotated[str | None, typer.Option("--from", help="a Backup in Kubernetes, or what --backup takes")] = None,
-    new: Annotated[str | None, typer.Option("--as", help="name of the new cluster")] = None,
+    name: Annotated[
+        str | None, typer.Argument(help="Name of a DatabaseCluster. Requires --from.", show_default=False)
+    ] = None,
+    source: Annotated[
+        str | None, typer.Option("--from", help="Name of a Backup resource, or any value of --backup.")
+    ] = None,
+    new: Annotated[str | None, typer.Option("--as", help="Name of the new cluster.")] = None,
     store: Store = None,
     backup_id: BackupId = "latest",
-    to: Annotated[str | None, typer.Option("--to", help="postgresql://… of a superuser of the target")] = None,
+    to: Annotated[str | None, typer.Option("--to", help="postgresql:// URL of the target, as a superuser.")] = None,
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
     database: Databases = None,
-    in_place: Annotated[bool, typer.Option("--in-place", help="replace the data that is there")] = False,
+    in_place: Annotated[bool, typer.Option("--in-place", help="Replace the existing data.")] = False,
     skip_safety_backup: Annotated[
-        bool, typer.Option("--skip-safety-backup", help="physical, in place: of what cannot be backed up any more")
+        bool,
+        typer.Option(
+            "--skip-safety-backup", help="Let a physical in-place restore replace data that can no longer be backed up."
+        ),
     ] = False,
     application: Annotated[
-        str | None, typer.Option("--application", help="in place: stop what has these labels meanwhile, app=shop")
+        str | None,
+        typer.Option("--application", help="Labels of workloads to stop during an in-place restore, such as app=shop."),
     ] = None,
-    drop_old: Annotated[bool, typer.Option("--drop-old", help="do not keep what was replaced")] = False,
+    drop_old: Annotated[bool, typer.Option("--drop-old", help="Drop the replaced databases.")] = False,
     amcheck: Annotated[
-        bool, typer.Option("--amcheck/--no-amcheck", help="pg_amcheck before it takes its place")
+        bool, typer.Option("--amcheck/--no-amcheck", help="Run pg_amcheck before using the restored data.")
     ] = True,
     allow_unencrypted: Unencrypted = False,
-    trust_source: Annotated[bool, typer.Option("--trust-source", help="accept dumps of an old pg_dump")] = False,
+    trust_source: Annotated[bool, typer.Option("--trust-source", help="Accept dumps made by an old pg_dump.")] = False,
     to_directory: Annotated[
-        Path | None, typer.Option("--to-directory", help="an empty directory for a physical backup")
+        Path | None, typer.Option("--to-directory", help="Empty directory to restore a physical backup into.")
     ] = None,
     reuse: Annotated[
-        Path | None, typer.Option("--reuse", help="physical: take what is the same from this data directory, only read")
+        Path | None,
+        typer.Option(
+            "--reuse", help="Copy unchanged data of a physical backup from this data directory, which is not modified."
+        ),
     ] = None,
-    target: Annotated[str, typer.Option("--target", help="physical: latest, or immediate")] = "latest",
-    target_time: Annotated[str | None, typer.Option("--target-time", help="archive: 2026-03-01T02:00:00Z")] = None,
-    target_lsn: Annotated[str | None, typer.Option("--target-lsn", help="archive: 0/3000148")] = None,
-    target_xid: Annotated[str | None, typer.Option("--target-xid", help="archive: a transaction")] = None,
-    target_name: Annotated[str | None, typer.Option("--target-name", help="archive: a restore point")] = None,
+    target: Annotated[str, typer.Option("--target", help="Physical recovery target: latest or immediate.")] = "latest",
+    target_time: Annotated[
+        str | None,
+        typer.Option(
+            "--target-time", help="Recover to this time, such as 2026-03-01T02:00:00Z. Requires --wal-archive."
+        ),
+    ] = None,
+    target_lsn: Annotated[
+        str | None, typer.Option("--target-lsn", help="Recover to this LSN, such as 0/3000148. Requires --wal-archive.")
+    ] = None,
+    target_xid: Annotated[
+        str | None, typer.Option("--target-xid", help="Recover to this transaction ID. Requires --wal-archive.")
+    ] = None,
+    target_name: Annotated[
+        str | None, typer.Option("--target-name", help="Recover to this restore point. Requires --wal-archive.")
+    ] = None,
     wal_archive: Annotated[
-        bool, typer.Option("--wal-archive", help="physical: also the WAL archive beside the backups")
+        bool,
+        typer.Option(
+            "--wal-archive", help="Replay archived WAL after a physical backup, for point-in-time recovery (PITR)."
+        ),
     ] = False,
     restore_command: Annotated[
-        str | None, typer.Option("--restore-command", help="archive: in place of asking `matriarch wal`")
+        str | None,
+        typer.Option(
+            "--restore-command",
+            help="Fetch WAL with this command instead of from `matriarch wal`. Requires --wal-archive.",
+        ),
     ] = None,
     accept_suspect: Annotated[
-        bool, typer.Option("--accept-suspect", help="physical: also one whose pages were bad")
+        bool, typer.Option("--accept-suspect", help="Accept a physical backup with page checksum failures.")
     ] = False,
     jobs: Jobs = 2,
     max_rate: MaxRate = None,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="do not ask")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     namespace: Namespace = None,
     wait: Wait = True,
     timeout: Timeout = 86400.0,
@@ -184,20 +213,21 @@ def restore(
 
 def drill(
     context: typer.Context,
-    schedule: Annotated[str | None, typer.Argument(help="a BackupSchedule", show_default=False)] = None,
+    schedule: Annotated[str | None, typer.Argument(help="Name of a BackupSchedule.", show_default=False)] = None,
     store: Store = None,
     backup_id: BackupId = "latest",
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
     wal_archive: Annotated[
-        bool, typer.Option("--wal-archive", help="physical: replay the WAL archive beside it to its end")
+        bool, typer.Option("--wal-archive", help="Replay all archived WAL after a physical backup.")
     ] = False,
-    folder: Annotated[Path | None, typer.Option("--folder", help="where there is room for all of the data")] = None,
+    folder: Annotated[Path | None, typer.Option("--folder", help="Directory with space for the restored data.")] = None,
     query: Annotated[
-        list[str] | None, typer.Option("--query", help="must not fail; booleans must be true; may be repeated")
+        list[str] | None,
+        typer.Option("--query", help="SQL that must succeed, and be true if boolean. Can be repeated."),
     ] = None,
-    database: Annotated[str, typer.Option("--database", "-d", help="of the queries")] = "app",
-    heapallindexed: Annotated[bool, typer.Option("--heapallindexed", help="look up each row in each index")] = False,
+    database: Annotated[str, typer.Option("--database", "-d", help="Database for --query.")] = "app",
+    heapallindexed: Annotated[bool, typer.Option("--heapallindexed", help="Check that every row is indexed.")] = False,
     allow_unencrypted: Unencrypted = False,
     namespace: Namespace = None,
     wait: Wait = True,
@@ -235,11 +265,11 @@ def drill(
 
 
 def wal(
-    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a folder")],
-    directory: Annotated[Path, typer.Option("--directory", help="what `restore --wal-archive` filled")],
+    store: Annotated[str, typer.Option("--store", help="s3://bucket/prefix, gs://bucket/prefix or a directory.")],
+    directory: Annotated[Path, typer.Option("--directory", help="Directory written by `restore --wal-archive`.")],
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
-    socket: Annotated[Path | None, typer.Option("--socket", help="<directory>.wal if absent")] = None,
+    socket: Annotated[Path | None, typer.Option("--socket", help="Socket path. Defaults to <directory>.wal.")] = None,
 ) -> None:
     """Serve archived WAL to a recovering PostgreSQL server.
 
