@@ -1,7 +1,7 @@
-"""What a store holds: its backups by their manifests, what was left behind, and how a backup goes away.
+"""List, find and delete the backups in a store, and sweep up after failed ones.
 
-Manifests are believed, listings are not: an object without a manifest is no backup, and what the catalogue does not
-understand is shown and never deleted.
+Only manifests define backups: a data object without a manifest is not a backup. Anything that the catalog does not
+understand is reported and never deleted.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from matriarch.repository import names
 from matriarch.repository.manifest import FullManifest, Manifest
 from matriarch.repository.stores.base import ObjectExists, Store
 
-DATA = ("logical", "physical")  # folders of data objects
-RECORDS = ("running/", "tombstones/", "manifests/")  # written in one go, whoever runs
+DATA = ("logical", "physical")  # folders that hold data objects
+RECORDS = ("running/", "tombstones/", "manifests/")  # always written in a single request
 Kind = Literal["logical", "physical"]
-FRESH = timedelta(minutes=15)  # a running backup renews its marker every minute; older than this, it is dead
-FORGOTTEN = timedelta(hours=48)  # leftovers without any marker, which no backup at work lacks
+FRESH = timedelta(minutes=15)  # a running backup renews its marker every minute; an older marker means it died
+FORGOTTEN = timedelta(hours=48)  # age at which leftovers without a marker are swept; a running backup has a marker
 
 
 @dataclass(frozen=True, slots=True)
 class BrokenManifest:
-    """A manifest that can't be read: shown, never deleted, and whatever it stood for stays."""
+    """An unreadable manifest. It is reported, and neither it nor its data is deleted."""
 
     key: str
     error: MatriarchError
@@ -40,14 +40,17 @@ class BrokenManifest:
 
 @dataclass(frozen=True, slots=True)
 class Catalog:
-    """Newest first, without what `whole` brings. `broken` are manifests that are damaged or of a later format."""
+    """The manifests of a store, newest first and without their details (see `whole`).
+
+    `broken` lists those that are damaged or have a newer format.
+    """
 
     manifests: tuple[Manifest, ...]
     broken: tuple[BrokenManifest, ...]
 
     @property
     def newest_sequence(self) -> int:
-        """The highest number used, counting broken ones by their names."""
+        """The highest sequence number in use, including those in the keys of broken manifests."""
         used = [m.body.sequence for m in self.manifests]
         used += [int(number) for b in self.broken if (number := _sequence(b.key)).isdecimal()]
         return max(used, default=0)
@@ -62,7 +65,7 @@ def _sequence(key: str) -> str:
 
 
 def read_catalog(store: Store, wanted: Callable[[str], bool] = lambda _: True) -> Catalog:
-    """Every manifest in the store, each checked for damage (no key needed); `wanted`: only of such ids."""
+    """Read the manifests whose IDs pass `wanted` and check them for damage. This needs no encryption key."""
     manifests: list[Manifest] = []
     broken: list[BrokenManifest] = []
     for entry in store.list("manifests"):
@@ -70,7 +73,7 @@ def read_catalog(store: Store, wanted: Callable[[str], bool] = lambda _: True) -
             continue
         try:
             raw = store.get(entry.key)
-            if raw is not None:  # deleted since it was listed
+            if raw is not None:  # None if it was deleted after the listing
                 manifests.append(FullManifest.parse(raw, where=entry.key).light)
         except (Corrupt, Refused) as error:
             broken.append(BrokenManifest(entry.key, error))
@@ -79,7 +82,7 @@ def read_catalog(store: Store, wanted: Callable[[str], bool] = lambda _: True) -
 
 
 def whole(store: Store, manifest: Manifest) -> FullManifest:
-    """With what a catalogue leaves out. Raises Unavailable when it is not the one any more that was listed."""
+    """Load the full manifest for a catalog entry. Raises Unavailable if it was deleted or replaced since."""
     if isinstance(manifest, FullManifest):
         return manifest
     raw = store.get(manifest.key)
@@ -92,7 +95,7 @@ def whole(store: Store, manifest: Manifest) -> FullManifest:
 
 
 def newest(store: Store) -> tuple[int, str | None]:
-    """The highest sequence number in use and the SHA-256 of its manifest: what the next one builds on."""
+    """Return the highest sequence number and the SHA-256 of its manifest or tombstone, to which the next one chains."""
     keys = [e.key for e in (*store.list("manifests"), *store.list("tombstones"))]
     last = max((k for k in keys if _sequence(k).isdecimal()), key=lambda k: (int(_sequence(k)), k), default=None)
     if last is None:
@@ -102,10 +105,10 @@ def newest(store: Store) -> tuple[int, str | None]:
 
 
 def find(store: Store, wanted: str, kind: Kind | None = None) -> FullManifest:
-    """The one backup `wanted` names, see names.find; with `kind`, `latest` is the newest of that kind.
+    """Return the backup that `wanted` names (see `names.find`). With `kind`, `latest` is the newest of that kind.
 
-    Raises Refused (BackupNotFound, BackupAmbiguous, ManifestMissing) and Corrupt (ManifestCorrupt); never falls back
-    from a damaged backup to another one.
+    A damaged backup is an error; there is no fallback to another one. Raises Refused (BackupNotFound, BackupAmbiguous,
+    ManifestMissing) and Corrupt (ManifestCorrupt).
     """
     catalog = read_catalog(store)
     exact = names.parse(wanted)
@@ -142,7 +145,7 @@ def _has_object(store: Store, backup_id: str) -> bool:
 
 
 def _backup_of(key: str) -> str | None:
-    """The id of the backup that a data object belongs to; None for what is none of ours."""
+    """Return the ID of the backup that owns a data object, or None for an unrecognized key."""
     parts = key.split("/")
     if parts[0] == "physical" and len(parts) == 3:
         return parts[1]
@@ -151,7 +154,7 @@ def _backup_of(key: str) -> str | None:
 
 
 def is_complete(store: Store, manifest: Manifest) -> bool:
-    """Its data is there in full size, as far as a listing tells."""
+    """Return whether the backup's objects exist with the expected sizes. Their content is not read."""
     body = manifest.body
     if body.beside is None:
         return store.size(body.object.path) == body.object.stored_size
@@ -165,7 +168,7 @@ def _folder(manifest: Manifest) -> str:
 
 
 def marker_key(backup_id: str) -> str:
-    """Renewed while a backup runs: whoever sweeps leaves its objects alone."""
+    """Return the key of the marker that protects a running backup's objects from `sweep`."""
     return f"running/{backup_id}.json"
 
 
@@ -174,13 +177,14 @@ def tombstone_key(manifest: Manifest) -> str:
 
 
 def delete_backup(store: Store, manifest: Manifest, look: Callable[[], None] | None = None) -> None:
-    """Tombstone, manifest, data, in this order: after any of them it is a whole backup or none at all.
+    """Write a tombstone, then delete the manifest, then the data. An interruption never leaves a partial backup.
 
-    Added key slots stay: a manifest could name those of another backup or of the archive, and they are a few bytes.
-    `look` is called once the tombstone is there: what it raises takes it away again, and the backup stays.
+    `look` is called once the tombstone exists. If it raises Refused, the tombstone is removed and the backup is kept.
+    Added key slots are never deleted: they are tiny, and a manifest could name those of another backup or of the
+    archive.
     """
     tombstone = tombstone_key(manifest)
-    with contextlib.suppress(ObjectExists):  # an earlier try got this far
+    with contextlib.suppress(ObjectExists):  # written by an earlier attempt
         store.put(tombstone, whole(store, manifest).raw, if_absent=True)
     if look is not None:
         try:
@@ -190,7 +194,7 @@ def delete_backup(store: Store, manifest: Manifest, look: Callable[[], None] | N
             raise
     store.delete(manifest.key)
     if any(e.key.endswith(f"-{manifest.body.id}.json") for e in store.list("manifests")):
-        return  # somebody wrote a second manifest of this id: the data goes with the last one
+        return  # another manifest has the same ID; the data is deleted with the last one
     store.delete(manifest.body.object.path)
     if manifest.body.beside is not None:
         for entry in list(store.list(_folder(manifest))):
@@ -198,7 +202,10 @@ def delete_backup(store: Store, manifest: Manifest, look: Callable[[], None] | N
 
 
 def _named(catalog: Catalog) -> set[str]:
-    """Another attempt of a logical backup may have left an object of another name; what has a folder goes by that."""
+    """Return the object keys and folders that the manifests refer to.
+
+    A single-object backup is matched by exact key, because another attempt may have left an object with another name.
+    """
     return {m.body.object.path if m.body.beside is None else _folder(m) for m in catalog.manifests}
 
 
@@ -207,21 +214,24 @@ def _is_of(named: set[str], key: str) -> bool:
 
 
 def sweep(store: Store, lacks: Callable[[Catalog], bool] | None = None) -> list[str]:
-    """Remove what dead backups left; returns the keys. Never a running backup; nothing while a manifest is broken.
+    """Delete the leftovers of failed backups and return their keys.
 
-    A leftover is an object under logical/ or physical/, or an unfinished upload, that belongs to no manifest's backup:
-    gone at once when its marker is stale or its deletion was begun, else after FORGOTTEN. So is a record that was half
-    written when its writer was killed. `lacks`: whether the store lost manifests, whose data would look like that; then
-    nothing goes, and where nobody can say nothing by its age.
+    A leftover is an unfinished upload, or an object under logical/ or physical/, that no manifest refers to. If its
+    marker is stale or its backup has a tombstone, it is deleted after FRESH, as is a record that a killed writer left
+    half written. Other leftovers are deleted after FORGOTTEN. Running backups are not touched, and nothing is deleted
+    while a manifest is broken.
+
+    `lacks` reports whether the store has lost manifests. Their data would look like leftovers, so nothing is deleted
+    then. Without `lacks`, nothing is deleted by age alone.
     """
     now = store.now()
     markers = {e.key.removeprefix("running/").removesuffix(".json"): now - e.modified for e in store.list("running")}
-    # A backup of a big database has ten thousands of objects: only those that no manifest names are held.
+    # A large backup has tens of thousands of objects, so keep only the unreferenced ones in memory.
     catalog = read_catalog(store)
     named = _named(catalog)
     objects = [e for folder in DATA for e in store.list(folder) if not _is_of(named, e.key)]
     uploads = list(store.unfinished())
-    if objects or uploads:  # their manifest may have been written in between
+    if objects or uploads:  # their manifest may have been written in the meantime
         catalog = read_catalog(store)
         named = _named(catalog)
     if catalog.broken or (lacks is not None and lacks(catalog)):

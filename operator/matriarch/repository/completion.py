@@ -1,4 +1,4 @@
-"""The last steps every backup takes: the marker of a running one, and the manifest that makes it one."""
+"""Steps that all backups share: the marker of a running backup, and the manifest that completes it."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def complete(
     next_xid: int | None = None,
     summaries: Mapping[str, str] | None = None,
 ) -> OpenedManifest:
-    """The manifest, last of all, and proof that it and its objects are there and can be opened."""
+    """Write the manifest as the last step, then verify that it and its objects exist and that it can be opened."""
     keys = tuple(keys)
     if not is_whole(body):
         raise Unavailable(
@@ -58,10 +58,10 @@ def complete(
         if store.get(manifest.key) == manifest.raw and is_whole(body):
             again = FullManifest.parse(manifest.raw, where=manifest.key)
             if dek is not None and not any(key.opens for key in keys):
-                return again.open_with(dek)  # the last time that anybody can without the private key
+                return again.open_with(dek)  # the last chance to open it without the private key
             return manifest_reader.open_manifest(store, again, keys)
-        # Another attempt took over in between: what this one wrote must not pass as a backup.
-        # Where these credentials may not delete, its digests tell: they are not those of the data.
+        # Another attempt took over, so this attempt's manifest must not count as a backup. If these credentials cannot
+        # delete it, its digests will not match the data.
         with contextlib.suppress(Refused):
             store.delete(manifest.key)
         break
@@ -72,8 +72,8 @@ def complete(
 
 
 def discard(store: Store, backup_id: str, folder: str) -> None:
-    """What an attempt that has failed left in a folder of its own."""
-    # What ended it may have come after the manifest: then it is a backup, and whoever tries again finds it.
+    """Delete the objects that a failed attempt left in its own folder."""
+    # If the failure came after the manifest was written, the backup is complete and a retry will find it.
     if any(entry.key.endswith(f"-{backup_id}.json") for entry in store.list("manifests")):
         return
     for entry in list(store.list(folder)):
@@ -81,10 +81,13 @@ def discard(store: Store, backup_id: str, folder: str) -> None:
 
 
 class Marker:
-    """`running/<id>.json`, renewed while we work, with a token of this attempt: who finds another's stops."""
+    """The marker `running/<id>.json`, which is renewed while a backup runs.
+
+    It holds a token unique to this attempt. An attempt that finds another token stops.
+    """
 
     def __init__(self, store: Store, backup_id: str, parent: str | None = None) -> None:
-        """`parent`: id of the backup that must not be deleted meanwhile."""
+        """`parent` is the ID of a backup that must not be deleted while this one runs."""
         self._store, self._key = store, catalog.marker_key(backup_id)
         self._token = canonical({"attempt": secrets.token_hex(16), **({"parent": parent} if parent else {})})
         self._task: asyncio.Task[None] | None = None
@@ -109,7 +112,7 @@ class Marker:
             )
 
     def _drop_quietly(self) -> None:
-        """What can't be taken away is the sweeper's."""
+        """Delete the marker if it is still ours. On failure, `catalog.sweep` removes it later."""
         with contextlib.suppress(Corrupt, Refused, Unavailable):
             if self._store.get(self._key) == self._token:
                 self._store.delete(self._key)
@@ -118,7 +121,7 @@ class Marker:
         while True:
             await asyncio.sleep(RENEW)
             with contextlib.suppress(Unavailable):
-                await in_thread(self._renew_once)  # one that ended later would write the marker anew
+                await in_thread(self._renew_once)  # waits on cancellation: a late write would recreate the marker
 
     def _renew_once(self) -> None:
         self.check()

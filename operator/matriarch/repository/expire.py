@@ -1,7 +1,7 @@
-"""Backups that go: by retention, or because somebody named them.
+"""Delete backups by retention policy or by name.
 
-The catalogue is gathered, decide.backup.retention decides, and here it is carried out, oldest first. A manifest that is
-broken freezes everything: what it stood for is not known.
+This module reads the catalog, lets `decide.backup.retention` decide, and deletes oldest first. A broken manifest puts
+all retention on hold, because the backup it described is unknown.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
 
 MARKS = "expiring"
-"""Folder of announcements, one of each schedule's backups below its name: `expiring/<schedule>/<id>.json`."""
-AT_ONCE = 100  # deletions in one run: a rule that was mistyped is seen before all is gone
+"""Folder of the marks that announce a deletion: `expiring/<schedule>/<id>.json`."""
+AT_ONCE = 100  # maximum deletions per run, so that a mistyped rule is noticed before everything is deleted
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,12 +33,15 @@ class Expired:
     kept: int
     frozen: str | None
     waiting: Mapping[str, datetime] = field(default_factory=dict)
-    """Names of backups that no rule keeps any more → from when on they may go."""
+    """Maps the name of each expired backup to the earliest time of its deletion."""
 
 
 def gather(store: Store, known: Catalog, keys: Iterable[Kek], rules: Retention) -> list[BackupFact]:
-    """A fact for each manifest. Good: its data is there in full size, no page was bad, and no key says that it is
-    forged; and so is all that it builds on."""
+    """Collect the retention facts of each backup.
+
+    A backup is good if its data is present in full, no page failed its checksum, no key shows it to be forged, and all
+    backups it depends on are good.
+    """
     keys = tuple(keys)
     parents = lineage.parents(known)
     vouched = {m.body.id: manifest_reader.is_ours(store, m, keys) for m in known.manifests}
@@ -89,7 +92,7 @@ def plan(
 
 
 def _doubt(store: Store, known: Catalog, rules: Retention, now: datetime, uid: str) -> str | None:
-    """What keeps every backup whatever the rules say, as a sentence."""
+    """Return the reason to put retention on hold, or None."""
     if rules.expected is not None and (lost := integrity.what_is_lost(store, known, rules.expected)):
         return f"{lost[0]} Nothing is deleted."
     if known.broken:
@@ -100,7 +103,7 @@ def _doubt(store: Store, known: Catalog, rules: Retention, now: datetime, uid: s
 def _what_is_wrong(broken: BrokenManifest) -> str:
     if isinstance(broken.error, Corrupt):
         return f"{broken.key} is damaged; look at it or remove it by hand."
-    return f"{broken.key} cannot be read: {broken.error}"  # of a later format, or kept from us: it may be a good one
+    return f"{broken.key} cannot be read: {broken.error}"  # newer format or no access: it may be valid
 
 
 def retain(
@@ -112,17 +115,17 @@ def retain(
     *,
     deleted: list[str] | None = None,
 ) -> Expired:
-    """Announce what the rules leave, and delete what was announced for long enough, at most AT_ONCE. `uid`: of the
-    cluster for which this is, none for a person. `deleted` gets each id at once: what ends this early took them along.
+    """Mark expired backups, and delete up to AT_ONCE of those whose grace period has passed.
 
-    Raises Refused (PrefixOwnedByAnother) in another's prefix.
+    `uid` is the cluster's UID, or empty for a manual run. Each deleted ID is appended to `deleted` immediately, so the
+    caller has it even after an error. Raises Refused (PrefixOwnedByAnother) if another cluster owns the prefix.
     """
     if system_identifier is not None:
         ownership.check_owner(store, store.get(ownership.OWNER), system_identifier)
     if uid:
         sharing.note(store, uid)
     known = catalog.read_catalog(store)
-    # The store's clock: a wrong one here would make backups old at once.
+    # Use the store's clock. A wrong local clock could expire every backup at once.
     now = store.now()
     planned = plan(store, known, keys, rules, now, uid)
     by_id = {m.body.id: m for m in known.manifests}
@@ -142,7 +145,7 @@ def retain(
         except Refused as error:
             if error.reason != Reason.NEEDED_BY_INCREMENT:
                 raise
-            stays = str(error)  # an increment was begun, or made, after the catalogue was read
+            stays = str(error)  # an incremental backup started or finished after the catalog was read
             continue
         deleted.append(backup_id)
         if grace:
@@ -152,7 +155,7 @@ def retain(
 
 
 def _take_back(store: Store, kept: Iterable[Manifest], now: datetime) -> None:
-    """Tombstones that deletions left which got no further: with one, a backup's loss would pass for its deletion."""
+    """Remove stale tombstones of kept backups, which would make a later loss look like a deletion."""
     keys = {catalog.tombstone_key(manifest) for manifest in kept}
     for entry in list(store.list("tombstones")):
         if entry.key in keys and now - entry.modified > catalog.FRESH:
@@ -164,19 +167,22 @@ def _mark(rules: Retention, backup_id: str) -> str:
 
 
 def _announced(store: Store, rules: Retention) -> dict[str, datetime]:
-    """Since when, by the clock that the store goes by itself."""
+    """Return when each backup was marked as expired, by the store's clock."""
     folder = f"{MARKS}/{rules.schedule or '-'}"
     return {e.key.rpartition("/")[2].removesuffix(".json"): e.modified for e in store.list(folder)}
 
 
 def _known_not_to(known: Catalog, backup_id: str) -> frozenset[str]:
-    """Keys of the manifests that are known not to build on it, so that they need not be read again."""
+    """Return the keys of manifests that do not have this backup as their parent and need not be read again."""
     return frozenset(m.key for m in known.manifests if lineage.parent_of(m.body) != backup_id)
 
 
 def delete(store: Store, wanted: Iterable[str], keys: Iterable[Kek], *, allow_last_good: bool) -> tuple[str, ...]:
-    """Delete the named backups. Before the first one goes it raises Refused: LastGoodBackup if no good one would stay,
-    NeededByIncrement if one that is not named builds on one that is."""
+    """Delete the named backups and return their IDs.
+
+    Before deleting anything, raises Refused with LastGoodBackup if no good backup would remain, or with
+    NeededByIncrement if a remaining backup depends on a named one.
+    """
     known = catalog.read_catalog(store)
     chosen = {m.body.id: m for m in (catalog.find(store, name) for name in wanted)}
     facts = gather(store, known, keys, Retention())

@@ -1,4 +1,4 @@
-"""A store compared with what it had: gathered by listing and reading, decided by decide.backup.integrity."""
+"""Detect data loss in a store by gathering its contents for `decide.backup.integrity`."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from matriarch.repository.stores.base import Store
 def what_is_lost(
     store: Store, known: Catalog, expected: ExpectedStore, segments: Iterable[str] | None = None
 ) -> tuple[str, ...]:
-    """One sentence for each loss. `segments`: names in the archive; None: they were not looked at."""
-    # A manifest that cannot be read is damage, which freezes for itself: it is not gone, and says nothing of others.
+    """Return one message per loss. `segments` lists the archived WAL files, or is None to skip that check."""
+    # An unreadable manifest is damaged, not lost, and says nothing about others. It already blocks deletion.
     damaged = {b.id for b in known.broken}
     head = expected.head
     wanted = ExpectedContents(
@@ -37,14 +37,14 @@ def what_is_lost(
 
 
 def lacking(store: Store, expected: ExpectedStore | None) -> Callable[[Catalog], bool] | None:
-    """For catalog.sweep; None where nobody remembers what there was."""
+    """Return the `lacks` callback for `catalog.sweep`, or None if the store's earlier contents are unknown."""
     if expected is None or expected.head is None:
         return None
     return lambda known: bool(what_is_lost(store, known, expected))
 
 
 def deleted(store: Store, expected: ExpectedStore | None) -> tuple[str, ...]:
-    """Ids of expected backups that were deleted in order: who did it may have been killed before it could say so."""
+    """Return the IDs of expected backups that were properly deleted, perhaps by a Job killed before it reported."""
     if expected is None or not expected.backups:
         return ()
     buried, there = ({_number_and_id(e.key)[1] for e in store.list(folder)} for folder in ("tombstones", "manifests"))
@@ -61,7 +61,7 @@ def links(known: Catalog) -> tuple[Link, ...]:
 
 
 def head(store: Store, known: Catalog, remembered: KnownManifest | None) -> KnownManifest | None:
-    """The newest there is or was, to be remembered; one that went by retention is still the newest that was seen."""
+    """Return the newest manifest ever seen, even if retention has deleted it since."""
     newest = integrity.head_of(links(known))
     if newest is None or (remembered is not None and remembered.sequence > newest.sequence):
         return remembered
@@ -69,7 +69,10 @@ def head(store: Store, known: Catalog, remembered: KnownManifest | None) -> Know
 
 
 def _buried(store: Store, there: tuple[Link, ...], wanted: ExpectedContents) -> tuple[Link, ...]:
-    """Tombstones that matter: of what is looked for, and the one before each manifest. Years of others are not read."""
+    """Read the relevant tombstones: those of expected backups and of each manifest's predecessor.
+
+    The others accumulate over years and are not read.
+    """
     named = {}
     for entry in store.list("tombstones"):
         digits, backup_id = _number_and_id(entry.key)
@@ -83,6 +86,6 @@ def _buried(store: Store, there: tuple[Link, ...], wanted: ExpectedContents) -> 
         if backup_id in ids or number in before:
             raw = store.get(key)
             if raw is not None:
-                # What preceded it is not asked: that chain ends where nobody looks any more.
+                # Omit its predecessor: the chain is not checked beyond a tombstone.
                 found.append(Link(number, backup_id, hashlib.sha256(raw).hexdigest()))
     return tuple(found)

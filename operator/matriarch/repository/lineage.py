@@ -1,9 +1,8 @@
-"""Which backups in a store need which: chains of incremental ones, and the deletion of a parent beside the making of a
-child.
+"""Chains of incremental backups, and the race between deleting a parent and creating its child.
 
-Both sides write before they look. Who makes an increment writes its marker, which names the parent, and then looks for
-the parent's tombstone; its manifest comes before the last such look. Who deletes writes the tombstone, and then looks
-for markers and manifests that name the backup. Whatever the order, one of the two sees the other and gives way.
+Both sides write before they check. An incremental backup writes its marker, which names the parent, and then checks for
+the parent's tombstone. It checks once more after writing its manifest. A deletion writes the tombstone and then checks
+for markers and manifests that name the backup. In any order, at least one side sees the other and backs off.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ from matriarch.repository.stores.base import Store
 
 
 def parent_of(body: Body) -> str | None:
-    """The id of the backup that it takes pages from; None for a full or a logical one."""
+    """Return the ID of the parent backup, or None for a full or logical backup."""
     own = _lineage(body)
     return own.parent if own is not None else None
 
@@ -37,9 +36,9 @@ def parents(known: Catalog) -> dict[str, str | None]:
 def links(
     store: Store, opened: OpenedManifest, keys: Iterable[Kek], known: catalog.Catalog | None = None
 ) -> Iterator[OpenedManifest]:
-    """The backup itself, then what it builds on, down to the full one: each is the one that the one before names.
+    """Yield the backup and then its ancestors down to the full backup, verifying each link.
 
-    Raises Corrupt (ObjectMissing, ManifestCorrupt) that names the link that is not as it should be, Refused (WrongKey).
+    Raises Corrupt (ObjectMissing, ManifestCorrupt), naming the bad link, and Refused (WrongKey).
     """
     yield opened
     own = _lineage(opened.body)
@@ -75,7 +74,7 @@ def _lineage(body: Body) -> Lineage | None:
 
 
 class ChainInspector:
-    """What can be said of backups and their chains without reading their data. Each is looked at once."""
+    """Checks backups and their chains without reading their data, and caches the results."""
 
     def __init__(self, store: Store, known: Catalog, keys: Iterable[Kek]) -> None:
         self._store, self._keys = store, tuple(keys)
@@ -84,9 +83,9 @@ class ChainInspector:
         self._faults: dict[tuple[str, bool], str | None] = {}
 
     def fault(self, backup: str, *, strict: bool = False) -> str | None:
-        """What keeps it from being restored, as the end of a sentence about it; None: nothing that shows.
+        """Return why the backup cannot be restored, as a clause for a message, or None if no fault is visible.
 
-        `strict`: also what keeps others from building on it: nobody here has its key, or it is being deleted.
+        `strict` also reports why it cannot be a parent: its key is unavailable, or it is being deleted.
         """
         if (own := self._own(backup, strict)) is not None:
             return own
@@ -116,7 +115,7 @@ class ChainInspector:
         except Refused as error:
             if error.reason not in manifest_reader.OF_KEYS:
                 raise
-            if strict:  # else nobody can say here
+            if strict:  # without the key, there is no evidence of a fault
                 return "no key here opens it"
         except Corrupt:
             return "its manifest is not authentic"
@@ -126,20 +125,20 @@ class ChainInspector:
 
 
 def is_going(store: Store, manifest: Manifest) -> bool:
-    """Whether somebody has begun to delete it."""
+    """Return whether the backup has a tombstone, which means that its deletion has started."""
     return store.get(catalog.tombstone_key(manifest)) is not None
 
 
 def is_there(store: Store, parent: Manifest) -> bool:
-    """Whether an increment of `parent` may be completed: to be asked after the increment's own mark is in the store."""
+    """Return whether `parent` is unchanged and not being deleted. Call this after writing the child's marker."""
     raw = store.get(parent.key)
     return raw is not None and hashlib.sha256(raw).hexdigest() == parent.sha256 and not is_going(store, parent)
 
 
 def needed_by(store: Store, backup: str, seen: Container[str] = ()) -> str | None:
-    """Who builds on it, running or complete: a key in the store. `seen`: manifests that are known not to.
+    """Return the key of a marker or manifest whose parent is `backup`, or None.
 
-    A manifest that can't be read counts as one that does.
+    Manifests in `seen` are skipped. An unreadable manifest counts as a child.
     """
     now = store.now()
     for entry in list(store.list("running")):
@@ -164,7 +163,7 @@ def _named_in(marker: bytes | None) -> str | None:
 
 
 def delete(store: Store, manifest: Manifest, seen: Container[str] = ()) -> None:
-    """Take a backup away. Raises Refused (NeededByIncrement) with everything as it was when something builds on it."""
+    """Delete a backup. If another depends on it, change nothing and raise Refused (NeededByIncrement)."""
 
     def look() -> None:
         if (who := needed_by(store, manifest.body.id, seen)) is not None:
@@ -177,5 +176,5 @@ def delete(store: Store, manifest: Manifest, seen: Container[str] = ()) -> None:
 
 
 def in_order(ids: Iterable[str], known: Catalog) -> tuple[str, ...]:
-    """Those to delete, increments before what they build on."""
+    """Sort backups for deletion, children before their parents."""
     return children_first(tuple(ids), parents(known))

@@ -1,8 +1,8 @@
-"""The manifest: what a complete backup is, written last. No manifest, no backup.
+"""Read and write backup manifests. A backup exists only once its manifest, the last object, is written.
 
-Its body is readable without a key (times, sizes, digests: enough to list), its details are not (names of databases,
-tables and roles). An HMAC under a key derived from the backup's data key covers every byte of the body; the stored
-form is canonical JSON, so that one changed byte is seen even before a key is there.
+The body (times, sizes, digests) is readable without a key and is enough for a listing. The details (names of databases,
+tables and roles) are encrypted. An HMAC with a key derived from the backup's data key covers the whole body. The stored
+form is canonical JSON, so a changed byte is detected even without a key.
 """
 
 from __future__ import annotations
@@ -33,15 +33,15 @@ FORMAT = 1
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """What a manifest says without a key. Who wrote it is only known after it was opened."""
+    """The part of a manifest that is readable without a key. It is not authenticated until it is opened."""
 
     body: Body
     sha256: str
-    """Of its bytes in the store."""
+    """Digest of the stored bytes."""
     next_xid: int | None = field(default=None, kw_only=True)
-    """Physical: transactions from this number on, of 64 bits, began after its end. None: it does not say."""
+    """For a physical backup, the 64-bit ID from which all transactions started after its end. None if not recorded."""
     summaries: Mapping[str, str] = field(default_factory=dict, kw_only=True)
-    """Physical: SHA-256 of the server's newest WAL summaries of before its beginning, by their names."""
+    """For a physical backup, the SHA-256 by file name of the server's newest WAL summaries from before its start."""
 
     @property
     def name(self) -> BackupName:
@@ -57,8 +57,7 @@ class Manifest:
 
 @dataclass(frozen=True, slots=True)
 class FullManifest(Manifest):
-    """With its bytes as they were written, which grow with the number of tables: a store's worth of them is too much
-    to be held."""
+    """A manifest with its stored bytes. They grow with the number of tables, so catalogs do not keep them."""
 
     raw: bytes
 
@@ -68,7 +67,10 @@ class FullManifest(Manifest):
 
     @classmethod
     def parse(cls, raw: bytes, *, where: str) -> Self:
-        """Raises Corrupt (ManifestCorrupt) for any altered byte, Refused (VersionUnsupported) for a later format."""
+        """Parse stored bytes.
+
+        Raises Corrupt (ManifestCorrupt) for any altered byte, and Refused (VersionUnsupported) for a newer format.
+        """
         try:
             outer = json.loads(raw)
             body, more = outer["body"], outer["more"]["body"] if "more" in outer else {}
@@ -97,7 +99,7 @@ class FullManifest(Manifest):
         return parsed
 
     def open(self, keys: Iterable[Kek], extra_slots: Iterable[Mapping[str, Any]] = ()) -> OpenedManifest:
-        """Authenticate and read all. Raises Refused (KeyMissing, WrongKey) and Corrupt (ManifestCorrupt)."""
+        """Authenticate and decrypt. Raises Refused (KeyMissing, WrongKey) and Corrupt (ManifestCorrupt)."""
         encryption = self.body.encryption
         if encryption is None:
             if not isinstance(self.body.details, dict):
@@ -107,7 +109,7 @@ class FullManifest(Manifest):
         return self.open_with(open_slots(encryption.dek, slots, keys, what=f"Backup {self.body.name}"))
 
     def open_with(self, dek: Dek) -> OpenedManifest:
-        """The same with the data key itself, as its writer has it. Raises Corrupt (ManifestCorrupt)."""
+        """Like `open`, but with the data key, which the writer has. Raises Corrupt (ManifestCorrupt)."""
         outer = json.loads(self.raw)
         if not all(
             hmac.compare_digest(_mac(dek, part["body"]).encode(), str(part.get("hmac")).encode())
@@ -124,19 +126,21 @@ class FullManifest(Manifest):
         packed = unseal(sealed, dek=dek, context=_details_context(self.body))
         try:
             details = json.loads(isal_zlib.decompress(packed, wbits=31))
-        # What a holder of the key wrote that is no details. isal's stub has no class.
+        # The payload is authentic but malformed. isal's type stub does not declare its error as a class.
         except (isal_zlib.error, ValueError, RecursionError):  # type: ignore[misc]
             raise Corrupt(f"The details of {self.body.name} are not readable.", reason=_CORRUPT) from None
         return OpenedManifest(self, dek, _details(details, self.body.name))
 
     def unread(self) -> OpenedManifest:
-        """For who may write and not read: what can be said without the key, and no details."""
+        """Return the manifest without details, for a writer that has only the public key."""
         return OpenedManifest(self, None, Details(sections=(), databases=(), role_passwords=False))
 
 
 def _is_consistent(body: Body) -> bool:
-    """Whether its names follow from each other. A key of the store is made of them, also to delete what lies there, and
-    whoever may write to the store can write a manifest: it must not say of another's objects that they are its own.
+    """Return whether the name, file and object path all follow from the backup's ID.
+
+    These fields become store keys, also for deletion, and anyone with write access can forge a manifest. A manifest
+    must therefore not be able to claim another backup's objects.
     """
     name = names.parse(body.name)
     if name is None or (str(name), name.id) != (body.name, body.id):
@@ -170,7 +174,7 @@ _CORRUPT = Reason.MANIFEST_CORRUPT
 
 @dataclass(frozen=True, slots=True)
 class OpenedManifest:
-    """An authenticated manifest with its details and the data key (None: a backup in the clear, or `unread`)."""
+    """An authenticated manifest with its details. `dek` is None for an unencrypted backup or after `unread`."""
 
     manifest: FullManifest
     dek: Dek | None
@@ -193,10 +197,10 @@ def write(
     next_xid: int | None = None,
     summaries: Mapping[str, str] | None = None,
 ) -> FullManifest:
-    """The finished manifest; `body.details` is filled in here.
+    """Build and sign a manifest, filling in `body.details`.
 
-    Older programs take a body with a field that they do not know for damaged, and pass over what lies beside it: there
-    is what they can do without.
+    Older releases reject a body with an unknown field as damaged, but ignore keys beside the body. Optional data
+    therefore goes under `more`.
     """
     if dek is None:
         filled = _with_details(body, encode(details))
@@ -241,7 +245,7 @@ def _details(value: Any, name: str) -> Details:
 
 
 def object_context(*, origin: Origin, backup_id: str, path: str, codec: str, role: str = "logical") -> dict[str, Any]:
-    """What a data object is bound to: its key fits nothing else. Roles: logical, pack, map."""
+    """Return the context to which a data object's key is bound. `role` is logical, pack or map."""
     return {
         "format": FORMAT,
         "cluster": origin.cluster_uid,

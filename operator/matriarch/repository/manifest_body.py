@@ -1,6 +1,6 @@
-"""What a manifest says, as values: the body, which anybody may read, and the details, which name the user's things.
+"""The contents of a manifest: the unencrypted body, and the details that name the user's objects.
 
-The names of their fields are the format, see docs/reference/backup-format.md.
+The field names are part of the stored format; see docs/reference/backup-format.md.
 """
 
 from __future__ import annotations
@@ -13,8 +13,10 @@ from matriarch.common.jsonclass import LEFT_OUT
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Table:
-    """`hash` is an order-independent digest over the rows the dump saw: with `columns`, of the lines of COPY's text
-    with the columns in that order (backup.rowsum); without, the server's own (backup.fingerprint).
+    """A dumped table. `hash` is an order-independent digest of its rows.
+
+    With `columns`, it covers the COPY text lines in that column order (`logical/row_checksum.py` of the PostgreSQL
+    engine). Without, the server computed it (`logical/fingerprint.py`).
     """
 
     schema: str
@@ -26,7 +28,7 @@ class Table:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sequence:
-    """A sequence goes on while it is dumped, so what is restored lies between two readings, first and last."""
+    """A sequence can advance during the dump, so the restored value lies between the readings `first` and `last`."""
 
     schema: str
     name: str
@@ -40,10 +42,11 @@ class Sequence:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LargeObjects:
     count: int
-    hash: str | None  # of (oid, content); None when the role may not read them
+    hash: str | None  # over (oid, content); None if the role may not read them
     piece: int | None = field(default=None, metadata=LEFT_OUT)
-    """Bytes. The hash is of (oid, offset, content) of pieces of this size: where an object was too big to be read
-    whole."""
+    """Piece size in bytes, set if an object was too large to read whole. The hash then covers (oid, offset,
+    content).
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,7 +67,7 @@ class Grant:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Properties:
-    """What CREATE DATABASE and ALTER DATABASE need; pg_dump leaves it out of a single database's dump."""
+    """Input for CREATE DATABASE and ALTER DATABASE, which pg_dump omits from a single-database dump."""
 
     owner: str
     encoding: str
@@ -82,7 +85,7 @@ class Properties:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Section:
-    """A stretch of the SQL text: for plain psql all of it in order, for a restore each by itself."""
+    """A range of the SQL text. psql runs all sections in order; a restore runs each separately."""
 
     kind: Literal["roles", "create", "database"]
     database: str | None
@@ -92,40 +95,45 @@ class Section:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Database:
-    """One application database as its own snapshot saw it."""
+    """One application database as of its own snapshot."""
 
     name: str
-    size: int  # bytes in the server
+    size: int  # bytes on the server
     properties: Properties
     snapshot_lsn: str
     source: Literal["primary", "standby"]
     tables: tuple[Table, ...]
     sequences: tuple[Sequence, ...]
     large_objects: LargeObjects
-    unlogged_skipped: tuple[str, ...]  # read on a standby, which has none of their rows
+    unlogged_skipped: tuple[str, ...]  # unlogged tables, whose rows a standby does not have
     extensions: tuple[str, ...]
     restricted: bool  # the dump is wrapped in \restrict (CVE-2025-8714)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DataObject:
-    """A data object. Sizes in bytes; `text` is the SQL before compression. Physical: the map of the packs."""
+    """A stored data object: for a physical backup, the map of its packs.
+
+    Sizes are in bytes. The `text_` fields describe the uncompressed content.
+    """
 
     path: str
-    object_id: str | None  # of the header; None in the clear
+    object_id: str | None  # from the encryption header; None if unencrypted
     stored_size: int
     stored_sha256: str
     text_size: int
-    text_sha256: str | None = None  # of a physical backup's map, and of dumps that have no root
-    text_root: str | None = None  # pipeline.py
+    text_sha256: str | None = None  # for a physical backup's map, and for dumps without `text_root`
+    text_root: str | None = None  # see `pipeline.TextDigest`
     codec: Literal["none", "gzip", "zstd"]
     chunk_log2: int | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Part:
-    """An object beside the first one of a backup in a directory. `rows`: all or some of a table's, as COPY writes them
-    with these columns. `after`: an archive of pg_dump with what comes after the rows of a database.
+    """An additional object of a directory-format backup.
+
+    A `rows` part holds some or all rows of a table as COPY output with `columns`. An `after` part is a pg_dump archive
+    with what is restored after a database's rows.
     """
 
     kind: Literal["rows", "after"]
@@ -138,12 +146,12 @@ class Part:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Details:
-    """The part that names the user's things; sealed when the backup is encrypted."""
+    """The part of a manifest that names the user's objects. It is encrypted if the backup is."""
 
     sections: tuple[Section, ...]
     databases: tuple[Database, ...]
     role_passwords: bool
-    parts: tuple[Part, ...] = field(default=(), metadata=LEFT_OUT)  # of a backup in a directory
+    parts: tuple[Part, ...] = field(default=(), metadata=LEFT_OUT)  # directory format only
 
     @property
     def tables(self) -> int:
@@ -163,7 +171,7 @@ class Encryption:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Origin:
-    """The cluster and the server that was read."""
+    """The cluster and server that were backed up."""
 
     namespace: str | None
     cluster: str | None
@@ -178,53 +186,53 @@ class Origin:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Lineage:
-    """Where a backup that was asked for as an incremental one stands in its chain.
+    """The position in its chain of a backup that was requested as incremental.
 
-    A program that does not know this field takes the manifest for damaged, and so never deletes what it needs.
+    A release that does not know this field treats the manifest as damaged, and so never deletes its parent.
     """
 
     type: Literal["full", "incremental"]
-    because: str | None = None  # why it is full all the same
-    parent: str | None = None  # id
-    parent_sha256: str | None = None  # of the parent's manifest file: nothing else can take its place
-    full: str | None = None  # id of the full backup that the chain begins with
-    increments: int = 0  # from there to this one
-    whole_size: int = 0  # bytes of all files, what is inherited included
+    because: str | None = None  # why a full backup was taken instead
+    parent: str | None = None  # backup ID
+    parent_sha256: str | None = None  # digest of the parent's manifest, so that the parent cannot be substituted
+    full: str | None = None  # ID of the full backup that starts the chain
+    increments: int = 0  # incremental backups in the chain up to this one
+    whole_size: int = 0  # bytes of all files, including inherited data
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Physical:
-    """What a physical backup is, beside its map. LSNs as PostgreSQL writes them, sizes in bytes."""
+    """Summary of a physical backup. LSNs are in PostgreSQL's notation and sizes in bytes."""
 
     start_lsn: str
-    stop_lsn: str  # replay is consistent from here on
+    stop_lsn: str  # the consistent recovery point
     timeline: int
-    wal: tuple[str, ...]  # names of all that consistency needs; they are in the backup
+    wal: tuple[str, ...]  # the WAL files needed for consistency, which the backup includes
     wal_segment_size: int
     files: int
-    size: int  # of all files, the WAL's included
+    size: int  # all files, including WAL
     packs: int
-    stored_size: int  # of all packs, without the map
+    stored_size: int  # all packs, excluding the map
     pages: Literal["passed", "suspect", "off"]  # off: the server has no checksums
     pages_checked: int
     bad_pages: int
     zstd_level: int
-    lineage: Lineage | None = field(default=None, metadata=LEFT_OUT)  # None: a full one was asked for
+    lineage: Lineage | None = field(default=None, metadata=LEFT_OUT)  # None if a full backup was requested
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Directory:
-    """A logical backup whose big tables lie beside its SQL, in the same folder: all objects but the first one."""
+    """Totals of a directory-format backup's additional objects, which are in the same folder as its SQL."""
 
     parts: int
     text_size: int
     stored_size: int
-    jobs: int  # sessions at a time that it was made with: a restore takes as many unless it is told otherwise
+    jobs: int  # parallel sessions of the backup, and the default for its restore
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Body:
-    """What is signed. `previous` is the SHA-256 of the manifest file before: a store that was rolled back shows."""
+    """The signed part of a manifest. `previous` is the SHA-256 of the preceding manifest and reveals a rollback."""
 
     format: int
     kind: Literal["logical", "physical"]
@@ -245,36 +253,36 @@ class Body:
     tables: int
     rows: int
     warnings: tuple[str, ...]
-    details: Any  # base64 of a sealed gzip of canonical JSON; in the clear: the JSON itself
+    details: Any  # canonical JSON, gzipped, encrypted and in base64; plain JSON if unencrypted
     physical: Physical | None = None
-    directory: Directory | None = field(default=None, metadata=LEFT_OUT)  # a logical one of many objects
+    directory: Directory | None = field(default=None, metadata=LEFT_OUT)  # directory format only
 
     @property
     def beside(self) -> tuple[int, int] | None:
-        """How many objects lie in the folder of `object`, and their bytes; None where it has no folder of its own."""
+        """The count and total bytes of the other objects in the folder of `object`; None for a single-object backup."""
         if self.physical is not None:
             return self.physical.packs, self.physical.stored_size
         return None if self.directory is None else (self.directory.parts, self.directory.stored_size)
 
     @property
     def suspect(self) -> bool:
-        """Pages were bad when it was made: kept, never counted as good."""
+        """Whether pages failed their checksum. Such a backup is kept but never counts as good."""
         return self.physical is not None and self.physical.pages == "suspect"
 
     @property
     def size(self) -> int:
-        """Bytes of what was backed up: SQL text or files."""
+        """Uncompressed bytes of SQL text or files."""
         if self.physical is not None:
             return self.physical.size
         return self.object.text_size + (self.directory.text_size if self.directory is not None else 0)
 
     @property
     def restored_size(self) -> int:
-        """Bytes that a restore needs room for: of an incremental backup also what it inherits."""
+        """Bytes that a restore writes, including data that an incremental backup inherits."""
         own = self.physical.lineage if self.physical is not None else None
         return self.size if own is None or own.parent is None else own.whole_size
 
     @property
     def stored_size(self) -> int:
-        """Bytes in the store, all data objects together."""
+        """Stored bytes of all data objects."""
         return self.object.stored_size + (self.beside[1] if self.beside is not None else 0)

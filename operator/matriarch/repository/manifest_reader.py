@@ -1,6 +1,6 @@
-"""Manifests opened by keys: whether a backup can be believed, and what it holds.
+"""Authenticate and decrypt manifests.
 
-A key has its slot in the manifest, or beside it in the store when it came later.
+A key's slot is in the manifest or, if the key was added later, in a separate object in the store.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from matriarch.repository.stores.base import Store
 
 _KEK_ID = re.compile("[0-9a-f]{16}")
 OF_KEYS = frozenset((Reason.WRONG_KEY, Reason.KEY_MISSING, Reason.VERSION_UNSUPPORTED))
-"""Refusals of `open_manifest` that are not the store's."""
+"""Reasons for which `open_manifest` can fail that concern the keys or the format, not the store."""
 
 
 def open_manifest(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> OpenedManifest:
-    """Authenticate, with the manifest's own key slots and those that were added to the store later."""
+    """Authenticate a manifest with its own key slots or those added to the store later."""
     keys, manifest = tuple(keys), whole(store, manifest)
     encryption = manifest.body.encryption
     try:
@@ -37,10 +37,11 @@ def open_manifest(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> Open
 
 
 def is_ours(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> bool | None:
-    """Whether a key says that a holder of it wrote this; None: no key here can say, for it is of another one, or in the
-    clear where there is one. Of a key that only writes the id has to do.
+    """Return whether the manifest is authentic, or None if `keys` cannot decide.
 
-    What the store refuses says nothing about the backup, and is raised: who deletes by the answer must not go on.
+    The result is None if the backup uses another key, or is unencrypted although keys were given. For a public key, a
+    matching key ID is enough. Store errors are raised: they say nothing about the backup, and callers delete backups
+    based on the result.
     """
     keys, encryption = tuple(keys), manifest.body.encryption
     if encryption is None and keys:
@@ -60,7 +61,7 @@ def is_ours(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> bool | Non
 
 
 def _says_itself(manifest: FullManifest, keys: tuple[Kek, ...]) -> bool | None:
-    """As `is_ours`, whatever is wrong with the key slots that lie beside it in the store."""
+    """Like `is_ours`, but using only the manifest's own key slots, in case an added slot is damaged."""
     try:
         manifest.open(keys)
     except Refused:
@@ -71,8 +72,10 @@ def _says_itself(manifest: FullManifest, keys: tuple[Kek, ...]) -> bool | None:
 
 
 def open_own(store: Store, manifest: Manifest, key: Kek | None) -> OpenedManifest:
-    """What an earlier attempt with the same key completed. One that was written for a public key stays unread: that it
-    is there in whole is all that its writer may know. Raises as `open_manifest` does.
+    """Open the manifest that an earlier attempt wrote with the same key.
+
+    With a public key it is returned unread, because the writer can only check that it is intact. Raises the same errors
+    as `open_manifest`.
     """
     encryption = manifest.body.encryption
     slots = encryption.slots if encryption is not None else ()
@@ -84,7 +87,7 @@ def open_own(store: Store, manifest: Manifest, key: Kek | None) -> OpenedManifes
 def added_slots(
     dek_id: str, own: Iterable[Mapping[str, Any]], keys: Iterable[Kek], read: Callable[[str], bytes | None]
 ) -> list[dict[str, Any]]:
-    """The key slots that `read` finds in the store for those of `keys` that have none among an object's `own`.
+    """Fetch with `read` the added key slots of those `keys` that have no slot in `own`.
 
     Raises Corrupt (ManifestCorrupt).
     """
@@ -102,9 +105,9 @@ def added_slots(
 
 
 def other_keys(store: Store, known: Catalog, keys: Iterable[Kek]) -> dict[str, int]:
-    """Ids of the keys that backups need of which none of `keys` has a slot, with how many do; the five most needed.
+    """Count, by the key ID they need, the backups that none of `keys` has a slot for. Return the top five.
 
-    By names alone: nothing is opened, so that a key that only writes can say it too.
+    Only IDs are compared, so this also works with a public key.
     """
     keys, found = tuple(keys), Counter[str]()
     for manifest in known.manifests if keys else ():
@@ -123,16 +126,16 @@ def slot_key(dek_id: str, kek_id: str) -> str:
 def find_trusted(
     store: Store, wanted: str, keys: tuple[Kek, ...], allow_unencrypted: bool, kind: catalog.Kind | None = "logical"
 ) -> OpenedManifest:
-    """The backup that `wanted` names, as `open_trusted` gives it."""
+    """Find the backup that `wanted` names and open it with `open_trusted`."""
     store.check()
     return open_trusted(store, catalog.find(store, wanted, kind), keys, allow_unencrypted)
 
 
 def open_trusted(store: Store, manifest: Manifest, keys: tuple[Kek, ...], allow_unencrypted: bool) -> OpenedManifest:
-    """The backup, its manifest authenticated.
+    """Authenticate a manifest. If keys are given, reject an unencrypted backup unless `allow_unencrypted` is set.
 
-    Whoever can write to the store could put a backup in the clear in the place of an encrypted one: with a key at
-    hand such a one is only read when that is said. Raises Refused (Unencrypted, …), Corrupt.
+    Otherwise anyone with write access to the store could replace an encrypted backup with an unencrypted one. Raises
+    Refused (Unencrypted, …) and Corrupt.
     """
     opened = open_manifest(store, manifest, keys)
     if opened.dek is None and keys and not allow_unencrypted:

@@ -1,9 +1,9 @@
-"""Names of backups: how they are made, and every form in which a person may name one.
+"""Generate and parse backup names, and resolve the forms that a user may give.
 
     backup-2024-01-15T02:00:00.000Z-k3vq7m2xw4.sql.gz.enc
            UTC, extended ISO form   random id  .gz when compressed, .enc when encrypted
 
-The name is fixed by the requirements (C3); a store that cannot hold `:` percent-encodes it and nobody else does.
+Requirement C3 fixes this format. Only a store that cannot hold `:` percent-encodes it.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 
 _ALPHABET = "abcdefghijklmnopqrstuvwxyz234567"
-_ID_LENGTH = 10  # 50 bits: two attempts of one Job must never meet on one key
+_ID_LENGTH = 10  # 50 bits, so that two attempts of one Job never use the same key
 _ATTEMPT_LENGTH = 6
 _NAME = re.compile(
     r"backup-(?P<time>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z)-(?P<id>[a-z0-9]{6,32})(?P<ends>(?:\.sql(?:\.gz)?(?:\.enc)?)?)"
@@ -28,7 +28,7 @@ _SHORT = re.compile(r"backup-(?P<day>\d{4}-\d\d-\d\d)-(?P<rest>[a-z0-9]{1,32})")
 
 @dataclass(frozen=True, slots=True)
 class BackupName:
-    """A backup's time of start and random id; `str()` is the name without endings."""
+    """A backup's start time and random ID. `str()` returns the name without extensions."""
 
     started: datetime
     id: str
@@ -40,7 +40,7 @@ class BackupName:
         return f"{self}{_endings('.sql', compressed, encrypted)}"
 
     def member(self, file: str, *, compressed: bool, encrypted: bool) -> str:
-        """The key of one object of a logical backup that has a folder."""
+        """Return the key of one object of a directory-format backup."""
         return f"logical/{self}/{_endings(file, compressed, encrypted)}"
 
 
@@ -49,7 +49,7 @@ def _endings(file: str, compressed: bool, encrypted: bool) -> str:
 
 
 def timestamp(moment: datetime) -> str:
-    """RFC 3339 in UTC with milliseconds and Z: `2024-01-15T02:00:00.000Z`."""
+    """Format a time as RFC 3339 in UTC with milliseconds: `2024-01-15T02:00:00.000Z`."""
     return moment.astimezone(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
@@ -62,33 +62,34 @@ def new_id() -> str:
 
 
 def parse(text: str) -> BackupName | None:
-    """The parts of a name with or without endings; None when it is not one."""
+    """Parse a name with or without extensions. Return None if it is not a backup name."""
     match = _NAME.fullmatch(text.replace("%3A", ":"))
     if match is None:
         return None
     try:
         return BackupName(parse_timestamp(match["time"]), match["id"])
-    except ValueError:  # the 31st of February
+    except ValueError:  # an impossible date, such as 31 February
         return None
 
 
 def is_short(text: str) -> bool:
-    """Whether it is the short form, which may come to name another backup, or several."""
+    """Return whether `text` is the short form, which may later match another backup or several."""
     return _SHORT.fullmatch(text) is not None
 
 
 @dataclass(frozen=True, slots=True)
 class BackupCandidate:
-    """What there is to choose from."""
+    """A backup that `find` can select."""
 
     name: BackupName
-    resource: str | None  # the Backup resource it was made for
+    resource: str | None  # name of its Backup resource
 
 
 def attempt_of(chosen: BackupName) -> BackupName:
-    """A name of its own for one attempt at a backup whose name was chosen before.
+    """Derive a unique name for one attempt at the backup `chosen`.
 
-    Objects of a physical backup lie in a folder of the id: two attempts, one of them thought to be dead, never meet.
+    A physical backup's objects are in a folder named by its ID, so a new attempt cannot collide with one that was
+    wrongly presumed dead.
     """
     return BackupName(chosen.started, chosen.id + "".join(secrets.choice(_ALPHABET) for _ in range(_ATTEMPT_LENGTH)))
 
@@ -98,11 +99,11 @@ def is_attempt_of(name: BackupName, chosen: BackupName) -> bool:
 
 
 def find(wanted: str, backups: Iterable[BackupCandidate]) -> BackupName:
-    """The one backup that `wanted` names, by any form of requirement C5.
+    """Return the backup that `wanted` names, in any form of requirement C5.
 
-    Forms: the file's name with or without endings, the id, the resource's name, `latest`, and the short form
-    `backup-2024-01-15-123456`: a day, then the start of an id or of the time of day (HHMMSS).
-    Raises Refused (BackupNotFound, BackupAmbiguous); an ambiguous name is never resolved by guessing.
+    The forms are the file name with or without extensions, the ID, the resource name, `latest`, and the short form
+    `backup-2024-01-15-123456`: a date, then a prefix of the ID or of the time of day (HHMMSS). Raises Refused
+    (BackupNotFound, BackupAmbiguous) and never guesses.
     """
     known = sorted(backups, key=lambda k: (k.name.started, k.name.id))
     if not known:

@@ -1,4 +1,7 @@
-"""Whose folder of a store it is: the mark that a cluster leaves there before anything else, and how it is found."""
+"""Record which cluster owns a store folder, and find clusters' folders.
+
+A cluster writes `owner.json` to its folder before any backup or WAL.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ OWNER = "owner.json"
 
 
 def folders(store: Store) -> list[str]:
-    """Folders below that are a cluster's: for somebody who named the folder above them."""
+    """Return up to 50 subfolders that have an owner file, to suggest to a user who named their parent."""
     found = {e.key.removesuffix(f"/{OWNER}") for e in store.list("") if e.key.endswith(f"/{OWNER}")}
     return sorted(found)[:50]
 
@@ -30,14 +33,16 @@ _OF_A_CLUSTER = re.compile(r"(?:(.+)/)?(?:owner\.json|manifests/\d{10}-[^/]+\.js
 
 
 def clusters(store: Store) -> list[str]:
-    """Every cluster's folder, the store's own as an empty text; also one that lost its mark and still has something."""
+    """Return every cluster folder, including any that has data but no owner file. The root is the empty string."""
     found = (_OF_A_CLUSTER.fullmatch(e.key) for e in store.list(""))
     return sorted({match[1] or "" for match in found if match is not None})
 
 
 def only_cluster(store: Store, otherwise: str = "source.store.cluster has to lead to the one that is meant") -> str:
-    """The folder of the one cluster that the store holds, empty for the store's own. Raises Refused (BackupNotFound)
-    when there are several, or none. `otherwise`: what to do where there are several."""
+    """Return the folder of the store's only cluster, or the empty string for the root.
+
+    Raises Refused (BackupNotFound) if there are none or several. `otherwise` is the advice given for several.
+    """
     if store.get(OWNER) is not None:
         return ""
     found = clusters(store)
@@ -53,8 +58,10 @@ def only_cluster(store: Store, otherwise: str = "source.store.cluster has to lea
 
 
 def require_cluster(store: Store) -> None:
-    """Raises Refused (BackupNotFound) for a folder that is no cluster's, with those below it: what is said of an empty
-    one is always true."""
+    """Raise Refused (BackupNotFound), listing candidate subfolders, unless this is a cluster's folder.
+
+    Without this check, an operation on the wrong folder would find nothing and report success.
+    """
     if store.get(OWNER) is None:
         below = ", ".join(folders(store)[:5])
         raise Refused(
@@ -65,11 +72,11 @@ def require_cluster(store: Store) -> None:
 
 
 def claim(store: Store, cluster: ClusterIdentity | None, system_identifier: str, now: str) -> None:
-    """Make the prefix this system's, or see that it is. Raises Refused (PrefixOwnedByAnother, StoreOverwrites) before
-    anything else is written.
+    """Claim the prefix for this database system, or verify that it already owns it.
 
-    The system identifier is what counts: a recreated resource over kept data is the same system, a new cluster of the
-    same name is not, and its retention must never meet the old one's backups.
+    Ownership goes by system identifier. A resource recreated over retained volumes is the same system. A new cluster
+    with the same name is not, and its retention must never touch the old backups. Raises Refused (PrefixOwnedByAnother,
+    StoreOverwrites) before anything else is written.
     """
     mine = {
         "format": 1,
@@ -82,27 +89,27 @@ def claim(store: Store, cluster: ClusterIdentity | None, system_identifier: str,
     mine["sha256"] = digest(mine)
     if (found := store.get(OWNER)) is None:
         _require_refusal(store)
-        with contextlib.suppress(ObjectExists):  # somebody was faster: read who
+        with contextlib.suppress(ObjectExists):  # another writer was first: check which
             store.put(OWNER, canonical(mine), if_absent=True)
         found = store.get(OWNER)
     check_owner(store, found, system_identifier)
 
 
 def digest(mark: Mapping[str, Any]) -> str:
-    """Of all but itself. It proves no writer, for a mark has no key; it shows a byte that changed."""
+    """Hash every field except `sha256`. This detects corruption but, having no key, does not authenticate."""
     return hashlib.sha256(canonical({k: v for k, v in mark.items() if k != "sha256"})).hexdigest()
 
 
 def _require_refusal(store: Store) -> None:
-    """See a second write of one key refused. Raises Refused (StoreOverwrites).
+    """Test that the store rejects a second conditional write to one key, or raise Refused (StoreOverwrites).
 
-    Some S3 servers take `If-None-Match` and ignore it. There an old primary would replace the WAL of the new one, and
-    to look before each write would not help: both may look first.
+    Some S3 servers accept `If-None-Match` but ignore it. There, an old primary could overwrite the new primary's WAL.
+    Checking before each write would not help, because both could check first.
     """
-    # Among the markers, which no object lock keeps, and where the sweeper takes what these credentials may not delete.
+    # Use a marker key: Object Lock does not apply there, and the sweep removes it if these credentials cannot.
     key, overwrites = marker_key(f"claim-{secrets.token_hex(8)}"), True
     try:
-        for attempt in ("first", "second"):  # not the same bytes: those would pass for a write whose answer was lost
+        for attempt in ("first", "second"):  # identical bytes would pass as a retry after a lost response
             store.put(key, canonical({"attempt": attempt}), if_absent=True)
     except ObjectExists:
         overwrites = False

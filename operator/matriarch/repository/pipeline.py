@@ -28,7 +28,7 @@ CHUNK = 1 << 20  # bytes of text
 
 
 class TextDigest:
-    """However the text is cut when it comes."""
+    """A digest of the SQL text that does not depend on how the input is split."""
 
     def __init__(self) -> None:
         self._digest = hashlib.sha256()
@@ -46,20 +46,20 @@ class TextDigest:
                 self._sum = self._filled = 0
 
     def hexdigest(self) -> str:
-        """Of all so far."""
+        """Return the digest of the text so far."""
         digest = self._digest.copy()
         if self._filled:
             digest.update(self._sum.to_bytes(4, "big"))
         return digest.hexdigest()
 
 
-_LEVEL = 1  # isal's 1 is 5 times stdlib zlib's 1 at a like ratio (research figures in docs/decisions/backup-engine.md)
+_LEVEL = 1  # isal level 1 is 5 times as fast as zlib level 1 at a similar ratio (docs/decisions/backup-engine.md)
 _PIECE = 1 << 20
-_SLICE = 256 << 10  # bytes that are compressed in one go: 64 KiB took a tenth longer, a MiB no less
+_SLICE = 256 << 10  # bytes per compression call; 64 KiB was 10% slower and 1 MiB no faster
 
 
 class Packer:
-    """SQL text → object. Used as a context: leaving it without `finish` aborts the upload and leaves nothing behind."""
+    """Writes SQL text to a stored object. Leaving the context without calling `finish` aborts the upload."""
 
     def __init__(
         self,
@@ -95,7 +95,7 @@ class Packer:
         self.abort()
 
     def abort(self) -> None:
-        """Nothing is left of the object; after `finish` nothing is left to abort."""
+        """Discard the upload. This has no effect after `finish`."""
         self._upload.abort()
 
     def write(self, text: bytes | memoryview) -> None:
@@ -107,7 +107,7 @@ class Packer:
         self.text_size += len(view)
 
     def end_section(self, kind: Literal["roles", "create", "database"], database: str | None = None) -> None:
-        """What was written since the section before is one section."""
+        """Record the text written since the previous section as one section."""
         offset = self._sections[-1].offset + self._sections[-1].size if self._sections else 0
         self._sections.append(Section(kind=kind, database=database, offset=offset, size=self.text_size - offset))
 
@@ -116,7 +116,7 @@ class Packer:
         return tuple(self._sections)
 
     def finish(self) -> DataObject:
-        """Make the object visible. Raises store.Exists."""
+        """Complete the upload and make the object visible. Raises ObjectExists."""
         if self._deflate is not None:
             self._seal(self._deflate.flush())
         if self._sealer is not None:
@@ -148,10 +148,10 @@ class Packer:
 
 
 def unpack(store: Store, wanted: DataObject, dek: Dek | None, context: dict[str, object]) -> Iterator[bytes]:
-    """The object's SQL text in pieces, checked against the manifest.
+    """Yield the object's SQL text in pieces and check it against the manifest.
 
-    Every piece is authentic when it comes out; that all of them were there is known when the iterator ends without an
-    error. Raises Corrupt (ObjectCorrupt, ObjectMissing) that names the object.
+    Each piece of an encrypted object is authenticated before it is yielded. The text is known to be complete only when
+    the iterator ends without an error. Raises Corrupt (ObjectCorrupt, ObjectMissing), naming the object.
     """
     stored, text = hashlib.sha256(), TextDigest() if wanted.text_root is not None else hashlib.sha256()
     stored_size = text_size = 0
@@ -183,8 +183,8 @@ def unpack(store: Store, wanted: DataObject, dek: Dek | None, context: dict[str,
         if isinstance(error, Corrupt) and error.reason == Reason.OBJECT_MISSING:
             raise
         if isinstance(error, Refused) and error.reason not in (Reason.WRONG_KEY, Reason.VERSION_UNSUPPORTED):
-            raise  # the store's word
-        # The manifest is authentic and has the right key and version: what contradicts it was altered.
+            raise  # an error from the store
+        # The manifest is authentic and has the right key and version, so the object must have been altered.
         raise _corrupt(wanted, str(error)) from error
     if stored_size != wanted.stored_size:
         raise _corrupt(wanted, f"it has {stored_size} bytes in place of {wanted.stored_size}")
@@ -209,7 +209,7 @@ def _inflate(packed: Iterator[bytes], wanted: DataObject) -> Iterator[bytes]:
                 raise _corrupt(wanted, "bytes follow after the end of its gzip stream")
         while out := inflate.flush():
             yield out
-    except isal_zlib.error as error:  # type: ignore[misc]  # its stub has no class
+    except isal_zlib.error as error:  # type: ignore[misc] # the stub does not declare it as a class
         raise _corrupt(wanted, f"its gzip stream is broken ({error})") from None
     if not inflate.eof:
         raise _corrupt(wanted, "its gzip stream ends too early")

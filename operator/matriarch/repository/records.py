@@ -1,6 +1,6 @@
-"""Backup resources as the API server has them: which one a person means, and which a restore has proven.
+"""Resolve names to Backup resources, and find the backups that a restore has verified.
 
-Plain objects in and out, so that the command line and the REST API need no models for it.
+These functions use plain dictionaries, so the CLI and the REST API do not need the models.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ Record = Mapping[str, Any]
 
 
 def status(record: Record) -> Mapping[str, Any]:
-    """Empty until the operator has written one."""
+    """Return the status, which is empty until the operator writes it."""
     found: Mapping[str, Any] = record.get("status") or {}
     return found
 
 
 def named(wanted: str, backups: Iterable[Record]) -> Record:
-    """The one Backup that `wanted` names: by the resource's own name, whatever became of it, else among the complete
-    ones by every form that names.find knows.
+    """Return the Backup that `wanted` names.
 
-    Raises Refused (BackupNotFound, BackupAmbiguous: the message has those that it could be).
+    A resource name matches in any phase. The other forms of `names.find` match only complete Backups. Raises Refused
+    (BackupNotFound, or BackupAmbiguous with the candidates).
     """
     found = {backup["metadata"]["name"]: backup for backup in backups}
     if wanted in found:
@@ -46,7 +46,7 @@ def named(wanted: str, backups: Iterable[Record]) -> Record:
 
 
 def proven(backups: Iterable[Record], restores: Iterable[Record], schedules: Iterable[Record]) -> frozenset[str]:
-    """ids of the backups that a Restore brought back; a drill proves one as a Restore does."""
+    """Return the IDs of backups that a completed Restore or a passed drill has verified."""
     restored = {status(r).get("backupName") for r in restores if status(r).get("phase") == Phase.COMPLETE}
     drills = [drill for schedule in schedules for drill in status(schedule).get("drills") or ()]
     return frozenset(

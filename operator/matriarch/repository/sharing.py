@@ -1,5 +1,6 @@
-"""Notes in a cluster's folder of who deletes there, by which two that share it see each other: see
-decide.backup.sharing.
+"""Detect two clusters that share a folder, from the notes that each leaves before it deletes.
+
+See `decide.backup.sharing`.
 """
 
 from __future__ import annotations
@@ -13,17 +14,17 @@ from matriarch.repository.crypto.format import canonical
 from matriarch.repository.stores.base import Store
 
 NOTES = "tended"
-"""Folder of the notes, one for each cluster that ever was here: `tended/<uid>.json`."""
+"""Folder with one note for each cluster that has ever used the store: `tended/<uid>.json`."""
 
 
 def note(store: Store, uid: str) -> None:
-    """Before each look for what may go: of two that come at the same time, one sees the other."""
+    """Write this cluster's note. Call it before planning deletions, so that concurrent runs are detected."""
     key = f"{NOTES}/{uid}.json"
     try:
         store.put(key, canonical({"format": 1}))
     except Unavailable as error:
         if error.reason != Reason.STORE_FULL or store.size(key) is None:
-            raise  # else the former note will do: what makes room must not wait for room
+            raise  # on a full store the old note suffices: freeing space must not need space
 
 
 def shared(store: Store, uid: str, now: datetime) -> str | None:

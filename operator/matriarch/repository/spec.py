@@ -15,7 +15,10 @@ STORE_FOLDER = "/etc/matriarch/store"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterIdentity:
-    """Whose backups these are. `system_identifier` may be unknown to the controller; the engine reads the server's."""
+    """The cluster that owns the backups.
+
+    The controller may not know `system_identifier`; the engine reads it from the server.
+    """
 
     namespace: str
     name: str
@@ -25,7 +28,7 @@ class ClusterIdentity:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ObjectLock:
-    """What is written can't be deleted or replaced for so many days, not even by who wrote it."""
+    """S3 Object Lock: for `days` days, not even the writer can delete or replace an object."""
 
     mode: Literal["GOVERNANCE", "COMPLIANCE"]
     days: int
@@ -37,10 +40,10 @@ class S3Store:
     prefix: str = ""
     region: str | None = None
     endpoint: str | None = None  # URL of a store that is not AWS
-    path_style: bool | None = None  # None: by path when an endpoint is given
+    path_style: bool | None = None  # None: path-style if an endpoint is set
     credentials: str = STORE_FOLDER  # folder with access-key, secret-key, session-token, ca.crt; "" = AWS chain only
-    lock: ObjectLock | None = None  # refused by a bucket that has no object lock
-    as_of: str | None = None  # RFC 3339: read what a versioned bucket held then; nothing can be written
+    lock: ObjectLock | None = None  # a bucket without Object Lock is rejected
+    as_of: str | None = None  # RFC 3339: read a versioned bucket as of this time, read-only
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,8 +52,8 @@ class GcsStore:
 
     bucket: str
     prefix: str = ""
-    project: str | None = None  # for the client library alone: a bucket's name is unique among all projects
-    endpoint: str | None = None  # URL of a server that is not Google's; one without TLS is sent no credentials
+    project: str | None = None  # only for the client library; bucket names are globally unique
+    endpoint: str | None = None  # URL of a server other than Google's; credentials are sent only over TLS
     credentials: str = STORE_FOLDER  # folder with key.json, ca.crt; "" = Google's default chain only
 
 
@@ -73,7 +76,7 @@ class StoreSpec:
             raise ValueError("a store is exactly one of s3, gcs and local")
 
     def below(self, folder: str) -> StoreSpec:
-        """The same store with `folder` appended to its prefix."""
+        """Return the same store with `folder` appended to its prefix."""
         if self.s3 is not None:
             return StoreSpec(s3=replace(self.s3, prefix=_joined(self.s3.prefix, folder)))
         if self.gcs is not None:
@@ -88,16 +91,16 @@ def _joined(prefix: str, folder: str) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KnownManifest:
-    """A manifest that was in a store."""
+    """A manifest that was seen in a store earlier."""
 
     id: str
     sha256: str
-    sequence: int = 0  # 0: not known
+    sequence: int = 0  # 0 if unknown
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExpectedStore:
-    """What a store had, as statuses remember it: see decide.backup.integrity."""
+    """What a store should contain according to the statuses. See `decide.backup.integrity`."""
 
     head: KnownManifest | None = None
     wal: str | None = None
@@ -107,7 +110,10 @@ class ExpectedStore:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Retention:
-    """What stays: see decide.backup.retention. A rule that is None keeps nothing; the newest good one always stays."""
+    """Retention rules; see `decide.backup.retention`.
+
+    A rule that is None keeps nothing. The newest good backup is always kept.
+    """
 
     days: int | None = None
     count: int | None = None
@@ -115,11 +121,11 @@ class Retention:
     weekly: int | None = None
     monthly: int | None = None
     yearly: int | None = None
-    schedule: str | None = None  # only backups whose manifest carries this schedule's name; None: all of the store
-    pinned: tuple[str, ...] = ()  # backup ids, or names of Backups, that stay whatever the rules say
-    verified: tuple[str, ...] = ()  # backup ids that a restore has proven
-    window_days: int | None = None  # of the WAL archive in this store: the backup that it begins with stays
-    expected: ExpectedStore | None = None  # nothing is deleted while the store lacks any of it
-    grace_hours: int = 0  # between the announcement that a backup goes and its deletion
-    dry_run: bool = False  # only say what would go
-    asked: str | None = field(default=None, metadata=LEFT_OUT)  # when, by the operator's clock; RFC 3339
+    schedule: str | None = None  # apply only to this schedule's backups; None means all in the store
+    pinned: tuple[str, ...] = ()  # backup IDs or Backup names that are always kept
+    verified: tuple[str, ...] = ()  # IDs of backups that a restore has verified
+    window_days: int | None = None  # recovery window of this store's WAL archive; its base backup is kept
+    expected: ExpectedStore | None = None  # nothing is deleted while any of this is missing
+    grace_hours: int = 0  # delay between marking a backup as expired and deleting it
+    dry_run: bool = False  # only report what would be deleted
+    asked: str | None = field(default=None, metadata=LEFT_OUT)  # time of the request by the operator's clock; RFC 3339

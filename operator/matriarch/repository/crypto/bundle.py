@@ -1,7 +1,7 @@
-"""The recovery bundle: one file with what a person needs when all else is gone, its key sealed.
+"""The recovery bundle: one file with everything needed to read a store after a disaster.
 
-The key is sealed with a passphrase (scrypt) or for the public key of a pair that is kept elsewhere. Nothing else in it
-is secret: the store's address, the newest manifests by their digests, the reader's source, what to type. The format is
+The key is encrypted with a passphrase (scrypt) or for a public key whose private key is kept elsewhere. The rest is not
+secret: the store's address, the digests of the newest manifests, the decryptor's source and instructions. The format is
 in docs/reference/backup-format.md.
 """
 
@@ -24,11 +24,11 @@ from matriarch.repository.crypto.keys import Kek, LocalKey, PrivateKey, PublicKe
 from matriarch.repository.manifest import Manifest
 
 FORMAT = "matriarch-recovery-bundle/1"
-NEWEST = 20  # manifests that are remembered
-SHORTEST = 12  # characters of a passphrase
+NEWEST = 20  # number of manifests listed
+SHORTEST = 12  # minimum passphrase length
 _SCRYPT = "SCRYPT-A256GCM"
-_N, _R, _P = 1 << 17, 8, 1  # 128 MiB and about half a second for each guess
-_MOST = (1 << 20, 32, 16)  # more is no bundle of ours, and would only keep a machine busy
+_N, _R, _P = 1 << 17, 8, 1  # each guess costs 128 MiB and about half a second
+_MOST = (1 << 20, 32, 16)  # upper limits for n, r and p, so that a bad bundle cannot tie up the machine
 
 INSTRUCTIONS = """\
 MATRIARCH RECOVERY BUNDLE
@@ -54,7 +54,7 @@ With Matriarch at hand: `matriarch restore --store ...` with the key that this b
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BundleInfo:
-    """What is not secret."""
+    """The parts of a bundle that are not secret."""
 
     created: str
     address: str
@@ -65,7 +65,7 @@ class BundleInfo:
 
 
 def make(known: BundleInfo, key: Kek, sealed: Mapping[str, Any] | None) -> str:
-    """The bundle's text. `sealed`: of `with_passphrase` or `for_public_key`, None for a key that only writes."""
+    """Return the bundle's text. `sealed` comes from `with_passphrase` or `for_public_key`; None for a public key."""
     value = {
         "format": FORMAT,
         "created": known.created,
@@ -89,7 +89,7 @@ def make(known: BundleInfo, key: Kek, sealed: Mapping[str, Any] | None) -> str:
 
 
 def secret_of(key: Kek) -> bytes | None:
-    """What has to be sealed; None for a public key. Raises Refused (BadKey) for a key in other hands than ours."""
+    """Return the key's secret, or None for a public key. Raises Refused (BadKey) for a key held by a service."""
     if isinstance(key, (LocalKey, PrivateKey)):
         return key.secret
     if isinstance(key, PublicKey):
@@ -98,7 +98,7 @@ def secret_of(key: Kek) -> bytes | None:
 
 
 def with_passphrase(key_id: str, secret: bytes, passphrase: str) -> dict[str, Any]:
-    """Raises Refused (BadKey) for a passphrase that is guessed too soon."""
+    """Encrypt a secret with a passphrase. Raises Refused (BadKey) if the passphrase is too short."""
     if len(passphrase) < SHORTEST:
         raise Refused(
             f"The passphrase is shorter than {SHORTEST} characters; take several words.", reason=Reason.BAD_KEY
@@ -117,7 +117,7 @@ def for_public_key(key_id: str, secret: bytes, recipient: PublicKey) -> dict[str
 
 
 def open_bundle(text: bytes, *, passphrase: str | None = None, private: PrivateKey | None = None) -> Kek:
-    """The key in a bundle. Raises Refused (KeyMissing, WrongKey) and Corrupt (ManifestCorrupt)."""
+    """Decrypt the key in a bundle. Raises Refused (KeyMissing, WrongKey) and Corrupt (ManifestCorrupt)."""
     try:
         held = json.loads(text)
         if held["format"] != FORMAT:
@@ -161,7 +161,7 @@ def _aad(key_id: str, n: int, r: int, p: int) -> bytes:
 
 
 def check_opens(manifests: Iterable[Manifest], key: Kek) -> list[str]:
-    """Names of backups that have no slot for `key` in their manifest."""
+    """Return the names of encrypted backups whose manifest has no slot for `key`."""
     return [
         m.body.name
         for m in manifests

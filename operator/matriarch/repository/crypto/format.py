@@ -1,14 +1,14 @@
-"""The object format: a header that commits to its key, then authenticated chunks that can't be cut, moved or mixed.
+"""The encrypted object format: a key-committing header followed by authenticated chunks.
 
-Byte for byte in docs/reference/backup-format.md, with test vectors beside this module's test. In short:
+docs/reference/backup-format.md specifies every byte, and test vectors are next to this module's test. In short:
 
     header   fixed part | context (canonical JSON) | commitment       immutable; its SHA-256 is every chunk's AAD
     slots    length | JSON                                             wrapped data keys, may be replaced by a copy
     chunks   AES-256-GCM of 1 MiB each, the last one shorter           nonce = prefix 7 | counter 4 | last 1
 
-The construction is STREAM (Hoang, Reyhanitabar, Rogaway, Vizár 2015) with a key of its own for each object, by HKDF
-over the context: a chunk from another place, object or backup fails its tag; a missing end has no last chunk. GCM
-alone commits to no key, so a commitment is compared before anything is decrypted.
+The construction is STREAM (Hoang, Reyhanitabar, Rogaway, Vizár 2015). Each object has its own key, derived by HKDF from
+the context. A chunk from another position, object or backup fails authentication, and a truncated object has no final
+chunk. GCM does not commit to a key, so the header's commitment is checked before decryption.
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ CODECS = {"none": 0, "gzip": 1, "zstd": 2}
 TAG = 16
 _FIXED = struct.Struct(">8sHHIIBB16s16s32s7sxI")
 _COMMITMENT = 32
-_LIMIT = 1 << 20  # bytes of header or slots: more is no header of ours
+_LIMIT = 1 << 20  # maximum bytes of the header or the slots; anything larger is invalid
 
 
 def canonical(value: Any, default: Callable[[Any], Any] | None = None) -> bytes:
-    """Canonical JSON: sorted keys, no spaces, UTF-8; no fractions. `default`: as json's."""
+    """Encode canonical JSON: sorted keys, no spaces, UTF-8. Do not pass floats. `default` is as in `json.dumps`."""
     return json.dumps(
         value, sort_keys=True, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=default
     ).encode()
@@ -49,7 +49,7 @@ def canonical(value: Any, default: Callable[[Any], Any] | None = None) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """The immutable part. `context` says what the object is and where it belongs; all of it is authenticated."""
+    """The immutable, authenticated header. `context` identifies the object and its location."""
 
     dek_id: str
     object_id: str
@@ -85,7 +85,7 @@ class Header:
         salt: bytes,
         nonce_prefix: bytes,
     ) -> Self:
-        """With given random values; only for test vectors."""
+        """Build a header from the given random values. Only test vectors call this directly; use `create`."""
         text = canonical(context)
         length = _FIXED.size + len(text) + _COMMITMENT
         fixed = _FIXED.pack(
@@ -108,7 +108,7 @@ class Header:
 
     @classmethod
     def parse(cls, raw: bytes) -> Self:
-        """From exactly the header's bytes. Refuses what this version does not know in place of guessing."""
+        """Parse exactly the header's bytes. Unknown versions, suites and flags are rejected."""
         try:
             _, version, suite, flags, length, log2, codec, dek, obj, salt, prefix, text_length = _FIXED.unpack_from(raw)
         except struct.error:
@@ -132,7 +132,7 @@ class Header:
         return cls(dek.hex(), obj.hex(), salt, prefix, name, log2, context, raw[-_COMMITMENT:], raw)
 
     def cipher(self, dek: Dek) -> _Chunks:
-        """Raises Refused (WrongKey) when the commitment does not fit, before anything is decrypted."""
+        """Return the chunk cipher. Raises Refused (WrongKey) if the key commitment does not match."""
         key, commitment = _object_keys(dek, self.salt, canonical(self.context))
         if dek.id != self.dek_id or not hmac.compare_digest(commitment, self.commitment):
             raise Refused(
@@ -168,7 +168,7 @@ class _Chunks:
 
 
 class Sealer:
-    """Plaintext in pieces of any size → the object's bytes, in order. Holds at most one chunk."""
+    """Encrypts a stream that arrives in pieces of any size. It buffers at most one chunk."""
 
     def __init__(self, header: Header, dek: Dek, slots: Iterable[Mapping[str, str]]) -> None:
         self._chunks = header.cipher(dek)
@@ -178,7 +178,7 @@ class Sealer:
         self.prologue = header.raw + struct.pack(">I", len(text)) + text
 
     def update(self, data: bytes | memoryview) -> Iterator[bytes]:
-        # A full chunk is held back until more follows, since only then is it known not to be the last.
+        # Hold a full chunk back until more data arrives, because it could be the last one.
         self._held += data
         while len(self._held) > self._size:
             chunk = bytes(memoryview(self._held)[: self._size])
@@ -193,10 +193,10 @@ class Sealer:
 
 
 class Opener:
-    """The object's bytes in pieces of any size → plaintext that is authentic. Holds at most one chunk and the header.
+    """Decrypts a stream that arrives in pieces of any size. It buffers at most one chunk and the header.
 
-    Nothing of a chunk comes out before its tag was checked; `finish` says that the end is the real one, so a caller
-    must not act on the whole before it returned.
+    Each chunk is authenticated before it is returned. Only `finish` detects truncation, so a caller must not treat the
+    plaintext as complete before it returns.
     """
 
     def __init__(self, dek: Dek | None = None, *, keys: Iterable[Kek] = (), context: Mapping[str, Any] | None = None):
@@ -243,7 +243,7 @@ class Opener:
             return False
         (length,) = struct.unpack_from(">I", held, 16)
         if not _FIXED.size + _COMMITMENT <= length <= _LIMIT:
-            # The version comes first: a later format may have another layout.
+            # Check the version first, because a newer format may have another layout.
             Header.parse(bytes(held[: _FIXED.size]))
             raise _corrupt("its header has an impossible length")
         if len(held) < length + 4:
@@ -279,12 +279,12 @@ def _dek_from(dek_id: str, slots: bytes, keys: Iterable[Kek]) -> Dek:
 
 
 def seal(dek: Dek, context: Mapping[str, Any], codec: str, data: bytes, slots: Iterable[Mapping[str, str]]) -> bytes:
-    """A whole small object."""
+    """Encrypt a small object in memory."""
     sealer = Sealer(Header.create(dek, context, codec), dek, slots)
     return b"".join((sealer.prologue, *sealer.update(data), sealer.finish()))
 
 
 def unseal(data: bytes, *, dek: Dek, context: Mapping[str, Any]) -> bytes:
-    """The reverse. Raises Corrupt or Refused."""
+    """Decrypt a small object in memory. Raises Corrupt or Refused."""
     opener = Opener(dek, context=context)
     return b"".join((*opener.update(data), opener.finish()))

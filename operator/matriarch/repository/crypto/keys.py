@@ -1,9 +1,8 @@
-"""Keys: the one a person keeps, the one each backup gets, and how the first wraps the second.
+"""Key encryption keys, data keys and key wrapping.
 
-A key encryption key (KEK) is 32 bytes, or an X25519 pair, that a person keeps outside the cluster too. Every backup has
-a random data key (DEK) of its own, stored beside it in slots: wrapped once for each KEK that may open it. A KEK is
-changed by adding a slot (keys/<dek id>/<kek id>.json); the backup's objects never change. See
-docs/reference/backup-format.md.
+A key encryption key (KEK) is 32 bytes or an X25519 pair, and the user keeps a copy outside the cluster. Each backup has
+its own random data key (DEK), stored in slots: one wrapped copy per KEK that may open it. Rotating a KEK adds a slot
+(keys/<dek id>/<kek id>.json) and never changes the backup's objects. See docs/reference/backup-format.md.
 """
 
 from __future__ import annotations
@@ -29,36 +28,36 @@ from matriarch.repository.crypto import sealed_box
 KEY_BYTES = 32
 derive = sealed_box.derive
 ENVIRONMENT = "BACKUP_ENCRYPTION_KEY"
-ALGORITHMS = ("A256GCM", sealed_box.ALGORITHM)  # of slots that are understood here
+ALGORITHMS = ("A256GCM", sealed_box.ALGORITHM)  # supported slot algorithms
 
 
 class Kek(ABC):
-    """Something that wraps data keys, and unwraps them where it can: the one interface that the engine knows.
+    """The interface for wrapping and unwrapping data keys. The engine uses no other.
 
-    A key service (KMS) is one more subclass, with `id` naming its key and an `algorithm` of its own; those here hold
-    their key themselves. Nothing shows a secret by `str` or `repr`.
+    The subclasses here hold their own key material. A key management service (KMS) would be another subclass, with its
+    own `algorithm` and an `id` that names its key. `str` and `repr` never show a secret.
     """
 
     __slots__ = ()
 
     algorithm: ClassVar[str]
-    """Names the way of wrapping in every slot; a reader passes over what it does not know."""
+    """The wrapping algorithm, recorded in each slot. Readers skip slots with an unknown algorithm."""
 
     opens: ClassVar[bool] = True
-    """False: it wraps only, so that who holds it writes backups that it cannot read."""
+    """False if the key can only wrap, so its holder can write backups but not read them."""
 
     @property
     @abstractmethod
     def id(self) -> str:
-        """16 hex digits, public: names the key in messages, manifests and slots."""
+        """A public ID of 16 hex digits, used in messages, manifests and slots."""
 
     @abstractmethod
     def wrap(self, dek: Dek) -> dict[str, str]:
-        """A slot: the data key, readable with this key only. Raises Unavailable where a service has to be asked."""
+        """Return a slot that only this key can open. A remote key service may raise Unavailable."""
 
     @abstractmethod
     def unwrap(self, dek_id: str, slot: Mapping[str, Any]) -> Dek:
-        """Raises Corrupt when the slot was altered: its fingerprint has said before that the key is the right one."""
+        """Return the data key. The slot's key ID already matched, so a failure means tampering and raises Corrupt."""
 
     @staticmethod
     def of(secret: bytes) -> LocalKey:
@@ -70,10 +69,11 @@ class Kek(ABC):
 
     @staticmethod
     def parse(text: bytes, *, origin: str) -> Kek:
-        """A key as people store it: 32 raw bytes, 64 hex digits, base64 (standard or URL-safe), or half of a pair as
-        `x25519-public:` or `x25519-private:` and base64.
+        """Parse a stored key.
 
-        Raises Refused (BadKey) that names `origin` and never quotes the content.
+        The forms are 32 raw bytes, 64 hex digits, base64 (standard or URL-safe), and `x25519-public:` or
+        `x25519-private:` followed by base64. Raises Refused (BadKey), which names `origin` and never quotes the
+        content.
         """
         if len(text) == KEY_BYTES:
             return LocalKey(text)
@@ -109,9 +109,9 @@ class Kek(ABC):
 
     @staticmethod
     def read_all(folder: Path, names: Iterable[str]) -> tuple[Kek, ...]:
-        """The named keys, and after them those that a store had before, as far as they are there: `<name>.1` and so on.
+        """Read the named keys, followed by any earlier keys (`<name>.1` and so on).
 
-        Raises Refused as `read` does, for the named ones alone: an earlier one that is gone or spoilt stops nothing.
+        An unreadable named key raises Refused, as in `read`. Missing or invalid earlier keys are skipped.
         """
         names = tuple(names)
         found, earlier = [Kek.read(folder / name) for name in names], []
@@ -128,7 +128,7 @@ class Kek(ABC):
 
 @dataclass(frozen=True, slots=True)
 class LocalKey(Kek):
-    """32 secret bytes in our own hands."""
+    """A symmetric key of 32 bytes, held in memory."""
 
     secret: bytes = field(repr=False)
 
@@ -161,7 +161,7 @@ class LocalKey(Kek):
 
 @dataclass(frozen=True, slots=True)
 class PublicKey(Kek):
-    """The public half of an X25519 pair: enough to write a backup, and not to read one."""
+    """The public key of an X25519 pair, which can write backups but not read them."""
 
     public: bytes
 
@@ -174,7 +174,7 @@ class PublicKey(Kek):
 
     @property
     def text(self) -> str:
-        """As it is stored in a file."""
+        """The key in its file format."""
         return f"x25519-public:{base64.b64encode(self.public).decode()}"
 
     def wrap(self, dek: Dek) -> dict[str, str]:
@@ -188,7 +188,7 @@ class PublicKey(Kek):
 
 @dataclass(frozen=True, slots=True)
 class PrivateKey(Kek):
-    """The private half, kept where restores are made; it can do what the public one can as well."""
+    """The private key of an X25519 pair. Restores need it, and it can also write backups."""
 
     secret: bytes = field(repr=False)
 
@@ -204,7 +204,7 @@ class PrivateKey(Kek):
 
     @property
     def text(self) -> str:
-        """As it is stored in a file: the secret itself."""
+        """The key in its file format. This exposes the secret."""
         return f"x25519-private:{base64.b64encode(self.secret).decode()}"
 
     def wrap(self, dek: Dek) -> dict[str, str]:
@@ -236,15 +236,15 @@ class Dek:
         return cls(secrets.token_bytes(KEY_BYTES), secrets.token_hex(16))
 
     def manifest_key(self) -> bytes:
-        """For the HMAC of the manifest; never used for anything else."""
+        """Derive the key that is used only for the manifest's HMAC."""
         return derive(self.secret, salt=bytes.fromhex(self.id), info=b"matriarch/manifest/1", length=32)
 
 
 def open_slots(dek_id: str, slots: Iterable[Mapping[str, Any]], keys: Iterable[Kek], *, what: str) -> Dek:
-    """The data key, by whichever of `keys` has a slot.
+    """Unwrap the data key with the first slot that matches one of `keys`.
 
-    Raises Refused: KeyMissing when no key was given, WrongKey (with the fingerprints) when none fits or the one that
-    does is only a public key.
+    Raises Refused: KeyMissing if no key was given, or WrongKey (with the key IDs) if none matches or only a public key
+    does.
     """
     given = {key.id: key for key in keys}
     understood = (*ALGORITHMS, *(key.algorithm for key in given.values()))  # a key service has its own

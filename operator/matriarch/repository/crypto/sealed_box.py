@@ -1,8 +1,8 @@
-"""A few secret bytes for the holder of a private key: X25519, HKDF-SHA-256, AES-256-GCM.
+"""Encrypt a short secret for a public key with X25519, HKDF-SHA-256 and AES-256-GCM.
 
-As HPKE's base mode (RFC 9180) with one message: a key pair for the occasion, whose private half is forgotten at once,
-so that not even the writer can open what it wrote. What the bytes are for and which key they are is bound to them.
-Byte for byte in docs/reference/backup-format.md.
+This resembles HPKE's base mode (RFC 9180) with a single message. The ephemeral private key is discarded, so not even
+the writer can decrypt the result. The secret's purpose and ID are authenticated with it.
+docs/reference/backup-format.md specifies every byte.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ def derive(secret: bytes, *, salt: bytes, info: bytes, length: int) -> bytes:
 
 
 def unhex(text: str) -> bytes:
-    """Only the form that is written: a capital means the same, and somebody changed a byte. Raises ValueError."""
+    """Decode lowercase hex, or raise ValueError. Accepting uppercase would hide a changed byte."""
     if not isinstance(text, str) or text != text.lower():
         raise ValueError("hex digits are written in small letters")
     return bytes.fromhex(text)
 
 
 def generate() -> bytes:
-    """A private key."""
+    """Generate a private key."""
     return X25519PrivateKey.generate().private_bytes_raw()
 
 
@@ -46,7 +46,7 @@ def key_id(public: bytes) -> str:
 
 
 def seal(public: bytes, secret: bytes, purpose: str, name: str) -> dict[str, str]:
-    """`name`: the id of what is sealed. Raises ValueError for a public key that no pair has."""
+    """Encrypt `secret`, whose ID is `name`. Raises ValueError for an invalid public key."""
     ephemeral = X25519PrivateKey.generate()
     sender = ephemeral.public_key().public_bytes_raw()
     shared = ephemeral.exchange(X25519PublicKey.from_public_bytes(public))
@@ -57,7 +57,7 @@ def seal(public: bytes, secret: bytes, purpose: str, name: str) -> dict[str, str
 
 
 def unseal(private: bytes, slot: Mapping[str, Any], purpose: str, name: str) -> bytes:
-    """Raises InvalidTag, ValueError, KeyError or TypeError for what was not sealed for this key, purpose and name."""
+    """Decrypt a slot. Raises InvalidTag, ValueError, KeyError or TypeError unless key, purpose and name match."""
     sender, public = unhex(slot["epk"]), public_of(private)
     shared = X25519PrivateKey.from_private_bytes(private).exchange(X25519PublicKey.from_public_bytes(sender))
     aad = _bound(purpose, name, public)
@@ -70,6 +70,6 @@ def _bound(purpose: str, name: str, public: bytes) -> bytes:
 
 
 def _key(shared: bytes, sender: bytes, public: bytes, aad: bytes) -> tuple[bytes, bytes]:
-    # The nonce is derived with the key: a fresh pair makes both unique.
+    # The nonce is derived together with the key. The ephemeral key pair makes both unique.
     both = derive(shared, salt=sender + public, info=b"matriarch/x25519-wrap/1 " + aad, length=44)
     return both[:32], both[32:]

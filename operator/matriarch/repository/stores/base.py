@@ -1,8 +1,12 @@
-"""Where backups lie: the few operations the engine needs of a bucket (S3, Google Cloud Storage) or a folder.
+"""The store interface: the operations that the engine needs from a bucket or a directory.
 
-Every implementation promises: `put` and `Upload.finish` with `if_absent` never replace an object (two writers, one
-wins); a key is either absent or complete; nothing waits for ever. Failures come as errors.Refused, Unavailable and
-Corrupt with a reason of reasons.Reason. Keys are relative to the store's prefix.
+Every implementation guarantees:
+
+- `Upload.finish`, and `put` with `if_absent`, never replace an object. Of two writers, one wins.
+- An object is either absent or complete.
+- No call blocks forever.
+
+Failures raise Refused, Unavailable or Corrupt with a `Reason`. Keys are relative to the store's prefix.
 """
 
 from __future__ import annotations
@@ -16,13 +20,13 @@ from typing import Protocol
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 
-PART_OF_MANY = 5 << 20  # bytes; the least that S3 takes, for who writes several objects at a time
-SMALL = 64 << 20  # bytes; more than any manifest: `get` reads no more
-CLOCK_WARNED, CLOCK_REFUSED = timedelta(minutes=5), timedelta(minutes=15)  # S3 itself refuses more than the latter
+PART_OF_MANY = 5 << 20  # bytes; S3's minimum part size, used when several objects are written at once
+SMALL = 64 << 20  # bytes; the limit for `get`, larger than any manifest
+CLOCK_WARNED, CLOCK_REFUSED = timedelta(minutes=5), timedelta(minutes=15)  # S3 rejects a larger skew
 
 
-class ObjectExists(Exception):  # noqa: N818 - reads as the outcome it is
-    """The key is taken; nothing was changed. Never leaves the engine."""
+class ObjectExists(Exception):  # noqa: N818 - named for the outcome
+    """The key already exists and nothing was changed. The engine handles this internally."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +38,7 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class UnfinishedUpload:
-    """An upload that was begun and neither finished nor aborted."""
+    """An upload that was started but neither finished nor aborted."""
 
     key: str
     id: str
@@ -45,60 +49,65 @@ class Upload(Protocol):
     """One object being written. Nothing is visible before `finish`."""
 
     def write(self, data: bytes) -> None:
-        """May block while earlier data is on its way."""
+        """Append data. This may block while earlier data is being sent."""
 
     def finish(self) -> None:
-        """Make it visible, durably. Raises Exists."""
+        """Make the object visible and durable. Raises ObjectExists."""
 
     def abort(self) -> None:
-        """Leave nothing behind, as far as the store can be reached; never raises."""
+        """Discard the upload if the store is reachable. Never raises."""
 
 
 class Store(Protocol):
-    """All calls block; the engine makes them from worker threads."""
+    """An object store. All calls block, so the engine makes them from worker threads."""
 
     @property
     def address(self) -> str:
-        """For people: `s3://bucket/prefix`, `gs://bucket/prefix` or a path."""
+        """The location for messages: `s3://bucket/prefix`, `gs://bucket/prefix` or a path."""
 
     def check(self) -> None:
-        """Raise what is wrong with bucket, credentials or folder before any work is done."""
+        """Raise an error early if the bucket, credentials or directory are unusable."""
 
     def get(self, key: str) -> bytes | None:
-        """A small object, None when it is not there."""
+        """Read a small object, or return None if it does not exist."""
 
     def read(self, key: str) -> AbstractContextManager[Iterator[bytes]]:
-        """A big object in pieces of about a MiB. Raises Corrupt (ObjectMissing)."""
+        """Stream a large object in pieces of about 1 MiB. Raises Corrupt (ObjectMissing)."""
 
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
-        """A small object. Raises Exists when `if_absent` and it is there."""
+        """Write a small object. With `if_absent`, raises ObjectExists if the key exists."""
 
     def upload(self, key: str, *, estimate: int, part: int | None = None) -> Upload:
-        """Begin a big object of about `estimate` bytes, never replacing one.
+        """Start uploading a large object of about `estimate` bytes. It never replaces an existing object.
 
-        `part`: bytes of which three may be held in memory at a time; None: as the store likes it.
+        `part` is the part size in bytes, or None for the store's default. Up to three parts are held in memory.
         """
 
     def size(self, key: str) -> int | None:
-        """In bytes, None when it is not there."""
+        """Return the object's size in bytes, or None if it does not exist."""
 
     def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
-        """Everything below `folder/`, folder by folder in their order; all of the store for an empty one. `after`: only
-        what comes behind that key, which need not exist; a bucket does not even look at what is before it."""
+        """List the objects under `folder/` in order, folder by folder. An empty `folder` lists the whole store.
+
+        `after` limits the result to later keys and need not exist. A bucket does not scan the earlier ones.
+        """
 
     def delete(self, key: str) -> None:
-        """That it is not there is success."""
+        """Delete an object. A missing object is not an error."""
 
     def unfinished(self) -> Iterator[UnfinishedUpload]: ...
 
     def discard(self, upload: UnfinishedUpload) -> None: ...
 
     def now(self) -> datetime:
-        """The store's clock, by which ages of entries are judged."""
+        """Return the store's time, against which the age of entries is measured."""
 
 
 def clock_warnings(store: Store) -> list[str]:
-    """Whether this machine's clock, by which backups are dated, is off the store's. Raises Refused (ClockSkewed)."""
+    """Return a warning if the local clock, which dates backups, differs from the store's.
+
+    Raises Refused (ClockSkewed) beyond CLOCK_REFUSED.
+    """
     apart = abs(store.now() - datetime.now(UTC))
     if apart <= CLOCK_WARNED:
         return []
@@ -109,7 +118,10 @@ def clock_warnings(store: Store) -> list[str]:
 
 
 def beginning(store: Store, key: str, size: int) -> bytes:
-    """At least `size` bytes of a big object, or all of it. A first piece alone may be short: its connection broke."""
+    """Read at least the first `size` bytes of an object, or all of a shorter one.
+
+    One piece may not be enough, because a broken connection can cut it short.
+    """
     found = bytearray()
     with store.read(key) as pieces:
         for piece in pieces:

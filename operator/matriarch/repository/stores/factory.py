@@ -12,9 +12,10 @@ from matriarch.repository.stores.base import (
 def open_store(
     spec: StoreSpec, stop: StopFlag | None = None, *, outage: float | None = None, connections: int | None = None
 ) -> Store:
-    """The store that `spec` describes; nothing is contacted yet. `stop` ends its waiting.
+    """Create the store that `spec` describes, without connecting.
 
-    `outage`: seconds that one call waits for a store that is away; `connections`: how many calls are made at a time.
+    `stop` interrupts retries. `outage` is how many seconds a call retries an unavailable store. `connections` is the
+    number of concurrent calls.
     """
     if spec.s3 is not None:
         from matriarch.repository.stores.s3 import S3

@@ -46,16 +46,16 @@ from matriarch.repository.stores.retry import with_retries
 
 T = TypeVar("T")
 
-OUTAGE = 180.0  # seconds a store may be away in the middle of the work before it fails
+OUTAGE = 180.0  # seconds that a store may be unavailable before an operation fails
 CONNECT_TIMEOUT = 5.0
-READ_TIMEOUT = 60.0  # seconds without a byte of an answer until a request counts as lost
+READ_TIMEOUT = 60.0  # seconds without response data before a request counts as lost
 GOOGLE = "https://storage.googleapis.com"
 _PIECE = 1 << 20
-_PAGE = 1000  # entries of a list in one answer
+_PAGE = 1000  # entries per page of a listing
 
 
 class Gcs:
-    """See base.Store."""
+    """Implements `base.Store`."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class Gcs:
         outage: float | None = None,
         connections: int | None = None,
     ) -> None:
-        """`outage`: seconds that a call waits for a store that is away; `connections`: calls at the same time."""
+        """`outage` is how many seconds a call retries. `connections` is the number of concurrent calls."""
         self._spec, self._patience = spec, outage
         self._connections = connections or 10  # several objects at once
         self._stop = stop or StopFlag()
@@ -80,7 +80,7 @@ class Gcs:
 
     @property
     def client(self) -> Any:
-        """The library's, over `session`."""
+        """The library's client, created on first use."""
         with self._making:
             if self._made is None:
                 from matriarch.repository.stores.gcs_client import make_client
@@ -90,8 +90,8 @@ class Gcs:
 
     @property
     def session(self) -> Any:
-        """For what the library does not offer as one request: reading on in the middle, and the parts of an upload."""
-        return self.client._http  # noqa: SLF001 - the session that was given to it
+        """The client's HTTP session, for what the library has no single request for: ranged reads and upload parts."""
+        return self.client._http  # noqa: SLF001 - the session that `make_client` passed in
 
     @property
     def timeout(self) -> tuple[float, float]:
@@ -108,7 +108,7 @@ class Gcs:
         return parsedate_to_datetime(date).astimezone(UTC) if date else datetime.now(UTC)
 
     def _look(self) -> str | None:
-        """The shortest list there is; the Date of its answer."""
+        """Request a minimal listing and return the response's Date header."""
         _, date = self._described(self._objects, prefix=self._prefix, maxResults="1", fields="kind")
         return date
 
@@ -120,7 +120,7 @@ class Gcs:
         return f"{self._objects}/{quote(self._prefix + key, safe='')}"
 
     def _described(self, url: str, **params: str) -> tuple[dict[str, Any], str | None]:
-        """What a GET says, and when by the store's clock. An answer that lost its body is an error here."""
+        """GET a JSON resource and return it with the Date header. An incomplete body is an error."""
         answer = self.session.get(url, params={**params, "prettyPrint": "false"}, timeout=self.timeout)
         raise_unless(answer, 200)
         found = answer.json()
@@ -146,7 +146,7 @@ class Gcs:
 
     @contextmanager
     def read(self, key: str) -> Iterator[Iterator[bytes]]:
-        """Goes on where a broken connection ended, by range, and only on the very same object (its generation)."""
+        """Stream an object. After a broken connection, resume by range if the generation is unchanged."""
         yield self._pieces(key)
 
     def _pieces(self, key: str) -> Iterator[bytes]:
@@ -191,7 +191,7 @@ class Gcs:
 
     @contextmanager
     def _opened(self, key: str, more: dict[str, str]) -> Iterator[Any]:
-        """The answer that holds an object from byte `start` on; `generation`: of no other one."""
+        """Open a download. `more` can give the `start` offset and the required `generation`."""
         headers = {"Accept-Encoding": "identity"}
         params = {"alt": "media"}
         if more:
@@ -204,7 +204,7 @@ class Gcs:
             yield answer
 
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
-        lost = False  # an earlier try may have worked, so what is there may be our own
+        lost = False  # whether an earlier attempt may have succeeded, so that an existing object may be ours
 
         def once() -> None:
             nonlocal lost
@@ -218,9 +218,9 @@ class Gcs:
                     retry=None,
                 )
             except Exception as error:
-                # A server that refuses early may hang up before we read why: looking tells.
+                # A server that rejects early may disconnect before its error is read, so check for the object.
                 no_answer = status_of(error) is None
-                lost = lost or may_have_worked(error)  # before the look, which may fail too
+                lost = lost or may_have_worked(error)  # record this before the check, which may also fail
                 taken = if_absent and (is_taken(error) or (no_answer and self.size(key) is not None))
                 if not taken:
                     raise
@@ -230,7 +230,7 @@ class Gcs:
         self.call(once)
 
     def upload(self, key: str, *, estimate: int, part: int | None = None) -> ResumableUpload:
-        """`estimate` does not matter: an object may have any number of parts."""
+        """Start an upload. `estimate` is ignored, because the number of parts is unlimited."""
         return ResumableUpload(self, key, part)
 
     def size(self, key: str) -> int | None:
@@ -238,7 +238,7 @@ class Gcs:
         return None if found is None else int(found["size"])
 
     def described(self, key: str) -> dict[str, Any] | None:
-        """Size and metadata of an object, None when it is not there."""
+        """Return an object's size and metadata, or None if it does not exist."""
 
         def once() -> dict[str, Any]:
             found, _ = self._described(self._object(key), fields="kind,size,metadata")
@@ -251,11 +251,11 @@ class Gcs:
     def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
         below = f"{self._prefix}{folder}/" if folder else self._prefix
 
-        first = {"startOffset": self._prefix + after} if after else {}  # and that key itself
+        first = {"startOffset": self._prefix + after} if after else {}  # startOffset is inclusive
         more: dict[str, str] = {}
         while True:
             page, _ = self.call(
-                lambda more=more: self._described(  # type: ignore[misc]  # a bound default
+                lambda more=more: self._described(  # type: ignore[misc] # the default binds the loop variable
                     self._objects,
                     prefix=below,
                     maxResults=str(_PAGE),
@@ -265,9 +265,10 @@ class Gcs:
                 )
             )
             for e in page.get("items", ()):
-                # Written then: an object's content never changes, only another generation takes its place.
+                # Objects are immutable and an overwrite creates a new generation, so this is the write time.
                 written = datetime.fromisoformat(e["timeCreated"])
-                if (key := e["name"].removeprefix(self._prefix)) != after and not key.endswith("/"):  # a folder's mark
+                # A key that ends in a slash is a folder marker.
+                if (key := e["name"].removeprefix(self._prefix)) != after and not key.endswith("/"):
                     yield Entry(key, int(e["size"]), written)
             if not page.get("nextPageToken"):
                 return
@@ -277,11 +278,11 @@ class Gcs:
         self._unless_missing(key, lambda: self.blob(key).delete(timeout=self.timeout, retry=None))
 
     def unfinished(self) -> Iterator[UnfinishedUpload]:
-        """None: an upload that is not finished can't be listed, shows nothing, costs nothing and ends in a week."""
+        """Yield nothing. Unfinished uploads cannot be listed, are invisible and free, and expire after a week."""
         yield from ()
 
     def discard(self, upload: UnfinishedUpload) -> None:
-        """There is none that could be named."""
+        """Do nothing, because `unfinished` never yields an upload."""
 
     @property
     def _outage(self) -> float:
@@ -301,8 +302,10 @@ class Gcs:
         return self.call(quiet)
 
     def _is_gone(self, error: BaseException, key: str) -> bool:
-        """Not by a 404 alone, which what stands before the store may answer as well: whoever takes that for a loss
-        deletes what is left."""
+        """Return whether the object is missing, confirming a 404 with a listing.
+
+        A proxy can also return 404, and a caller that takes that for a loss deletes the remaining data.
+        """
         if not is_missing(error):
             return False
         wanted = self._prefix + key
@@ -312,7 +315,7 @@ class Gcs:
         return all(found["name"] != wanted for found in page.get("items", ()))
 
     def call(self, once: Callable[[], T], *, outage: float | None = None) -> T:
-        """Again and again while the store may come back; what is refused or settled at once."""
+        """Call `once`, retrying while the store is unavailable. Permanent errors are raised immediately."""
         limit = self._outage if outage is None else outage
         told = partial(explain, where=self.address)
         return with_retries(
@@ -320,22 +323,22 @@ class Gcs:
         )
 
 
-PART = 16 << 20  # bytes, a multiple of 256 KiB; two of them are held at once
-_MARK = "upload"  # of the metadata of an object that was sent in parts: whose it is
+PART = 16 << 20  # bytes, a multiple of 256 KiB; two parts are in memory at once
+_MARK = "upload"  # metadata key that identifies the upload which created an object
 
 
 class ResumableUpload:
-    """See base.Upload. A small object goes as one conditional request."""
+    """Implements `base.Upload`. A small object is sent as one conditional request."""
 
     def __init__(self, store: Gcs, key: str, part: int | None = None) -> None:
         self._store, self._key = store, key
         self._part = part or PART
         self._buffer = bytearray()
         self._session: str | None = None
-        self._sent = 0  # bytes that went into parts
-        self._taken = False  # known at the beginning already, and said at the end
+        self._sent = 0  # bytes submitted as parts
+        self._taken = False  # the key already exists; `finish` raises the error
         self._crc = Crc()
-        self._token = secrets.token_hex(16)  # by which the object is known for this upload's
+        self._token = secrets.token_hex(16)  # identifies the finished object as this upload's
         self._pool = ThreadPoolExecutor(max_workers=1, thread_name_prefix="upload")
         self._flying: Future[None] | None = None
 
@@ -359,7 +362,7 @@ class ResumableUpload:
             self._sent += len(part)
 
     def _begin(self) -> str:
-        """The address of a new session. A repeated request leaves one behind that nobody uses, and that is nothing."""
+        """Start an upload session and return its URL. A retry may leave an unused session, which is harmless."""
 
         def once() -> str:
             blob = self._store.blob(self._key)
@@ -396,12 +399,12 @@ class ResumableUpload:
             self._pool.shutdown()
             self._transmit(self._session, self._sent, last, total=self._sent + len(last))
         except ObjectExists:
-            self._session = None  # it ended with that
+            self._session = None  # the conflict ended the session
             raise
         self._session = None  # nothing is left to abort
 
     def _transmit(self, session: str, start: int, part: bytes, *, total: int | None = None) -> None:
-        """Until the store has all of it. `total`: this part is the last one, and the object is to appear."""
+        """Send a part until the store has all of it. `total` is set for the last part, which completes the object."""
         at, unsure, lost = start, False, False
         end = start + len(part)
 
@@ -415,13 +418,13 @@ class ResumableUpload:
                 except (ObjectExists, UploadSessionExpired):
                     raise
                 except Exception as error:
-                    # The session is gone, or the name is taken: after a lost answer by this very upload, perhaps.
+                    # After a lost response, a missing session or an existing key may mean that this upload finished.
                     ended = is_missing(error) or is_taken(error)
                     if ended and lost and total is not None and self._is_there():
                         return
                     if is_taken(error):
                         raise ObjectExists(self._key) from None
-                    if ended and not asked:  # what stands before the store may say so too: ask for the upload itself
+                    if ended and not asked:  # the 404 may come from a proxy, so query the upload's status
                         raise ConnectionError("the store did not find the upload") from error
                     if ended:
                         raise UploadSessionExpired("the store does not know the upload any more") from error
@@ -430,7 +433,7 @@ class ResumableUpload:
                 unsure = False
                 if done or (total is None and at == end):
                     return
-                if at < start:  # a 308 that lost its headers looks so too
+                if at < start:  # a 308 response with cut-off headers also looks like this
                     unsure = True
                     raise ConnectionError(f"the store has {at} bytes of {start} that it had acknowledged")
                 if at > end:
@@ -442,11 +445,14 @@ class ResumableUpload:
             raise unavailable(self._store.address, f"the upload of {self._key} can't go on: {error}") from error
 
     def _send(self, session: str, at: int | None, body: bytes, total: int | None) -> tuple[bool, int]:
-        """One request; whether the object is complete with it, and how much the store has. `at` None: only ask."""
+        """Send one request. Return whether the object is complete and how many bytes the store has.
+
+        If `at` is None, only query the status.
+        """
         headers = {"Content-Type": BINARY}
         if at is None:
             headers["Content-Range"] = "bytes */*"
-        elif not body:  # it has all of it, and does not know that this is all
+        elif not body:  # the store has every byte but does not know the total
             headers["Content-Range"] = f"bytes */{total}"
         else:
             headers["Content-Range"] = f"bytes {at}-{at + len(body) - 1}/{'*' if total is None else total}"
@@ -456,7 +462,7 @@ class ResumableUpload:
             session, data=body, headers=headers, timeout=self._store.timeout, allow_redirects=False
         )
         if answer.status_code == 308:
-            known = str(answer.headers.get("Range") or "")  # none: it has nothing
+            known = str(answer.headers.get("Range") or "")  # absent if the store has no bytes
             stands = int(known.rpartition("-")[2]) + 1 if known else 0
             if at is not None and stands <= at:
                 raise ConnectionError(f"the store took nothing of what came after byte {at}")
@@ -466,21 +472,21 @@ class ResumableUpload:
         return True, total or 0
 
     def _compare(self, made: Any, total: int | None) -> None:
-        """What the store says that it has, with what was sent."""
+        """Check the size and CRC-32C that the store reports against what was sent."""
         if "size" not in made or "crc32c" not in made:
             raise ConnectionError("the answer ended before size and checksum")
         if total is None:
             raise UploadSessionExpired("the store takes a part for all of it")
         if int(made["size"]) != total or made["crc32c"] != self._crc.value():
             generation = int(made.get("generation") or 0)
-            with suppress(Exception):  # no manifest names it: the sweeper takes what stays
+            with suppress(Exception):  # no manifest refers to it, so `catalog.sweep` removes it otherwise
                 self._store.blob(self._key).delete(
                     if_generation_match=generation, timeout=self._store.timeout, retry=None
                 )
             raise UploadSessionExpired("what arrived was altered on its way")
 
     def _is_there(self) -> bool:
-        """Not only one of this size: it may be another writer's."""
+        """Return whether this upload's object exists. Size is not enough, because another writer's could match."""
         found = self._store.described(self._key)
         return found is not None and (found.get("metadata") or {}).get(_MARK) == self._token
 
@@ -491,5 +497,5 @@ class ResumableUpload:
                 self._flying.result(timeout=30)
         if self._session is not None:
             session, self._session = self._session, None
-            with suppress(Exception):  # the store may be what failed, and forgets the upload in a week by itself
+            with suppress(Exception):  # the store may be down, and the session expires after a week anyway
                 self._store.session.delete(session, timeout=self._store.timeout, allow_redirects=False)

@@ -1,6 +1,6 @@
-"""Google's client library, made for one bucket: who we are, whom we trust, how many connections there may be.
+"""Configure Google's client library for one bucket: credentials, CA and connection pool.
 
-Imported when such a store is opened, and not before: the library takes half of what an interpreter takes.
+This module is imported only when a GCS store is used, because the library costs half as much as the interpreter itself.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ KEY_FILE = "key.json"
 SCOPE = "https://www.googleapis.com/auth/devstorage.read_write"
 
 
-class _Session(AuthorizedSession):  # type: ignore[misc]  # the library has no types
-    """`ca`: a file; a session's own setting would give way to REQUESTS_CA_BUNDLE, which a machine may have."""
+class _Session(AuthorizedSession):  # type: ignore[misc] # the library is untyped
+    """A session that always uses the CA file `ca`. REQUESTS_CA_BUNDLE would override the ordinary setting."""
 
     ca: str | None = None
 
@@ -39,11 +39,11 @@ class _Session(AuthorizedSession):  # type: ignore[misc]  # the library has no t
 
 
 def make_client(spec: GcsStore, url: str, connections: int, where: str) -> Any:
-    """Nothing is contacted yet. Raises MatriarchError."""
+    """Create a client without connecting. Raises MatriarchError."""
     parts = urlsplit(url)
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise Refused(f"{url} is no address of a store; write https://host:port.", reason=Reason.STORE_REFUSED)
-    # Or it asks for the bucket's own data in the background, for traces, which takes a right that no backup needs.
+    # Otherwise the library fetches bucket metadata for tracing, which needs a permission that backups do not.
     os.environ.setdefault("DISABLE_GCS_PYTHON_CLIENT_OTEL_BUCKET_METADATA", "true")
     try:
         credentials = _credentials(spec, url, where)
@@ -63,7 +63,7 @@ def make_client(spec: GcsStore, url: str, connections: int, where: str) -> Any:
 
 
 def _credentials(spec: GcsStore, url: str, where: str) -> Any:
-    """None are ever sent to a server without TLS, which can only be a test's."""
+    """Load the credentials. None are sent to a server without TLS, which can only be a test server."""
     if url.startswith("http://"):
         return AnonymousCredentials()
     file = Path(spec.credentials) / KEY_FILE
@@ -73,7 +73,7 @@ def _credentials(spec: GcsStore, url: str, where: str) -> Any:
     try:
         return service_account.Credentials.from_service_account_info(json.loads(file.read_text()), scopes=[SCOPE])
     except (ValueError, KeyError, TypeError, AttributeError, MalformedError):
-        # Without the cause: it may quote the file.
+        # Omit the cause, which may quote the key file.
         raise Refused(
             f"The key file for {where} is not one of a service account; store the JSON that Google gave as {KEY_FILE}.",
             reason=Reason.CREDENTIALS_REFUSED,

@@ -1,4 +1,4 @@
-"""What an error of Google Cloud Storage means for a person: a sentence, a reason, and if trying again can help."""
+"""Classify Google Cloud Storage errors by message, reason and whether a retry can help."""
 
 from __future__ import annotations
 
@@ -7,14 +7,16 @@ import ssl
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 
-_AGAIN = {408, 429}  # and everything from 500 on
-_SLOWER = {"rateLimitExceeded", "userRateLimitExceeded"}  # said with 403 as well as with 429
-_ALTERED = ("crc32c", "md5")  # in the text of a 400: what arrived is not what was sent
+_AGAIN = {408, 429}  # retried, as is every status from 500 up
+_SLOWER = {"rateLimitExceeded", "userRateLimitExceeded"}  # returned with both 403 and 429
+_ALTERED = ("crc32c", "md5")  # in the text of a 400, these mean a checksum mismatch
 
 
 def explain(error: BaseException, where: str) -> MatriarchError:
-    """Map an exception of the client library, requests, urllib3 or the socket layer. Programming errors pass through
-    as they are."""
+    """Convert an exception from the client library, requests, urllib3 or the socket layer.
+
+    Programming errors are re-raised.
+    """
     import requests
     from google.api_core import exceptions as api
     from google.auth import exceptions as auth
@@ -29,13 +31,13 @@ def explain(error: BaseException, where: str) -> MatriarchError:
     if isinstance(error, requests.exceptions.SSLError | ssl.SSLError):
         return _tls(where, text)
     if isinstance(error, requests.exceptions.RequestException):
-        # What is wrong with an address is a ValueError too; an answer that is no JSON was cut short.
+        # An invalid URL is a ValueError. So is invalid JSON, but that means a cut-off response.
         if isinstance(error, ValueError) and not isinstance(error, requests.exceptions.InvalidJSONError):
             return Refused(f"The settings of {where} are not usable: {text}", reason=Reason.STORE_REFUSED)
         return unavailable(where, text)
     if isinstance(error, OSError) or type(error).__module__.startswith(("urllib3", "http.client")):
         return unavailable(where, text)
-    if type(error).__name__ in ("InvalidResponse", "DataCorruption"):  # of the library's two homes for media
+    if type(error).__name__ in ("InvalidResponse", "DataCorruption"):  # by name: the library defines them twice
         return unavailable(where, text)
     raise error
 
@@ -55,7 +57,7 @@ def _reasons(error: BaseException) -> set[str]:
 
 
 def _explain_answer(status: int, reasons: set[str], text: str, where: str) -> MatriarchError:
-    if status < 400:  # a success that lost what belongs to it
+    if status < 400:  # a successful response that was cut off
         return unavailable(where, text)
     if status in _AGAIN or status >= 500 or reasons & _SLOWER:
         return unavailable(where, text)
@@ -78,7 +80,7 @@ def _explain_answer(status: int, reasons: set[str], text: str, where: str) -> Ma
         )
     if status == 404 and "bucket" in text.lower():
         return bucket_missing(where)
-    if status == 404:  # what stands before the store does not know it now
+    if status == 404:  # a proxy cannot find the store at the moment
         return unavailable(where, text)
     if status == 400 and any(word in text.lower() for word in _ALTERED):
         return unavailable(where, f"what arrived was altered on its way: {text}")
@@ -96,7 +98,7 @@ def _explain_credentials(error: BaseException, text: str, where: str) -> Matriar
         )
     if isinstance(error, auth.TransportError) or getattr(error, "retryable", False):
         return unavailable(where, text)
-    if "short-lived token" in text:  # the token service's words for a time that is hours off
+    if "short-lived token" in text:  # the token service's message when the clock is hours off
         return Refused(
             f"The clock of this machine differs too much from that of {where}; set it right.",
             reason=Reason.CLOCK_SKEWED,
@@ -108,7 +110,7 @@ def _explain_credentials(error: BaseException, text: str, where: str) -> Matriar
 
 
 def _tls(where: str, text: str) -> MatriarchError:
-    if "CERTIFICATE" not in text.upper():  # a connection that broke in its handshake
+    if "CERTIFICATE" not in text.upper():  # the connection broke during the handshake
         return unavailable(where, text)
     return Refused(
         f"The certificate of {where} is not trusted ({text}); give its CA (REQUESTS_CA_BUNDLE or ca.crt).",

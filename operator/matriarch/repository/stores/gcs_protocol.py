@@ -1,4 +1,4 @@
-"""What an answer of Google Cloud Storage says, and what the lack of one may mean."""
+"""Interpret responses from Google Cloud Storage, including missing and cut-off ones."""
 
 from __future__ import annotations
 
@@ -8,24 +8,27 @@ from typing import Any
 BINARY = "application/octet-stream"
 
 
-class UploadSessionExpired(Exception):  # noqa: N818 - reads as the outcome it is
-    """This upload can't be finished any more, another one can. Never leaves the store."""
+class UploadSessionExpired(Exception):  # noqa: N818 - named for the outcome
+    """This upload cannot be finished, but a new one may succeed. The store handles this internally."""
 
 
 def status_of(error: BaseException) -> int | None:
-    """Of the answer; None: there was none, or not all of it. (The library calls a success without its headers so.)"""
+    """Return the HTTP error status, or None if the response was missing or cut off.
+
+    The library also raises an error for a successful response that lacks its headers.
+    """
     code = getattr(error, "code", None)
     return int(code) if isinstance(code, int) and code >= 400 else None
 
 
 def may_have_worked(error: BaseException) -> bool:
-    """Whether a request that ended so may have had its effect."""
+    """Return whether the failed request may have taken effect."""
     status = status_of(error)
     return status is None or status >= 500 or status == 408
 
 
 def is_missing(error: BaseException) -> bool:
-    """The object, or the session of an upload. A bucket that is not there has the same status and other words."""
+    """Return whether the object or upload session is missing. A missing bucket differs only in its message."""
     return status_of(error) in (404, 410) and "bucket does not exist" not in str(error).lower()
 
 
@@ -34,7 +37,7 @@ def is_taken(error: BaseException) -> bool:
 
 
 def raise_unless(answer: Any, *wanted: int) -> None:
-    """The library's exception for an answer with another status."""
+    """Raise unless the response has one of the `wanted` statuses. HTTP errors raise the library's exception."""
     if answer.status_code in wanted:
         return
     if answer.status_code < 400:
@@ -45,7 +48,7 @@ def raise_unless(answer: Any, *wanted: int) -> None:
 
 
 def header(answer: Any, name: str) -> str:
-    """What each such answer has. A connection that ends among an answer's headers looks like one with fewer of them."""
+    """Return a required header. Raises ConnectionError, because a cut-off response just lacks headers."""
     found: str | None = answer.headers.get(name)
     if found is None:
         raise ConnectionError(f"the answer ended before its {name}")
@@ -57,7 +60,7 @@ def length(answer: Any) -> int:
 
 
 def stored_crc(answer: Any) -> str | None:
-    """Of the whole object, whatever part of it was asked for."""
+    """Return the CRC-32C of the whole object, even for a ranged request."""
     for part in (answer.headers.get("x-goog-hash") or "").split(","):
         name, _, value = part.strip().partition("=")
         if name == "crc32c" and value:
@@ -66,7 +69,7 @@ def stored_crc(answer: Any) -> str | None:
 
 
 class Crc:
-    """CRC-32C of what passes by, in the words of the store: base64 of four bytes, the highest first."""
+    """An incremental CRC-32C in the store's format: four big-endian bytes in base64."""
 
     def __init__(self) -> None:
         import google_crc32c

@@ -1,8 +1,8 @@
-"""A folder as a store: a mounted volume, or a disk on somebody's desk.
+"""The store for a local directory, such as a mounted volume or an external disk.
 
-An object appears by link(2) from a synced temporary file: complete or not at all, never over another. Where a file
-system has no hard links a rename after a look does it; two writers of one key are then told apart by the engine's
-random names alone.
+An object is published by link(2) from a synced temporary file, which is atomic and never replaces another. On file
+systems without hard links, an existence check and a rename are used instead. Only the engine's random names then keep
+two writers apart.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _NO_LINKS = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.EMLINK}
 
 
 class LocalDirectory:
-    """See base.Store. Files are made 0600, folders 0700: backups in the clear hold everybody's data."""
+    """Implements `base.Store`. Files are 0600 and directories 0700, because backups may be unencrypted."""
 
     def __init__(self, spec: LocalStore) -> None:
         self._root = Path(spec.path)
@@ -74,7 +74,7 @@ class LocalDirectory:
 
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
         folder, _, name = key.partition("/")
-        if folder == "manifests":  # while there is room: a folder takes a block
+        if folder == "manifests":  # create tombstones/ while there is space: a directory needs a block
             with _explained(self._base):
                 self._base.mkdir(mode=0o700, parents=True, exist_ok=True)
                 (self._base / "tombstones").mkdir(mode=0o700, exist_ok=True)
@@ -95,15 +95,15 @@ class LocalDirectory:
             raise
 
     def _link(self, source: str, key: str, data: bytes) -> bool:
-        """Whether `key` is a second name of `source` now, which holds `data`. Raises Exists.
+        """Hard-link `key` to `source` if that holds `data`, and return whether it worked. Raises ObjectExists.
 
-        Deleting a backup is what makes room on a full volume, and begins with a tombstone, a copy of its manifest.
+        This lets a backup be deleted from a full volume: deletion starts with a tombstone, a copy of the manifest.
         """
         if self.get(source) != data:
             return False
         path = self._path(key)
         try:
-            os.utime(self._path(source))  # a tombstone's age tells whether its deletion is still under way
+            os.utime(self._path(source))  # a tombstone's age shows whether the deletion is still running
             os.link(self._path(source), path)
             _sync_folder(path.parent)
         except FileExistsError:
@@ -126,7 +126,7 @@ class LocalDirectory:
     def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
         for path in self._files(folder):
             if not path.name.endswith(_PART) and self._key(path) > after:
-                with contextlib.suppress(FileNotFoundError):  # deleted since
+                with contextlib.suppress(FileNotFoundError):  # deleted after the listing
                     stat = path.stat()
                     yield Entry(self._key(path), stat.st_size, datetime.fromtimestamp(stat.st_mtime, UTC))
 
@@ -171,13 +171,13 @@ class LocalDirectory:
         return key if self._holds_colons() else key.replace("%3A", ":")
 
     def _holds_colons(self) -> bool:
-        """FAT and SMB mounts refuse `:` in names; asked once, by making such a file."""
+        """Return whether file names may contain `:`, which FAT and SMB reject. A probe file tests this once."""
         if self._colons is None:
             probe = self._base / f".probe:{secrets.token_hex(4)}{_PART}"
             try:
                 probe.touch(mode=0o600, exist_ok=False)
             except OSError as error:
-                # Read-only, or no folder yet: whoever only reads finds out by what is there.
+                # The directory may be read-only or missing. In that case, infer the answer from existing names.
                 refused = error.errno in (errno.EINVAL, errno.EIO)
                 self._colons = not refused and not any(self._base.glob("logical/*%3A*"))
                 return self._colons
@@ -241,7 +241,7 @@ def _sync_folder(folder: Path) -> None:
     try:
         os.fsync(fd)
     except OSError as error:
-        if error.errno != errno.EINVAL:  # some network file systems can't, and sync on their own
+        if error.errno != errno.EINVAL:  # some network file systems cannot fsync a directory and sync it themselves
             raise
     finally:
         os.close(fd)

@@ -1,4 +1,4 @@
-"""A call of a store, again and again while the store may come back."""
+"""Retry store calls with exponential backoff."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from matriarch.common.errors import MatriarchError, Unavailable
 
 T = TypeVar("T")
 
-_FIRST, _LONGEST = 0.5, 10.0  # seconds between two tries
+_FIRST, _LONGEST = 0.5, 10.0  # seconds between attempts
 
 
 def with_retries(
@@ -22,8 +22,11 @@ def with_retries(
     limit: float,
     stop: StopFlag,
 ) -> T:
-    """What `once` gives. `settled` errors are raised as they are, all others as `explain` says: those that are
-    Unavailable only once `limit` seconds have passed. `stop` ends the waiting."""
+    """Call `once` until it succeeds, and return its result.
+
+    `settled` errors are raised unchanged. `explain` converts all others: Unavailable is retried for up to `limit`
+    seconds, and the rest are raised immediately. `stop` interrupts the wait.
+    """
     began, pause = time.monotonic(), _FIRST
     while True:
         try:

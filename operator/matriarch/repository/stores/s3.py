@@ -45,14 +45,14 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 LOCKED = frozenset(("owner.json", "logical", "physical", "manifests", "keys", "tombstones", "wal"))
-"""Folders whose objects are written once and for good; markers are renewed and taken away."""
-OUTAGE = 180.0  # seconds a store may be away in the middle of the work before it fails
-READ_TIMEOUT = 60.0  # seconds without a byte of an answer until a request counts as lost
+"""Top-level names whose objects are written once and get Object Lock. Markers must stay writable."""
+OUTAGE = 180.0  # seconds that a store may be unavailable before an operation fails
+READ_TIMEOUT = 60.0  # seconds without response data before a request counts as lost
 _PIECE = 1 << 20
 
 
 class S3:
-    """See base.Store."""
+    """Implements `base.Store`."""
 
     def __init__(
         self,
@@ -62,9 +62,9 @@ class S3:
         outage: float | None = None,
         connections: int | None = None,
     ) -> None:
-        """`outage`: seconds that a call waits for a store that is away; `connections`: calls at the same time."""
+        """`outage` is how many seconds a call retries. `connections` is the number of concurrent calls."""
         self._spec, self._patience = spec, outage
-        self._connections = connections or 9 * IN_FLIGHT  # of eight objects that are written at once, and some more
+        self._connections = connections or 9 * IN_FLIGHT  # enough for eight concurrent uploads, plus some spare
         self._stop = stop or StopFlag()
         self._bucket = spec.bucket
         self._prefix = spec.prefix.strip("/") + "/" if spec.prefix.strip("/") else ""
@@ -85,7 +85,7 @@ class S3:
         return self._made
 
     def check(self) -> None:
-        # A list, not HeadBucket: HEAD has no body, so a refusal could not say why.
+        # List instead of HeadBucket, because a HEAD response has no body to explain an error.
         self._call(
             lambda: self.client.list_objects_v2(Bucket=self._bucket, Prefix=self._prefix, MaxKeys=1), outage=15.0
         )
@@ -93,7 +93,7 @@ class S3:
             self._call(self._require_lock, outage=15.0)
 
     def _require_lock(self) -> None:
-        """Before anything is written that was to be safe and is not."""
+        """Fail if the bucket has no Object Lock, before anything is written unprotected."""
         try:
             found = self.client.get_object_lock_configuration(Bucket=self._bucket)["ObjectLockConfiguration"]
         except Exception as error:
@@ -115,7 +115,7 @@ class S3:
                 data = body.read(SMALL + 1)
             if len(data) > SMALL:
                 raise Corrupt(f"{self.address}/{key} is too big for what it is.", reason=Reason.OBJECT_CORRUPT)
-            # A read of at most so many bytes does not say that the connection ended before the last of them.
+            # A size-limited read does not report a connection that ended early.
             if len(data) < (size := part_of(answer, "ContentLength")):
                 raise ConnectionError(f"the answer ended at byte {len(data)} of {size}")
             return data
@@ -124,11 +124,11 @@ class S3:
 
     @contextmanager
     def read(self, key: str) -> Iterator[Iterator[bytes]]:
-        """Goes on where a broken connection ended, by range, and only on the very same object (its ETag)."""
+        """Stream an object. After a broken connection, resume by range if the ETag is unchanged."""
         yield self.pieces(key)
 
     def pieces(self, key: str, **of: Any) -> Iterator[bytes]:
-        """`of`: which version, in the words of GetObject."""
+        """Yield the object's bytes. `of` holds GetObject arguments that select a version."""
         done, etag, total = 0, "", -1
         failures_since = 0.0
         while total < 0 or done < total:
@@ -163,7 +163,7 @@ class S3:
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
         condition: dict[str, Any] = {"IfNoneMatch": "*"} if if_absent else {}
         condition |= self._retention(key)
-        lost = False  # an earlier try may have worked, so what is there may be our own
+        lost = False  # whether an earlier attempt may have succeeded, so that an existing object may be ours
 
         def once() -> None:
             nonlocal lost
@@ -173,8 +173,8 @@ class S3:
                 )
             except Exception as error:
                 no_answer = getattr(error, "response", None) is None
-                lost = lost or may_have_worked(error)  # before the look, which may fail too
-                # A server that refuses early may hang up before we read why: looking tells.
+                lost = lost or may_have_worked(error)  # record this before the check, which may also fail
+                # A server that rejects early may disconnect before its error is read, so check for the object.
                 taken = if_absent and (is_taken(error) or (no_answer and self.size(key) is not None))
                 if not taken:
                     raise
@@ -195,14 +195,14 @@ class S3:
         token: dict[str, Any] = {"StartAfter": self._prefix + after} if after else {}
         while True:
             page = self._call(
-                lambda token=token: _whole_list(  # type: ignore[misc]  # a bound default
+                lambda token=token: _whole_list(  # type: ignore[misc] # the default binds the loop variable
                     self.client.list_objects_v2(
                         Bucket=self._bucket, Prefix=f"{self._prefix}{folder}/" if folder else self._prefix, **token
                     )
                 )
             )
             for found in page.get("Contents", ()):
-                if not found["Key"].endswith("/"):  # some tools mark folders so
+                if not found["Key"].endswith("/"):  # some tools create such keys as folder markers
                     yield Entry(found["Key"].removeprefix(self._prefix), found["Size"], found["LastModified"])
             if not page.get("IsTruncated"):
                 return
@@ -237,7 +237,10 @@ class S3:
         return parsedate_to_datetime(date).astimezone(UTC) if date else datetime.now(UTC)
 
     def versions(self, begin: str) -> Iterator[tuple[str, int | None, datetime, bool, str]]:
-        """Every version of the keys that begin so: key, size (None: a deletion), when, whether it is the latest, id."""
+        """Yield (key, size, time, is latest, version ID) for all versions under a prefix.
+
+        The size is None for a delete marker.
+        """
         markers: dict[str, Any] = {}
         while True:
             page = self._call(
@@ -254,11 +257,11 @@ class S3:
             markers = {"KeyMarker": page["NextKeyMarker"], "VersionIdMarker": page.get("NextVersionIdMarker", "")}
 
     def is_versioned(self) -> bool:
-        """Also one that is suspended keeps what it has."""
+        """Return whether versioning is enabled or suspended. A suspended bucket keeps its existing versions."""
         return bool(self._call(lambda: self.client.get_bucket_versioning(Bucket=self._bucket)).get("Status"))
 
     def _unless_missing(self, once: Callable[[], T], key: str | None = None) -> T | None:
-        """`key`: of the object that may be missing; None: an upload."""
+        """Call `once` with retries, and return None if the object `key` is missing. For an upload, `key` is None."""
 
         def quiet() -> T | None:
             try:
@@ -271,8 +274,11 @@ class S3:
         return self._call(quiet)
 
     def _is_gone(self, error: BaseException, key: str | None) -> bool:
-        """By the store's own word. What stands before it may answer 404 as well, and whoever takes that for a loss
-        deletes what is left: so an answer without the store's name for it counts when a list lacks the key too."""
+        """Return whether the store confirms that the object is missing.
+
+        A proxy can also return 404, and a caller that takes that for a loss deletes the remaining data. A 404 without
+        an S3 error code therefore counts only if a listing also lacks the key.
+        """
         if not is_missing(error) or code_of(error) in NAMED:
             return is_missing(error)
         return key is not None and not self._lists(key)
@@ -285,7 +291,7 @@ class S3:
         return any(found["Key"] == wanted for found in page.get("Contents", ()))
 
     def _call(self, once: Callable[[], T], *, outage: float | None = None) -> T:
-        """botocore tries a few times within seconds; this goes on while the store may come back."""
+        """Retry for the length of an outage. botocore's own retries last only seconds."""
         limit = self._outage if outage is None else outage
         told = partial(explain, where=self.address)
         return with_retries(once, told, settled=(ObjectExists, Corrupt), limit=limit, stop=self._stop)
@@ -303,7 +309,7 @@ def _client(spec: S3Store, connections: int) -> S3Client:
         except (FileNotFoundError, NotADirectoryError):
             return None
         if not found.isprintable() or (name != "secret-key" and " " in found):
-            # All but the secret key is sent in a header, and refused there with an error that quotes it.
+            # Everything but the secret key is sent in a header, and the error for a bad header would quote it.
             raise Refused(
                 f"{name} of the credentials for s3://{spec.bucket} is more than a word or a line: a Secret has the "
                 "access key's id in one entry and the secret key in another, each alone.",
@@ -318,7 +324,7 @@ def _client(spec: S3Store, connections: int) -> S3Client:
         connect_timeout=5,
         read_timeout=READ_TIMEOUT,
         retries={"mode": "standard", "total_max_attempts": 3},
-        # Newer checksum defaults are refused by many implementations; Content-MD5 is understood by all.
+        # Many S3 implementations reject the newer default checksums. All support Content-MD5.
         request_checksum_calculation="when_required",
         response_checksum_validation="when_required",
         s3={"addressing_style": "path" if path_style else "auto", "payload_signing_enabled": False},
@@ -326,7 +332,7 @@ def _client(spec: S3Store, connections: int) -> S3Client:
         tcp_keepalive=True,
     )
     chain = botocore.session.get_session()
-    # Without keys a role is looked for. Who is not answered counts as having none, which ends a Job for good.
+    # Without keys, botocore looks up a role. A timeout counts as having none and fails the Job permanently.
     chain.set_config_variable("metadata_service_num_attempts", 3)
     try:
         return boto3.session.Session(botocore_session=chain).client(
@@ -344,29 +350,31 @@ def _client(spec: S3Store, connections: int) -> S3Client:
 
 
 def _whole_list(page: T) -> T:
-    """A list without its end is none: what it would not name would be taken for gone."""
+    """Reject a cut-off listing response, because the objects it omits would be taken as deleted."""
     part_of(page, "IsTruncated")
     return page
 
 
-PART = 16 << 20  # bytes; the memory ceiling rests on it, see docs/backup.md
+PART = 16 << 20  # bytes; the memory limit depends on it, see docs/backup.md
 MAX_PARTS = 10_000
-IN_FLIGHT = 2  # parts on their way while the next one fills
-ROOM = 144 << 20  # bytes of them all: bigger parts, of big backups, go one by one
-_MARK = "upload"  # of the metadata of an object that was sent in parts: whose it is
+IN_FLIGHT = 2  # parts being sent while the next one fills
+ROOM = 144 << 20  # total bytes of parts in memory; the larger parts of large backups are sent one at a time
+_MARK = "upload"  # metadata key that identifies the upload which created a multipart object
 
 
 def part_size(estimate: int, number: int, least: int | None = None) -> int:
-    """Bytes of a part of an object of about `estimate` bytes. The same for all of them when that is right; an estimate
-    that was too small must not end at part 10,000, and more than three times as much fits."""
+    """Return the size in bytes of part `number` of an object of about `estimate` bytes.
+
+    With a correct estimate, all parts are equal. Later parts grow, so that more than three times the estimate fits in
+    the limit of 10,000 parts.
+    """
     return max(least or PART, -(-estimate // 7000)) * (
         1 if number <= 7000 else 2 if number <= 8500 else 4 if number <= 9250 else 16
     )
 
 
 class MultipartUpload:
-    """Parts from buffers that nobody writes to any more, IN_FLIGHT at a time; a small object goes as one conditional
-    PUT."""
+    """Uploads parts from immutable buffers, IN_FLIGHT at a time. A small object is sent as one conditional PUT."""
 
     def __init__(self, store: S3, key: str, estimate: int, part: int | None) -> None:
         self._store, self._key, self._size = store, key, partial(part_size, estimate, least=part)
@@ -375,11 +383,11 @@ class MultipartUpload:
         self._sent: list[str] = []  # ETags in order
         self._flying: deque[tuple[int, Future[str]]] = deque()  # with their sizes
         self._begun = 0
-        self._token = secrets.token_hex(16)  # by which the object is known for this upload's
+        self._token = secrets.token_hex(16)  # identifies the finished object as this upload's
         self._pool = ThreadPoolExecutor(max_workers=IN_FLIGHT, thread_name_prefix="upload")
 
     def _target(self) -> dict[str, Any]:
-        return {"Bucket": self._store._bucket, "Key": self._store._prefix + self._key}  # noqa: SLF001 - a part of the store
+        return {"Bucket": self._store._bucket, "Key": self._store._prefix + self._key}  # noqa: SLF001 - internal to the store
 
     def write(self, data: bytes) -> None:
         left = memoryview(data)
@@ -395,12 +403,12 @@ class MultipartUpload:
         self._sent.append(self._flying.popleft()[1].result())
 
     def _send(self) -> None:
-        """The buffer itself and no copy. Returns when there is room for the next one."""
-        call = self._store._call  # noqa: SLF001 - a part of the store
+        """Send the buffer as a part, without copying it. Block until there is memory for the next part."""
+        call = self._store._call  # noqa: SLF001 - internal to the store
         client = self._store.client
         if self._id is None:
-            # A repeated request may leave an upload without parts behind: the sweeper takes those.
-            kept = self._store._retention(self._key)  # noqa: SLF001 - a part of the store
+            # A retry may leave an empty upload behind, which `catalog.sweep` removes.
+            kept = self._store._retention(self._key)  # noqa: SLF001 - internal to the store
             mark = {_MARK: self._token}
             self._id = str(
                 call(
@@ -414,14 +422,14 @@ class MultipartUpload:
         part, self._buffer = self._buffer, bytearray()
 
         def send() -> str:
-            digest = md5(part)  # here and not before: whoever writes has the next part to pack
+            digest = md5(part)  # in the upload thread, so that the writer can fill the next part
             answer = call(
                 lambda: part_of(
                     client.upload_part(
                         **self._target(),
                         PartNumber=number,
                         UploadId=upload,
-                        Body=part,  # type: ignore[arg-type]  # botocore takes a bytearray, its types don't say so
+                        Body=part,  # type: ignore[arg-type] # botocore accepts a bytearray despite its types
                         ContentMD5=digest,
                     ),
                     "ETag",
@@ -458,18 +466,18 @@ class MultipartUpload:
                 )
             except Exception as error:
                 lost = lost or may_have_worked(error)
-                # After a lost answer: the upload is gone because it became the object.
+                # After a lost response, the upload may be missing because it was completed.
                 if lost and (is_missing(error) or is_taken(error)) and self._is_there():
                     return
                 if is_taken(error):
                     raise ObjectExists(self._key) from None
                 raise
 
-        self._store._call(once)  # noqa: SLF001 - a part of the store
+        self._store._call(once)  # noqa: SLF001 - internal to the store
         self._id = None  # nothing is left to abort
 
     def _is_there(self) -> bool:
-        """Not only one of this size: it may be another writer's."""
+        """Return whether this upload's object exists. Size is not enough, because another writer's could match."""
         client = self._store.client
         found = self._store._unless_missing(lambda: client.head_object(**self._target()), self._key)  # noqa: SLF001
         return found is not None and found.get("Metadata", {}).get(_MARK) == self._token
@@ -480,7 +488,7 @@ class MultipartUpload:
             with suppress(Exception):
                 flying.result(timeout=30)
         if self._id is not None:
-            with suppress(Exception):  # the store may be what failed: the sweeper takes what stays
+            with suppress(Exception):  # the store may be down; `catalog.sweep` removes what is left
                 self._store.client.abort_multipart_upload(**self._target(), UploadId=self._id)
 
 

@@ -1,5 +1,7 @@
-"""What an error of an S3 store means: for a person one sentence, a reason, and whether trying again can help; for the
-request that met it, what may have happened to the object.
+"""Classify S3 errors.
+
+Each error gets a message, a reason and a type that shows whether a retry can help. The predicates report what may have
+happened to the object.
 """
 
 from __future__ import annotations
@@ -15,8 +17,8 @@ _AGAIN = {
     "SlowDown", "ServiceUnavailable", "InternalError", "RequestTimeout", "RequestTimeoutException", "Throttling",
     "ThrottlingException", "TooManyRequests", "OperationAborted", "ConditionalRequestConflict", "BadDigest",
     "500", "502", "503", "504", "429", "409",
-    "404",  # without a name: what stands before the store does not know it now
-    "ExistingObjectIsDirectory",  # versitygw also says so when a delete took the folder from under a put
+    "404",  # no S3 error code: a proxy cannot find the store at the moment
+    "ExistingObjectIsDirectory",  # versitygw also returns this when a delete removes the folder during a put
 }  # fmt: skip
 _REFUSED_KEYS = {
     "InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "ExpiredToken", "TokenRefreshRequired",
@@ -26,7 +28,7 @@ _DENIED = {"AccessDenied", "403", "Forbidden", "AllAccessDisabled", "AccountProb
 
 
 def explain(error: BaseException, where: str) -> MatriarchError:
-    """Map an exception of boto3, urllib3 or the socket layer. Programming errors pass through as they are."""
+    """Convert an exception from boto3, urllib3 or the socket layer. Programming errors are re-raised."""
     from botocore import exceptions as boto
 
     if isinstance(error, MatriarchError):
@@ -46,7 +48,7 @@ def explain(error: BaseException, where: str) -> MatriarchError:
         (OSError, _unavailable),
     )
     text = " ".join(str(error).split())[:300]
-    if "header value" in text:  # http.client quotes it, and it may be a credential
+    if "header value" in text:  # http.client quotes the value, which may be a credential
         text = "a value can't be sent as a header"
     for kind, make in table:
         if isinstance(error, kind):
@@ -57,7 +59,7 @@ def explain(error: BaseException, where: str) -> MatriarchError:
 
 
 def explain_lock(error: Exception | None, where: str) -> MatriarchError:
-    """Why objects can't be locked there; None: the bucket says that it has no lock."""
+    """Explain why Object Lock is unavailable. `error` is None if the bucket reports that it is disabled."""
     code = str((getattr(error, "response", None) or {}).get("Error", {}).get("Code", ""))
     without = ("ObjectLockConfigurationNotFoundError", "NoSuchObjectLockConfiguration", "NotImplemented")
     bucket = where.removeprefix("s3://").split("/")[0]
@@ -121,7 +123,7 @@ def _no_region(where: str, _: str) -> MatriarchError:
 
 
 def _tls(where: str, text: str) -> MatriarchError:
-    if "CERTIFICATE" not in text.upper():  # a connection that broke in its handshake
+    if "CERTIFICATE" not in text.upper():  # the connection broke during the handshake
         return _unavailable(where, text)
     return Refused(
         f"The certificate of {where} is not trusted ({text}); give its CA (AWS_CA_BUNDLE or ca.crt).",
@@ -143,7 +145,7 @@ def code_of(error: BaseException) -> str:
 
 
 def may_have_worked(error: BaseException) -> bool:
-    """Whether a request that ended so, or a try of it by botocore before the last, may have had its effect."""
+    """Return whether the failed request, or an earlier attempt by botocore, may have taken effect."""
     answer = getattr(error, "response", None)
     if answer is None:
         return True
@@ -152,7 +154,7 @@ def may_have_worked(error: BaseException) -> bool:
 
 
 def part_of(answer: Any, name: str) -> Any:
-    """What each such answer has. A connection that ends among an answer's headers looks like one with fewer of them."""
+    """Return a required response field. Raises ConnectionError, because a cut-off response just lacks headers."""
     if name not in answer:
         raise ConnectionError(f"the answer ended before its {name}")
     return answer[name]

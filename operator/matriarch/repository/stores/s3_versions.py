@@ -1,7 +1,7 @@
-"""What a versioned bucket held at an earlier time: read it as if whatever came after had not happened.
+"""A read-only view of a versioned bucket as of an earlier time.
 
-For the day on which somebody deleted or overwrote backups: a bucket with versions still has them. Nothing can be
-written, so that looking at the past never changes the present.
+This recovers backups that were deleted or overwritten. Writes are rejected, so the bucket's current state never
+changes.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from matriarch.repository.stores.s3 import S3
 
 @dataclass(frozen=True, slots=True)
 class Version:
-    """`id` None: it was deleted then."""
+    """An object version. `id` is None for a delete marker."""
 
     modified: datetime
     id: str | None
@@ -33,25 +33,25 @@ _CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 
 
 def written(version: str, modified: datetime) -> datetime:
-    """When this version began to be.
+    """Return when a version was written.
 
-    S3 says so by LastModified. A server whose version ids are ULIDs (versitygw) says there when the version was set
-    aside, and has the time of writing, in milliseconds, as the first ten characters of the id.
+    S3 reports this as LastModified. On a server whose version IDs are ULIDs (versitygw), LastModified is when the
+    version was superseded, and the ID's first ten characters encode the write time in milliseconds.
     """
     if _ULID.fullmatch(version):
         milliseconds = 0
         for letter in version[:10]:
             milliseconds = milliseconds * 32 + _CROCKFORD.index(letter)
-        if milliseconds < 1 << 42:  # the year 2109; and AWS' own ids have small letters in all likelihood
+        if milliseconds < 1 << 42:  # the year 2109; AWS IDs almost certainly contain lowercase letters
             return datetime.fromtimestamp(milliseconds / 1000, UTC)
-    return modified.replace(microsecond=0)  # some servers tell fractions of deletions and not of objects
+    return modified.replace(microsecond=0)  # some servers report fractional seconds only for delete markers
 
 
 class AsOf:
-    """See base.Store; of an S3 bucket, at a moment."""
+    """Implements `base.Store` for an S3 bucket as of a given time."""
 
     def __init__(self, bucket: S3, moment: str) -> None:
-        """`moment`: RFC 3339, with its zone. Raises Refused (BadSpec)."""
+        """`moment` is an RFC 3339 time with a zone. Raises Refused (BadSpec)."""
         self._bucket = bucket
         try:
             self._when = datetime.fromisoformat(moment)
@@ -74,13 +74,13 @@ class AsOf:
             )
 
     def _at(self, begin: str) -> dict[str, Version | None]:
-        """What each key that begins so was then."""
+        """Return the version that each key with the prefix `begin` had at that time."""
         found: dict[str, tuple[tuple[object, ...], Version]] = {}
         for key, size, modified, latest, version in self._bucket.versions(begin):
             when = written(version, modified)
             if when > self._when:
                 continue
-            # A deletion within the second of the version it ended comes after it, unless that is the latest.
+            # Within one second, a delete marker sorts after a version, unless that version is the latest.
             order = (when, latest, size is None)
             if key not in found or order > found[key][0]:
                 found[key] = (order, Version(when, version if size is not None else None, size or 0))
