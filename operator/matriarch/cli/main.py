@@ -131,7 +131,7 @@ def version() -> None:
 
 
 def main() -> None:
-    # an empty argument would select a default: the current directory, any replica or all clusters
+    # An empty argument would select a default: the current directory, any replica or all clusters.
     if "" in sys.argv[1:]:
         usage("An argument is empty: is a variable unset?")
     try:

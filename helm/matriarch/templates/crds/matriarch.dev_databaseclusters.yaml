@@ -1172,8 +1172,8 @@ spec:
                       minimum: 100
                       type: integer
                     pauseTimeoutMilliseconds:
-                      description: How long a switchover queues new transactions and waits for open ones, which then fail.
-                        Defaults to 3000. Has no effect in `session` mode.
+                      description: How long a switchover queues new transactions and waits for open ones. Any still open then
+                        fail. Defaults to 3000. Of no benefit in `session` mode.
                       maximum: 30000
                       minimum: 100
                       type: integer

@@ -268,9 +268,7 @@ def fill(name: str, spec: DatabaseClusterSpec) -> ClusterDefaults:
 
 
 def kept_days(rules: Retention) -> int:
-    """Return roughly how many days the time-based rules keep a backup. `count` depends on future backups and is
-    ignored.
-    """
+    """Return roughly how many days the time-based rules keep a backup. `count` depends on future backups."""
     weeks, months, years = rules.weekly or 0, rules.monthly or 0, rules.yearly or 0
     return max(rules.days or 0, rules.daily or 0, 7 * weeks, 30 * months, 365 * years)
 

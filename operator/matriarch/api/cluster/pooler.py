@@ -68,8 +68,8 @@ class Pooler(Model):
     lifetime_milliseconds: Milliseconds | None = None
     """Age after which an unused connection is closed. Defaults to 3600000."""
     pause_timeout_milliseconds: Annotated[int, Field(ge=100, le=30_000)] | None = None
-    """How long a switchover queues new transactions and waits for open ones, which then fail. Defaults to 3000. Has no
-    effect in `session` mode.
+    """How long a switchover queues new transactions and waits for open ones. Any still open then fail. Defaults to
+    3000. Of no benefit in `session` mode.
     """
     resources: PoolerResources | None = None
 

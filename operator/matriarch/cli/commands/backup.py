@@ -146,7 +146,7 @@ def backups(
     namespace: Namespace = None,
     output: Json = "text",
 ) -> None:
-    """List the backups of a cluster (NAME) or in a store (--store)."""
+    """List the backups of a cluster (NAME) or a store (--store)."""
     as_json = wants_json(output)
     if (name is None) == (store is None):
         usage("Say either NAME, for a cluster in Kubernetes, or --store.")

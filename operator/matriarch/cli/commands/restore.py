@@ -113,7 +113,7 @@ def restore(
 ) -> None:
     """Restore a backup into a cluster, a server or a directory.
 
-    In Kubernetes, give NAME and --from, with --as for a new cluster or --in-place. Without Kubernetes, give --store,
+    In Kubernetes, give NAME, --from, and either --in-place or --as (new cluster). Without Kubernetes, give --store,
     with --to for a logical backup or --to-directory for a physical one.
     """
     as_json, rate = wants_json(output), bytes_a_second(max_rate)

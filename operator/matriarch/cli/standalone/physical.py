@@ -162,7 +162,7 @@ def serve_wal(store: str, directory: Path, *, endpoint: str | None, key_files: l
     """Serve WAL to the recovery of `directory` until interrupted. Prefetched WAL is kept beside it until then."""
     directory = directory.absolute()
     config = ArchiveConfig(
-        # nothing is written to the store, so no identity is needed
+        # Nothing is written to the store, so no identity is needed.
         cluster=ClusterIdentity(namespace="", name="", uid=""),
         store=parse_store(store, endpoint),
         pgdata=str(directory),

@@ -95,7 +95,7 @@ def verify_all(
         except MatriarchError as error:
             if not reading.found:
                 raise
-            # report the results so far first: they may have taken hours
+            # Report the partial results before the error, because they may have taken hours.
             return [one.address for one in reading.found], error
 
     folders, broken_off = terminal.run(as_far_as_it_goes(), line=reading.progress, stop=stop.set)
