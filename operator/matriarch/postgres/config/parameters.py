@@ -77,7 +77,7 @@ def needs_restart(names: Iterable[str], version: str) -> tuple[str, ...]:
 
 
 def change(old: Mapping[str, str], new: Mapping[str, str], version: str) -> Change:
-    """Compare two valid parameter sets, and return how and in which order to apply them (ha-protocol, part 8)."""
+    """Compare two valid parameter sets, and return how and in which order to apply them."""
     known, old, new = catalogue(version), merge(old), merge(new)
     differing = sorted(n for n in old.keys() | new.keys() if _differs(known.get(n), old.get(n), new.get(n)))
     restart = needs_restart(differing, version)
