@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from dev.cluster import Ground
 
 RECORDS = PROJECT / "build" / "failover.jsonl"
-PUBLISHED = PROJECT / "docs" / "reference" / "failover.jsonl"
+PUBLISHED = PROJECT / "bench" / "results" / "failover.jsonl"
 STARTED = time.monotonic()
 
 

@@ -13,15 +13,6 @@ if TYPE_CHECKING:
 
     from bench.figures import Figures
 
-CLOUDNATIVEPG: Mapping[str, str] = {
-    "postmaster-kill": "10.6",
-    "pod-delete-now": "24.6",
-    "node-cut": "82 and more",
-    "api-down": "0.1",
-    "postmaster-freeze": "not within 17 min",
-}
-"""Seconds: the median outage of CloudNativePG 1.30 on three such nodes, measured once by hand, not by this bench."""
-
 
 @dataclass(frozen=True, slots=True)
 class Record:
@@ -157,20 +148,20 @@ def readable(records: Iterable[Record]) -> str:
 
 
 def markdown(records: Sequence[Record], faults: Sequence[str]) -> str:
-    """The table of `docs/reference/failover.md`: a line for each fault, a column for each contender, ours first."""
+    """Return a Markdown table with a row for each fault and a column for each contender, Matriarch first."""
     contenders = sorted({one.contender for one in records}, key=lambda name: (not name.startswith("matriarch"), name))
-    lines = [_row("fault", *contenders, "CloudNativePG 1.30"), "|---" + "|---:" * (len(contenders) + 1) + "|"]
+    lines = [_row("fault", *contenders), "|---" + "|---:" * len(contenders) + "|"]
     for fault in faults:
         cells = [_cell([r for r in records if (r.contender, r.fault) == (name, fault)]) for name in contenders]
         if any(cell != NOTHING for cell in cells):
-            lines.append(_row(fault, *cells, CLOUDNATIVEPG.get(fault, NOTHING)))
+            lines.append(_row(fault, *cells))
     totals = []
     for name in contenders:
         runs = [one for one in records if one.contender == name]
         unread = sum(not one.read for one in runs)
         lost = f"{sum(one.lost for one in runs)} of {sum(one.acknowledged for one in runs):,}"
         totals.append(lost + (f" ({unread} could not be read)" if unread else ""))
-    return "\n".join([*lines, _row("**lost of acknowledged**", *totals, NOTHING)])
+    return "\n".join([*lines, _row("**lost of acknowledged**", *totals)])
 
 
 NOTHING = "–"

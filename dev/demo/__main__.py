@@ -7,7 +7,6 @@ import tempfile
 import traceback
 from pathlib import Path
 
-from bench.records import CLOUDNATIVEPG
 from dev.demo.display import Display
 from dev.demo.story import BACKUP, CLUSTER, COPY, NAME, NAMESPACE, Demo
 from dev.host import DevError
@@ -55,11 +54,9 @@ def tell(display: Display, demo: Demo) -> None:
 def ending(display: Display, demo: Demo) -> None:
     """The figures that matter, and what to try next."""
     display.summary()
-    peer = CLOUDNATIVEPG["postmaster-kill"]
     display.say(
         f"\n  Writes paused for {demo.seen.gap.seconds:.2f} s when the primary was killed and none of"
-        f" {demo.seen.acknowledged:,} acknowledged ones is missing\n"
-        f"  (CloudNativePG 1.30, measured once by hand on three such nodes: {peer} s)."
+        f" {demo.seen.acknowledged:,} acknowledged ones is missing."
     )
     display.say(f"\n{display.paint('Everything is still up. Try:', '1')}\n")
     for line in (

@@ -99,11 +99,11 @@ def test_the_table_for_the_docs_has_ours_first_and_says_what_never_came_back() -
     peers[1] = replace(peers[1], back=False, healed=False, read=False)
     told = markdown([*peers, *runs(0.5, 0.6, lost=1)], ["pid1-kill", "node-cut"]).splitlines()
     assert told == [
-        "| fault | matriarch | patroni default | CloudNativePG 1.30 |",
-        "|---|---:|---:|---:|",
+        "| fault | matriarch | patroni default |",
+        "|---|---:|---:|",
         (
             "| pid1-kill | **0.55** / 0.60 / 0.60 (2), 2 lost "
-            "| **75.50** / 120.00 / 120.00 (2), 1 never came back, 1 by hand | – |"
+            "| **75.50** / 120.00 / 120.00 (2), 1 never came back, 1 by hand |"
         ),
-        "| **lost of acknowledged** | 2 of 2,000 | 0 of 2,000 (1 could not be read) | – |",
+        "| **lost of acknowledged** | 2 of 2,000 | 0 of 2,000 (1 could not be read) |",
     ]  # nobody ran node-cut
