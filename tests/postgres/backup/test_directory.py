@@ -119,7 +119,7 @@ def test_one_session_for_a_large_database_is_told(
 
 
 def test_three_commands_without_matriarch(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:
-    """As docs/backup.md has them."""
+    """Run the commands of docs/recovery/README.md."""
     spread(local(tmp_path / "store"), source)
     (tmp_path / "key").write_bytes(KEY.secret)
     out = tmp_path / "sql"
