@@ -1,6 +1,6 @@
 """Writes what is generated from the models: `python -m dev.generate.files [--check]`.
 
-`crds/` for kubectl and kustomize, the Helm chart's copies behind `crds.enabled`, and the reference page. `--check`
+`crds/` for kubectl and kustomize, the Helm chart's copies behind `crds.enabled`, and the reference pages. `--check`
 writes nothing and fails when a file is not what the models say.
 """
 
@@ -13,6 +13,7 @@ from typing import Any
 
 import yaml
 
+from dev.generate import cli_reference
 from dev.generate.crdgen import definition
 from dev.generate.reference import page
 from matriarch.api.backup.schedule import BackupSchedule
@@ -54,6 +55,7 @@ def files(root: Path = ROOT) -> dict[str, str]:
     made["crds/Kustomization"] = _kustomization()
     made["manifests/argocd/argocd-cm.yaml"] = _argocd((root / HEALTH).read_text(encoding="utf-8"))
     made["docs/reference/api.md"] = page(KINDS)
+    made["docs/reference/cli.md"] = cli_reference.page()
     # The command puts it into recovery bundles, also where there are no docs.
     made["operator/matriarch/cli/commands/decryptor.txt"] = (root / DECRYPTOR).read_text(encoding="utf-8")
     return made

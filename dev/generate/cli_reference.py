@@ -1,0 +1,66 @@
+"""Render docs/reference/cli.md from the help texts of the `matriarch` command."""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Iterator
+
+import typer
+from typer.core import TyperCommand, TyperGroup
+
+from matriarch.cli.main import app
+from matriarch.cli.terminal import Exit
+
+_TOP = """\
+<!-- Generated from operator/matriarch/cli/ by `make generate`. Change it there. -->
+# Command line
+
+The command is installed as `matriarch` and as the plugin `kubectl matriarch`. Every subcommand accepts `--help`.
+
+| Exit code | Meaning |
+|---|---|
+"""
+
+_EXIT_CODES = {
+    Exit.OK: "Success.",
+    Exit.DEGRADED: "The command failed, or found an unhealthy cluster or a damaged backup.",
+    Exit.USAGE: "Invalid usage, or a missing or invalid key.",
+    Exit.NOT_FOUND: "The resource, backup or bucket was not found.",
+    Exit.UNREACHABLE: "The store or server is unreachable.",
+    Exit.INTERRUPTED: "Interrupted.",
+}
+
+
+def page() -> str:
+    """Return the whole page. An exit code without a description raises KeyError."""
+    exit_codes = "".join(f"| {code.value} | {_EXIT_CODES[code]} |\n" for code in Exit)
+    return _TOP + exit_codes + "".join(_sections(typer.main.get_group(app), "matriarch"))
+
+
+def _sections(command: TyperCommand | TyperGroup, path: str) -> Iterator[str]:
+    """Yield the section of a command, then those of its subcommands."""
+    context = command.make_context(path, [], resilient_parsing=True)
+    yield f"\n## {path}\n\n{_escape(inspect.cleandoc(command.help or ''))}\n"
+    yield f"\n```text\n{' '.join([path, *command.collect_usage_pieces(context)])}\n```\n"
+    records = [record for parameter in command.params if (record := parameter.get_help_record(context))]
+    if records:
+        yield "\n| Argument or option | Description |\n|---|---|\n"
+    for name, description in records:
+        # A table cell cannot hold a line break or a bare "|", which separates choices.
+        cell = _escape(" ".join(description.split())).replace("|", "\\|")
+        yield f"| `{name.replace('|', ', ')}` | {cell} |\n"
+    if isinstance(command, TyperGroup):
+        for name, subcommand in sorted(command.commands.items()):
+            if isinstance(subcommand, TyperCommand | TyperGroup) and not subcommand.hidden:
+                yield from _sections(subcommand, f"{path} {name}")
+
+
+def _escape(text: str) -> str:
+    """Protect help text from Markdown: options become code spans, and `<` and `*` stay literal."""
+    replacements = {"<": "&lt;", "*": "\\*"}
+
+    def replace(found: re.Match[str]) -> str:
+        return found[0] if found[0].startswith("`") else replacements.get(found[0], f"`{found[0]}`")
+
+    return re.sub(r"`[^`]*`|(?<![\w-])--[a-z][a-z-]*|[<*]", replace, text)
