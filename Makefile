@@ -8,7 +8,7 @@ export PYTHONPATH := operator:.
 # Many container images set it. Then each of the thousands of processes of a test run compiles all that it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help venv setup lock images cluster cluster-down install generate check unit model test test-area test-long test-faults fuzz kills demo failover creation clean
+.PHONY: help venv setup lock images cluster cluster-down install generate docs check unit model test test-area test-long test-faults fuzz kills demo failover creation clean
 
 help: ## show this
 	@echo "make TARGET"
@@ -32,6 +32,7 @@ lock: ## resolve the dependencies of pyproject.toml into requirements/*.txt agai
 		--no-emit-index-url --no-header --output-file" && \
 		$$compile requirements/operator.txt --group operator-image && \
 		$$compile requirements/postgres.txt --group postgres-image && \
+		$$compile requirements/docs.txt --group docs && \
 		$$compile requirements/cli.txt pyproject.toml && \
 		$$compile requirements/dev.txt --extra dev pyproject.toml
 
@@ -52,7 +53,12 @@ generate: venv ## write what is generated: CRDs, references
 	@$(PYTHON_ENV) -m dev.generate.files
 	@$(PYTHON_ENV) -m dev.generate.openapi
 
-check: venv ## linters, types, import rules, generated files, test areas, unit tests, chart; no cluster, no root
+docs: ## build the manual as a site with search, in build/site
+	@dev/setup.sh docs
+	@build/docs-venv/bin/mkdocs build --strict
+	@echo "To read it: python3 -m http.server --bind 127.0.0.1 --directory build/site"
+
+check: venv ## linters, types, import rules, generated files, links, test areas, unit tests, chart; no cluster, no root
 	@$(PYTHON_ENV) -m dev.testing check
 
 unit: venv ## unit tests alone

@@ -3,6 +3,7 @@
 # there is nothing to do.
 #
 #   dev/setup.sh venv        Python dependencies from the lock into .venv
+#   dev/setup.sh docs        MkDocs from its lock into build/docs-venv
 #   dev/setup.sh packages    Debian packages (as root, where apt is); elsewhere it says what is missing
 #   dev/setup.sh peers       Debian packages that bench/backup.py measures beside ours (as root, Debian 12)
 #   dev/setup.sh programs    Kubernetes, DNS, S3 and Helm, downloaded or compiled into the cache
@@ -94,6 +95,20 @@ venv() {
     native
 }
 
+docs() {
+    lock=requirements/docs.txt
+    wanted=$(cksum <"$lock")
+    if [ "$(cat build/docs-venv/.lock 2>/dev/null)" = "$wanted" ] && build/docs-venv/bin/python -c '' 2>/dev/null; then
+        return 0
+    fi
+    chosen=$(python)
+    "$chosen" -c 'import ensurepip, venv' 2>/dev/null || apt_install python3-venv
+    say "installing MkDocs into build/docs-venv"
+    "$chosen" -m venv --clear build/docs-venv
+    build/docs-venv/bin/python -m pip install --disable-pip-version-check --quiet --require-hashes --no-deps -r "$lock" </dev/null
+    echo "$wanted" >build/docs-venv/.lock
+}
+
 peers() {
     missing=""
     [ -x /usr/lib/postgresql/15/bin/postgres ] || missing="$missing postgresql-15"
@@ -109,7 +124,7 @@ programs() {
 
 for step in "$@"; do
     case $step in
-    packages | venv | programs | peers) "$step" ;;
+    packages | venv | docs | programs | peers) "$step" ;;
     *) say "unknown step $step"; exit 2 ;;
     esac
 done

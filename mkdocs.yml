@@ -1,0 +1,91 @@
+# `make docs` builds the manual into build/site.
+site_name: Matriarch
+site_description: A Kubernetes operator for PostgreSQL
+site_dir: build/site
+
+theme:
+  name: material
+  font: false # load nothing from other hosts
+  features: [content.code.copy, navigation.sections, navigation.top, search.highlight]
+
+plugins: [search]
+
+markdown_extensions:
+  - tables
+  - toc: {permalink: true}
+  - pymdownx.highlight
+  - pymdownx.superfences
+
+validation:
+  omitted_files: warn
+  unrecognized_links: warn
+  anchors: warn
+
+# The page on alerts links to each runbook.
+not_in_nav: |
+  /runbooks/
+
+nav:
+  - Overview: README.md
+  - Get started:
+      - quickstart.md
+      - concepts.md
+      - install.md
+      - upgrading.md
+      - import.md
+      - limits.md
+  - Run a cluster:
+      - connect.md
+      - pooler.md
+      - operations.md
+      - storage.md
+      - security.md
+  - High availability:
+      - failover.md
+      - switchover.md
+      - repair.md
+      - disaster-recovery.md
+  - Replication:
+      - replication.md
+      - async.md
+      - change-data-capture.md
+  - Back up:
+      - backup.md
+      - stores.md
+      - encryption.md
+      - wal-archive.md
+      - retention.md
+      - rest-api.md
+  - Restore:
+      - restore.md
+      - restore-in-place.md
+      - drills.md
+      - standalone.md
+      - recovery/README.md
+  - Fix a problem:
+      - troubleshooting.md
+      - emergencies.md
+      - alerts.md
+  - Reference:
+      - Resources: reference/api.md
+      - Command line: reference/cli.md
+      - reference/conditions.md
+      - reference/backup-format.md
+      - benchmarks.md
+  - Internals:
+      - architecture.md
+      - sources.md
+      - protocol.md
+      - model.md
+      - faults.md
+  - Design decisions:
+      - decisions/failover-speed.md
+      - decisions/crash-without-the-api-server.md
+      - decisions/postgresql-settings.md
+      - decisions/backup-engine.md
+      - decisions/wal-archive.md
+      - decisions/restore-of-physical-backups.md
+      - decisions/google-cloud-storage.md
+      - decisions/rest-api.md
+      - decisions/admission-policies.md
+      - decisions/kubernetes-client.md
