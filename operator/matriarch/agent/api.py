@@ -98,7 +98,7 @@ class Api:
                 raw = await request.read()
                 body = json.loads(raw) if raw else {}
                 if not isinstance(body, dict):
-                    raise TypeError("the body is not an object")
+                    raise TypeError("the request body is not a JSON object")
                 return web.json_response(await call(request, body), status=202 if request.method == "POST" else 200)
             except Refused as e:
                 return web.json_response({"reason": e.reason, "message": str(e)}, status=409)
@@ -118,7 +118,7 @@ class Api:
             return
         if name == CONTROLLER and not peers_only:
             return
-        raise Forbidden(f"{name or 'a caller without a certificate'} may not call this", status=403)
+        raise Forbidden(f"{name or 'a caller without a certificate'} is not allowed to call this endpoint", status=403)
 
     # --- handlers -----------------------------------------------------------------------------------------------
 
@@ -152,7 +152,7 @@ class Api:
         if not instance.feeds:
             raise Unavailable(f"{instance.env.instance} is not the primary")
         if instance.config is None or member.instance not in instance.config.instances:
-            raise Refused(f"{member.instance} is not wanted by the spec", reason="NotWanted")
+            raise Refused(f"{member.instance} is not an instance of the cluster's spec", reason="NotWanted")
         if body.get("again"):
             upstream.permit(instance, member.instance)
         if body.get("done"):
@@ -165,13 +165,16 @@ class Api:
         return await upstream.tell(self._instance, name, frozen=frozen, address=str(body.get("address") or ""))
 
     async def elect(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:
-        log.info("asked to look for an election: %s", body.get("reason"))
+        log.info("election check requested: %s", body.get("reason"))
         self._elect()
         return {}
 
     async def switchover(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:
         if self._instance.switchover.get("state") == "running":
-            raise Refused(f"a switchover to {self._instance.switchover['to']} runs; wait for its end", reason="Running")
+            raise Refused(
+                f"a switchover to {self._instance.switchover['to']} is in progress; wait until it finishes",
+                reason="Running",
+            )
         heir = await check_heir(self._instance, str(body["to"]))
         self._switchover(heir)
         return {"to": heir.instance}
@@ -201,16 +204,16 @@ class Api:
         if not instance.is_holder:
             raise Refused(f"{instance.env.instance} is not the primary", reason="NotPrimary")
         if not instance.archive or instance.archive.get("error"):
-            raise Refused(f"{instance.env.instance} does not archive its WAL now", reason="NotArchiving")
+            raise Refused(f"{instance.env.instance} is not archiving WAL", reason="NotArchiving")
         at, status = time.time(), await instance.look()  # read the clock first; commit timestamps use the same one
         if status is None or status.in_recovery:
-            raise Unavailable(f"{instance.env.instance} does not take writes yet")
+            raise Unavailable(f"{instance.env.instance} does not accept writes yet")
         return {"at": at, "timeline": status.timeline, "lsn": format_lsn(await instance.server.end_segment())}
 
     def _ready(self) -> tuple[bool, str]:
         instance = self._instance
         if is_ready(instance) and not is_counted(instance):
-            return False, "it catches up, and does not vote yet"
+            return False, "the replica is catching up and is not a voter yet"
         return is_ready(instance), instance.reason or instance.door_reason
 
 

@@ -37,7 +37,7 @@ class Environment:
 
         def need(name: str) -> str:
             if not (value := env.get(f"MATRIARCH_{name}", "")):
-                raise Refused(f"MATRIARCH_{name} is not set; this image runs in a Pod that the operator makes")
+                raise Refused(f"MATRIARCH_{name} is not set; this image must run in a Pod that the operator creates")
             return value
 
         return cls(
@@ -229,7 +229,7 @@ class ClusterConfig:
                 forget=tuple(map(str, doc.get("forget_replaced") or ())),
             )
         except (KeyError, TypeError, AttributeError) as e:
-            raise ValueError(f"the cluster's configuration can't be read: {e!r}") from e
+            raise ValueError(f"cannot parse the cluster configuration: {e!r}") from e
 
     @classmethod
     def from_manifest(cls, manifest: Mapping[str, Any]) -> tuple[ClusterConfig, dict[str, Any]]:

@@ -47,7 +47,7 @@ async def ask(instance: Instance) -> None:
         try:
             found = await instance.kube.get("ConfigMap", env.namespace, f"{env.cluster}-config", timeout=1.0)
         except (MatriarchError, OSError) as e:
-            log.info("the configuration is not known yet: %s", e)
+            log.info("cannot read the cluster configuration, retrying: %s", e)
             await asyncio.sleep(AGAIN)
             continue
         # If the watch delivered a version in the meantime, that one may be newer than this response.

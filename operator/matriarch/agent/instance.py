@@ -284,11 +284,11 @@ class Instance:
         if self.busy:
             return f"{self.env.instance} is {self.busy}"
         if self.server_role != "standby":
-            return f"PostgreSQL of {self.env.instance} is {self.server_role}"
+            return f"PostgreSQL on {self.env.instance} is {self.server_role}"
         if self.terminating:
             return f"{self.env.instance} is shutting down"
         if self.lease is not None and self.lease.filling is not None:
-            return f"Restore {self.lease.filling.restore} replaces the data"
+            return f"Restore {self.lease.filling.restore} is replacing the data"
         return ""
 
     def not_by_a_copy(self, lease: LeaseState) -> str:
@@ -301,11 +301,14 @@ class Instance:
         commits that it acknowledged then exist nowhere else.
         """
         if not self.leases.fresh:
-            return "the Lease was not read yet; by the copy on the volume nothing is rewound or copied anew"
+            return (
+                "the Lease has not been read from the API server yet, and its local copy cannot justify a rewind "
+                "or re-clone"
+            )
         if self.lease is None or plain(self.lease) != plain(lease):
-            return "the Lease has changed meanwhile"
+            return "the Lease has changed"
         if self.epoch_heard > lease.epoch:
-            return f"a peer knows epoch {self.epoch_heard}, the Lease is at {lease.epoch}"
+            return f"a peer reports epoch {self.epoch_heard}, but the Lease is at epoch {lease.epoch}"
         return ""
 
     async def look(self, *, timeout: float = 1.0) -> ServerStatus | None:
@@ -377,11 +380,11 @@ class Instance:
         self.armed = True
         sequence = await self.sync_beats()
         if not await self.heartbeat.in_force(sequence, timeout):
-            raise Unavailable("the heartbeat did not take the new state")
+            raise Unavailable("the heartbeat process did not apply the new state")
         until = boottime() + int(timeout * 1e9)
         while self.view.deadline is None or self.view.deadline <= boottime():
             if boottime() > until:
-                raise Unavailable("no fencing deadline in the future: neither voters nor a renewed Lease")
+                raise Unavailable("cannot set a fencing deadline: too few voters respond and the Lease is not renewed")
             await self.heartbeat.next_view(0.1)
         await self.supervisor.arm()
         self.guarded = True

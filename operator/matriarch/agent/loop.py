@@ -71,7 +71,7 @@ class Loop:
             except (MatriarchError, OSError) as e:
                 pause = self._pause_after(str(e))
             except Exception as e:
-                log.exception("unexpected")
+                log.exception("unexpected error in the main loop")
                 pause = self._pause_after(repr(e))
             try:
                 async with asyncio.timeout(_in_step(pause)):
@@ -90,7 +90,7 @@ class Loop:
     async def _once(self) -> float:
         instance = self._instance
         if instance.config is None:
-            instance.state, instance.reason = "starting", "the configuration is not known yet"
+            instance.state, instance.reason = "starting", "the cluster configuration has not been read yet"
             return 0.5
         if instance.stopping:
             return 0.02
@@ -194,7 +194,7 @@ class Loop:
             found = stale_volume.why(stale_volume.VolumeFacts(lease, timeline, reaches))
         if found != instance.outdated:
             instance.outdated = found
-            log.warning("%s", found or "the volume's age does not matter any more")
+            log.warning("%s", found or "the volume is no longer considered stale")
             await instance.sync_beats()  # stop the heartbeats, so that the voters start an election
 
     async def _filled_by(self) -> str:
@@ -256,7 +256,7 @@ class Loop:
                 await instance.routing.write(instance.lease.epoch, {"rw": [], "ro": [], "r": []}, timeout=1.0)
         async with instance.control:
             with instance.wanted_stop():
-                await demotion.stop(instance, "a Restore replaces the data", timeout=HALT_WAIT)
+                await demotion.stop(instance, "a Restore is replacing the data", timeout=HALT_WAIT)
         self.holder.leadership = None
         return 0.0
 
@@ -270,7 +270,7 @@ class Loop:
             made = instance.files.renew_incarnation(instance.env.claim_uid)
             instance.me, instance.following = Member(instance.env.instance, made.id), None
             await instance.server.exchange(lease.filling.restore)
-        log.warning("what Restore %s brought is the data now; what was there is kept", lease.filling.restore)
+        log.warning("switched to the data of Restore %s; the previous data directory is kept", lease.filling.restore)
         return 0.0
 
     async def _clone(self) -> float:

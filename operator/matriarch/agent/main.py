@@ -61,7 +61,7 @@ async def _kept(instance: Instance) -> tuple[str, ...]:
     try:
         return await instance.server.kept()
     except (MatriarchError, OSError) as e:
-        log.warning("data of before a Restore: %s", e)
+        log.warning("cannot list the data that a Restore replaced: %s", e)
         return ("unknown",)
 
 
@@ -101,23 +101,23 @@ class Agent:
         loop = asyncio.create_task(self.loop.run())
         archiving = ArchiverProcess(instance)
         jobs = {
-            "watch of the Lease": lambda: watch_lease(instance),
-            "watch of the configuration": lambda: watch_config(instance),
-            "watch of the slices": lambda: watch_slices(instance),
-            "reads of the Lease": lambda: read_lease_sometimes(instance),
+            "Lease watch": lambda: watch_lease(instance),
+            "configuration watch": lambda: watch_config(instance),
+            "EndpointSlice watch": lambda: watch_slices(instance),
+            "Lease polling": lambda: read_lease_sometimes(instance),
             "renewals": lambda: keep_renewing(instance),
             "clock": lambda: watch_clock(instance),
-            "own address": self._announce,
+            "address announcement": self._announce,
             "candidacy": self._candidacy,
             "guard": self._guard,
             "canary": lambda: Canary(instance).watch(),
             "certificates": self._certificates,
             "designated primary": lambda: role_changes.keep_designated(instance),
-            "archive of the source": self.loop.source_archive.keep,
+            "source archive": self.loop.source_archive.keep,
             "archive": archiving.keep,
-            "room of the volume": DiskSpaceMonitor(instance, Ballast(), EventReporter(instance)).keep,
+            "disk space": DiskSpaceMonitor(instance, Ballast(), EventReporter(instance)).keep,
             "replaced data": ReplacedData(instance).keep,
-            "WAL of former timelines": OldTimelineCleanup(instance).keep,
+            "old timeline cleanup": OldTimelineCleanup(instance).keep,
             "WAL summarizer": Summarizer(instance).keep,
         }
         tasks = [asyncio.create_task(restarting(name, work)) for name, work in jobs.items()]  # type: ignore[arg-type]
@@ -145,13 +145,13 @@ class Agent:
             event = await self.instance.supervisor.events.get()
             match event:
                 case TerminationRequested():
-                    log.info("asked to end, %.1f s left", (event.deadline - boottime()) / SECOND)
+                    log.info("termination requested, %.1f s left", (event.deadline - boottime()) / SECOND)
                     return
                 case ProcessExit() if self.instance.server.postmaster() is None:
                     try:
                         await demotion.postgres_ended(self.instance, event.status)
                     except MatriarchError as e:
-                        log.error("after PostgreSQL's end: %s", e)
+                        log.error("cannot handle the exit of PostgreSQL: %s", e)
                         self.instance.reason = str(e)
                     self.instance.nudge()
 
@@ -166,7 +166,7 @@ class Agent:
                 instance.mute = False
             runs = instance.server_role == "primary" or (instance.server_role == "starting" and instance.starts_primary)
             if lease is not None and not instance.is_holder and runs and lease.epoch:
-                log.warning("%s holds epoch %d: this instance is deposed", lease.holder, lease.epoch)
+                log.warning("%s holds the Lease at epoch %d: this instance is deposed", lease.holder, lease.epoch)
                 with contextlib.suppress(MatriarchError):
                     await demotion.depose(instance)
             await instance.sync_beats()
@@ -200,10 +200,10 @@ class Agent:
                     continue
                 pause = 0.3
             except candidate.ElectionDeferred as e:
-                log.info("no election now: %s", e)
+                log.info("election deferred: %s", e)
                 instance.refusal, pause = str(e), e.wait
             except (Unavailable, MatriarchError) as e:
-                log.info("election broken off: %s", e)
+                log.info("election aborted: %s", e)
                 instance.refusal, pause = str(e), 0.2
             failures += 1
             pause = min(max(pause, 0.02) + 0.02 * failures, 2.0)
@@ -221,7 +221,7 @@ class Agent:
         while True:
             await rest(30.0)
             if self.tls.refresh():
-                log.info("new certificate")
+                log.info("reloading TLS: the certificate changed")
             await self.instance.server.reload_tls()
 
     async def _switchover(self, heir: Member) -> None:
@@ -230,7 +230,7 @@ class Agent:
             follows = lease is not None and lease.mode == "follow"
             await (role_changes.hand_on if follows else demotion.switchover)(self.instance, heir)
         except MatriarchError as e:
-            log.warning("switchover to %s: %s", heir.instance, e)
+            log.warning("switchover to %s failed: %s", heir.instance, e)
 
     async def _restart(self) -> None:
         """Stop PostgreSQL cleanly. The main loop then starts it again by its usual rules."""
@@ -247,7 +247,7 @@ class Agent:
                 stopping.enter_context(instance.wanted_stop())
                 await demotion.stop(instance, "restarting", timeout=60.0)
         except MatriarchError as e:
-            log.warning("restart: %s", e)
+            log.warning("restart failed: %s", e)
         finally:
             instance.busy = ""
             stopping.close()

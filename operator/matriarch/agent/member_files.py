@@ -60,7 +60,7 @@ class BackgroundFileWriter:
             try:
                 self._write(content)
             except (MatriarchError, OSError) as error:
-                log.error("the copy of %s could not be written: %s", self._what, error)
+                log.error("cannot write the local copy of %s: %s", self._what, error)
                 with self._changed:
                     if self._wanted is content:
                         self._changed.wait(pause)
@@ -129,7 +129,7 @@ class MemberFiles:
         match content:
             case {"id": str(id_), "claim_uid": str(claim_uid)} if id_:
                 return Incarnation(id_, claim_uid)
-        raise self._corrupt(INCARNATION, 'it is not {"id", "claim_uid"}')
+        raise self._corrupt(INCARNATION, 'expected the keys "id" and "claim_uid"')
 
     def ensure_incarnation(self, claim_uid: str) -> Incarnation:
         """Return this volume's incarnation. Create a new one if there is none or it was written for another PVC.
@@ -144,7 +144,7 @@ class MemberFiles:
     def renew_incarnation(self, claim_uid: str) -> Incarnation:
         """Create a new incarnation durably. Call this before the volume's data is wiped, cloned or restored."""
         if not claim_uid:
-            raise Refused("The claim's UID is empty, so a copied volume would go unnoticed: set MATRIARCH_CLAIM_UID.")
+            raise Refused("The PVC's UID is empty, so a copied volume could not be detected: set MATRIARCH_CLAIM_UID.")
         # Only 48 bits, because "instance-incarnation" must fit the 63 characters of application_name.
         made = Incarnation(secrets.token_hex(6), claim_uid)
         self._write(INCARNATION, {"id": made.id, "claim_uid": made.claim_uid})
@@ -210,14 +210,14 @@ class MemberFiles:
         match content:
             case {"epoch": int(epoch)} if epoch >= 0 and not isinstance(epoch, bool):
                 return epoch
-        raise self._corrupt(name, 'it is not {"epoch"} with a whole number')
+        raise self._corrupt(name, 'expected the key "epoch" with a non-negative integer')
 
     def _write_epoch(self, name: str, epoch: int, word: str) -> None:
         # Serialize the writes. One whose caller timed out continues in its thread, and must not overwrite a later one.
         with self._epochs:
             known = self._read_epoch(name)
             if epoch < known:
-                raise Refused(f"Epoch {epoch} cannot be {word}: epoch {known} already is, and it never goes back.")
+                raise Refused(f"Epoch {epoch} cannot be {word}: epoch {known} already is, and epochs never decrease.")
             if epoch > known:
                 self._write(name, {"epoch": epoch})
 
@@ -260,8 +260,8 @@ class MemberFiles:
 
     def _corrupt(self, name: str, why: str) -> Corrupt:
         return Corrupt(
-            f"{self.folder / name} cannot be read ({why}), and what this member once said must not be guessed: "
-            "delete this instance's Pod and PersistentVolumeClaim, and it is cloned anew."
+            f"{self.folder / name} cannot be read ({why}), and this instance cannot run safely without its "
+            "recorded state: delete its Pod and PersistentVolumeClaim to re-clone it."
         )
 
 

@@ -40,7 +40,7 @@ class Peers:
     ) -> dict[str, Any]:
         address = self._address(instance)
         if address is None:
-            raise Unavailable(f"no address of {instance} is known")
+            raise Unavailable(f"the address of {instance} is unknown")
         if self._session is None:
             connector = aiohttp.TCPConnector(ssl=self.tls.client, limit=0, keepalive_timeout=60)
             self._session = aiohttp.ClientSession(connector=connector)
@@ -63,6 +63,6 @@ class Peers:
                     raise Refused(str(doc.get("message") or answer.reason), reason=str(doc.get("reason") or "Refused"))
                 raise Unavailable(f"{instance}: {doc.get('message') or answer.reason}")
         except TimeoutError:
-            raise Unavailable(f"{instance} did not answer {path} within {timeout:g} s") from None
+            raise Unavailable(f"{instance} did not respond to {path} within {timeout:g} s") from None
         except (aiohttp.ClientError, OSError, ValueError, AttributeError) as e:
             raise Unavailable(f"{instance}: {path}: {type(e).__name__} {e}") from e

@@ -117,11 +117,11 @@ def _libraries(folder: Path) -> list[str]:
 
 
 def _without(missing: tuple[str, ...]) -> str:
-    text = f"the image lacks {', '.join(missing)}, so PostgreSQL runs without"
+    text = f"the image lacks {', '.join(missing)}, so PostgreSQL runs without that support"
     if SYNC_WAIT in missing:
-        text += "; a cancelled wait for replication is answered as a success with a warning"
+        text += "; a commit whose wait for replication is cancelled reports success with a warning"
     if DOOR in missing:
-        text += "; clients are refused, and do not wait, while a new primary gets ready"
+        text += "; clients are rejected instead of held while a new primary gets ready"
     return text
 
 

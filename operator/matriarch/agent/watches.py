@@ -22,7 +22,9 @@ async def watch_lease(instance: Instance) -> None:
     env = instance.env
     async for kind, obj in instance.kube.watch("Lease", env.namespace, name=env.cluster):
         if kind == "DELETED":
-            log.error("the Lease was deleted; peers and the fence decide until it is back")
+            log.error(
+                "the Lease was deleted; until it is recreated, this instance relies on peer heartbeats and fencing"
+            )
             continue
         try:
             instance.leases.seen(obj)
@@ -97,7 +99,7 @@ async def read_lease_sometimes(instance: Instance, *, every: float = 5.0, away: 
         except LeaseChanged as e:
             instance.warnings["api"] = str(e)
         except MatriarchError as e:
-            instance.warnings["api"] = f"the API server does not answer ({e}); no failover can happen meanwhile"
+            instance.warnings["api"] = f"the API server is not responding ({e}); failover is not possible until it does"
 
 
 def _reads_now(instance: Instance, told: int, due: int) -> bool:
@@ -120,7 +122,7 @@ async def restarting(name: str, work: Callable[[], asyncio.Future[None]], *, lon
         except asyncio.CancelledError:
             raise
         except Exception:
-            log.exception("%s ended", name)
+            log.exception("background task failed, restarting it: %s", name)
         if boottime() - begun > 60 * SECOND:
             pause = 0.1
         await asyncio.sleep(pause)

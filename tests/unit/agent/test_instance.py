@@ -62,10 +62,10 @@ def test_nothing_is_thrown_away_by_a_lease_that_may_be_old() -> None:
     made = instance(SimpleNamespace())
     assert made.not_by_a_copy(LEASE) == ""
     made.leases.fresh = False
-    assert "was not read yet" in made.not_by_a_copy(LEASE)
+    assert "has not been read" in made.not_by_a_copy(LEASE)
     made.leases.fresh = True
     made.heartbeat.view = SimpleNamespace(peers=(SimpleNamespace(epoch=4, promised=4),))  # type: ignore[misc,assignment]
-    assert "knows epoch 4" in made.not_by_a_copy(LEASE)
+    assert "reports epoch 4" in made.not_by_a_copy(LEASE)
     made.leases.state = newer = replace(LEASE, epoch=4)
     assert "has changed" in made.not_by_a_copy(LEASE), "it was read while something was decided by the copy"
     assert made.not_by_a_copy(newer) == ""

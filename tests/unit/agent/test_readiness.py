@@ -54,7 +54,7 @@ def test_its_probe_says_so_while_its_status_stays() -> None:
         server_role="standby", following=(C, "192.0.2.1"), starved_since=None, delay=0, feeds=False, reason="",
         door_reason="", frozen_since=0,
     )  # fmt: skip
-    assert api._ready() == (False, "it catches up, and does not vote yet")
+    assert api._ready() == (False, "the replica is catching up and is not a voter yet")
     assert is_ready(instance), "readers are led to it"  # type: ignore[arg-type]
     instance.lease = replace(QUORUM, voters=(B,))  # type: ignore[misc]
     assert api._ready()[0]

@@ -39,7 +39,7 @@ def ballot_of(doc: dict[str, Any], member: Member) -> Ballot:
     return Ballot(
         member=member,
         yes=yes,
-        why=str(doc.get("why") or ("" if who == member else f"{member.instance} is another incarnation now")),
+        why=str(doc.get("why") or ("" if who == member else f"{member.instance} has a new incarnation")),
         wait=doc.get("wait"),
         promised=int(doc.get("promised") or 0) if who == member else 0,
         evidence=doc.get("evidence") or "fresh",

@@ -75,10 +75,10 @@ def should_start_election(instance: Instance, others_answering: int = 0) -> Vote
         return VoteResponse(yes=False, why=voter.unable)
     left = instance.courtesy_until - boottime()
     if left > 0 and instance.promised > voter.lease.epoch:
-        return VoteResponse(yes=False, why=f"epoch {instance.promised} was promised to another", wait=left)
+        return VoteResponse(yes=False, why=f"epoch {instance.promised} was promised to another candidate", wait=left)
     left = instance.leases.renewal_seen + HEIR_FIRST - boottime()
     if voter.lease.heir is not None and left > 0:
-        return VoteResponse(yes=False, why=f"{voter.lease.heir.instance} is the heir", wait=left)
+        return VoteResponse(yes=False, why=f"{voter.lease.heir.instance} is the switchover target", wait=left)
     return may_stand(Candidate(voter, others_answering))
 
 
@@ -113,7 +113,7 @@ async def run_election(instance: Instance) -> ElectionResult | None:
             # Pre-votes have no side effects, so send them during the read. Clients are waiting.
             early = await _asked(instance, known.state)
             if plain((await reading).state) != plain(known.state):
-                raise ElectionDeferred("the Lease is another by now", 0.02)
+                raise ElectionDeferred("the Lease changed during the pre-vote", 0.02)
         base = await reading
     finally:
         reading.cancel()
@@ -126,7 +126,9 @@ async def run_election(instance: Instance) -> ElectionResult | None:
     newest = max(instance.epoch_heard, *(b.epoch for b in ballots))
     if newest > lease.epoch:
         raise ElectionDeferred(
-            f"epoch {newest} is known elsewhere, and the Lease is at {lease.epoch}: it was restored", 0.5
+            f"a peer reports epoch {newest}, but the Lease is at epoch {lease.epoch}: the Lease was restored "
+            "to an older state",
+            0.5,
         )
     yes = [b for b in ballots if b.yes]
     yes, lacking = near_enough(lease, yes)
@@ -141,14 +143,14 @@ async def run_election(instance: Instance) -> ElectionResult | None:
     assert instance.me is not None
     if (more := more_to_come(lease, yes, ballots)) is not None:
         raise ElectionDeferred(
-            f"{more.member.instance} holds more and may be elected in a moment", (more.wait or 0) / 1e9
+            f"{more.member.instance} has more WAL and may be elected shortly", (more.wait or 0) / 1e9
         )
     held = {b.member: b.position for b in yes}
     replayed = {b.member: b.replayed for b in yes}
     favourite = winner_of(instance, held, replayed)
     if favourite != instance.me and not _idle(instance, lease, favourite, held) and await _ask(instance, favourite):
         instance.asked_to_stand = (lease.epoch, favourite)
-        raise ElectionDeferred(f"{favourite.instance} was asked to stand", 0.25 + random.random() * 0.1)  # noqa: S311 - jitter
+        raise ElectionDeferred(f"{favourite.instance} was asked to run for election", 0.25 + random.random() * 0.1)  # noqa: S311 - jitter
     if why := await _replays_first(instance):
         raise ElectionDeferred(why, 1.0)
     return await _elect(instance, base, epoch, replayed)
@@ -160,14 +162,14 @@ async def _replays_first(instance: Instance) -> str:
     The check uses the status that was polled for the pre-vote.
     """
     if instance.frozen_since:
-        return f"PostgreSQL of {instance.env.instance} takes no connections, and could not be promoted"
+        return f"PostgreSQL on {instance.env.instance} does not accept connections and cannot be promoted"
     status = instance.status
     left = to_replay(status.position, status.replayed_lsn) if status is not None else 0
     if left <= LONG_REPLAY:
         return ""
     with contextlib.suppress(Unavailable):  # a query may block replay; a promise would end the sessions too (L10)
         await instance.server.end_client_sessions()
-    return f"{instance.env.instance} has {left >> 20} MiB of WAL to replay before it can lead"
+    return f"{instance.env.instance} has {left >> 20} MiB of WAL to replay before it can be promoted"
 
 
 async def _elect(
@@ -187,9 +189,11 @@ async def _elect(
         answers = await asyncio.gather(*(_promise_of(instance, m, epoch) for m in others))
         promised = [b for b in answers if b is not None]
         if instance.lease is None or instance.lease.epoch != lease.epoch or instance.promised > epoch:
-            raise ElectionDeferred("another was elected meanwhile", _jitter())
+            raise ElectionDeferred("another candidate was elected first", _jitter())
         if len(promised) + 1 < lease.election_quorum:
-            raise ElectionDeferred(f"only {len(promised)} of {len(others)} promised epoch {epoch}", _jitter())
+            raise ElectionDeferred(
+                f"only {len(promised)} of {len(others)} other voters promised epoch {epoch}", _jitter()
+            )
         own = await (early or _own_promise(instance, epoch))
     finally:
         if early is not None:
@@ -244,13 +248,13 @@ async def take(
     evidence = instance.sight().evidence(lease)
     async with instance.control:
         if instance.promised != epoch:
-            raise ElectionDeferred(f"epoch {instance.promised} was promised meanwhile", _jitter())
+            raise ElectionDeferred(f"epoch {instance.promised} was promised during this election", _jitter())
         try:
             wanted = led(lease, me, epoch, position, new_nonce())
             await instance.leases.swap(base, wanted, through_renewals=lease.mode != "async")
         except LeaseChanged as e:
             raise ElectionDeferred(str(e), _jitter()) from None
-    log.info("epoch %d is held by this instance (%s)", epoch, evidence)
+    log.info("acquired the Lease at epoch %d (%s)", epoch, evidence)
     # In mode `async` the old primary's deadline passed before the swap, for both writes and reads.
     strict = lease.mode == "quorum" and (config is None or config.strict_reads)
     return ElectionResult(
@@ -271,7 +275,7 @@ async def _asked(instance: Instance, lease: LeaseState) -> tuple[int, list[Ballo
     """Choose the epoch to run for, and collect the pre-votes for it."""
     answer = should_start_election(instance, others_answering=len(lease.voters) - 1)
     if not answer.yes:
-        raise ElectionDeferred(f"the suspicion is gone: {answer.why}", 0.1)
+        raise ElectionDeferred(f"the conditions for an election no longer hold: {answer.why}", 0.1)
     epoch = next_epoch(lease, instance.promised, instance.promise_heard)
     ballots = await _prevotes(instance, lease, epoch)
     higher = max((b.promised for b in ballots), default=0)
@@ -343,7 +347,7 @@ async def _hand_over(
     try:
         await instance.peers.post(winner.instance, "/v1/lead", body, timeout=1.0)
     except (Unavailable, Refused) as e:
-        raise ElectionDeferred(f"{winner.instance} holds most and did not take over: {e}", _jitter()) from None
+        raise ElectionDeferred(f"{winner.instance} has the most WAL but did not take over: {e}", _jitter()) from None
 
 
 async def taken_from_peer(instance: Instance, body: dict[str, Any]) -> ElectionResult:
@@ -354,15 +358,15 @@ async def taken_from_peer(instance: Instance, body: dict[str, Any]) -> ElectionR
     epoch = int(body["epoch"])
     base = await _read(instance)
     if not _is_same(base.state, str(body["state"])) or instance.promised != epoch:
-        raise Refused("the Lease or the promise is another by now", reason="Overtaken")
+        raise Refused("the Lease or the promised epoch has changed", reason="Overtaken")
     if instance.me not in base.state.voters or int(body["others"]) + 1 < base.state.election_quorum:
-        raise Refused("no quorum promised", reason="NoQuorum")
+        raise Refused("the promises do not form a quorum", reason="NoQuorum")
     now = boottime()
     signs = [now - int(a) for a in body["sign_ages"]]
     position = await instance.position()
     voter = instance.voter()
     if base.state.mode == "async" and (voter is None or not lease_is_over(voter).yes):
-        raise Refused("the Lease was renewed a moment ago, as seen here", reason="NotNow")
+        raise Refused("this instance saw a recent renewal of the Lease", reason="NotNow")
     if why := shortfall(base.state, position):
         raise Refused(why, reason="Behind")
     if why := await _replays_first(instance):
@@ -385,7 +389,10 @@ async def _ask(instance: Instance, favourite: Member) -> bool:
     """Ask a better voter to run for election, and return whether it accepted the request."""
     try:
         await instance.peers.post(
-            favourite.instance, "/v1/elect", {"reason": f"{instance.env.instance} sees no holder"}, timeout=0.3
+            favourite.instance,
+            "/v1/elect",
+            {"reason": f"{instance.env.instance} cannot reach the primary"},
+            timeout=0.3,
         )
     except (Unavailable, Refused):
         return False

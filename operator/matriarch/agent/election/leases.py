@@ -137,7 +137,7 @@ class Leases:
             raise
         self._answered()
         if manifest is None:
-            raise LeaseChanged(f"Lease {self.cluster} does not exist; nobody may lead without it")
+            raise LeaseChanged(f"Lease {self.cluster} does not exist; no instance can become primary without it")
         try:
             version = manifest["metadata"]["resourceVersion"]
             if version.isdecimal() and int(version) < before:
@@ -146,9 +146,11 @@ class Leases:
             self.seen(manifest)
             read = lease_codec.from_manifest(manifest)
         except ValueError as e:
-            raise LeaseChanged(f"Lease {self.cluster} can't be read ({e}); nobody may lead by it") from e
+            raise LeaseChanged(
+                f"Lease {self.cluster} is invalid ({e}); no instance can use it to become primary"
+            ) from e
         if self.state is not None and is_older(read.state, self.state):
-            raise LeaseChanged(f"Lease {self.cluster} was rolled back to epoch {read.state.epoch}; it is void")
+            raise LeaseChanged(f"Lease {self.cluster} was rolled back to epoch {read.state.epoch} and is ignored")
         return read
 
     def _answered(self) -> None:
@@ -209,7 +211,9 @@ class Leases:
                     return self._won(base, wanted, read.manifest, sent if renewed else None)
                 void = not through_renewals and read.renew_time != base.renew_time
                 if void or plain(read.state) != plain(base.state):
-                    raise LeaseChanged(f"Lease {self.cluster} changed: epoch {read.state.epoch} now") from None
+                    raise LeaseChanged(
+                        f"Lease {self.cluster} changed concurrently and is now at epoch {read.state.epoch}"
+                    ) from None
                 continue
             return self._won(base, wanted, written, sent)
         raise Unavailable(f"Lease {self.cluster} could not be written in {tries} attempts")

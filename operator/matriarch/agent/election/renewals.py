@@ -118,7 +118,7 @@ async def keep_renewing(instance: Instance) -> None:
             await instance.leases.renew(no_voters=no_voters, wal=wal, wait=1.0)
             await instance.sync_beats()
         except LeaseChanged as e:
-            log.info("renewal: %s", e)
+            log.info("did not renew the Lease: %s", e)
             instance.nudge()
         except MatriarchError as e:
-            log.warning("renewal: %s", e)
+            log.warning("cannot renew the Lease: %s", e)

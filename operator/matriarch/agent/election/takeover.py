@@ -55,10 +55,10 @@ async def take_over(instance: Instance, epoch: int) -> int:
             # An intervening renewal shows that the primary is alive.
             await instance.leases.swap(base, wanted, through_renewals=False)
         except LeaseChanged as e:
-            raise Refused(f"the holder gave a sign of life: {e}", reason="NotNow") from e
+            raise Refused(f"the primary was alive during the takeover: {e}", reason="NotNow") from e
         await keep_promise(instance, above)  # this member must not vote for an epoch below the one that it holds
     instance.nudge()
-    log.warning("epoch %d is held by this instance, by force, from %s on", above, position)
+    log.warning("acquired the Lease by force at epoch %d, from WAL position %s", above, position)
     return above
 
 
@@ -71,7 +71,9 @@ def _silent(instance: Instance) -> int:
 def _unable(instance: Instance) -> str:
     lease = instance.lease
     if lease is not None and instance.system_identifier != lease.system_identifier:
-        return f"{instance.env.instance} holds database system {instance.system_identifier or 'unknown'}"
+        return (
+            f"{instance.env.instance} has data of another database system ({instance.system_identifier or 'unknown'})"
+        )
     return instance.unable()
 
 

@@ -60,6 +60,6 @@ def note_lease(instance: Instance, known: LeaseState | None, read: LeaseRead) ->
         event = lease_event(LeaseSnapshot.of(known), LeaseSnapshot.of(read.state))
     except IllegalTransition as e:
         if read.state.revision <= known.revision + 1:
-            log.error("the Lease changed as no rule allows: %s", e)
+            log.error("illegal Lease transition: %s", e)
         event = "other"
     note(instance, event)

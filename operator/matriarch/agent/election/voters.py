@@ -145,7 +145,9 @@ class Voters:
                 return
             old, new = list(map(str, lease.voters)), [str(v) for v in change.voters if v in self.whole]
             if change.mode == "quorum" and len(new) < change.k:
-                raise Unavailable(f"{len(new)} of the {change.k} voters needed have all of the present timeline")
+                raise Unavailable(
+                    f"only {len(new)} of the {change.k} required voters have caught up with the current timeline"
+                )
             guard = guard_during(lease, change)
             if guard is None or not guard.by_lease:
                 after.push_async_callback(self._vouch_by_lease)
@@ -157,7 +159,9 @@ class Voters:
                     case "probe":
                         await self._name(NOBODY)
                         if not await instance.server.probe_sync_rep():
-                            raise Unavailable("no commit was seen to wait under the new names")
+                            raise Unavailable(
+                                "cannot confirm that commits wait under the new synchronous_standby_names"
+                            )
                     case "postgres":
                         if "barrier" in STEPS[change.kind] and self.consumers is not None:
                             await self.consumers.before(change, self.streaming)
@@ -190,7 +194,7 @@ class Voters:
     def _voters_changed(self, now: LeaseState, planned_on: LeaseState, change: VoterChange) -> LeaseState:
         """Derive the Lease's half of a change. If the voters have changed, fail so that PostgreSQL is not updated."""
         if (now.voters, now.k, now.mode) != (planned_on.voters, planned_on.k, planned_on.mode):
-            raise LeaseChanged("the voters are others by now")
+            raise LeaseChanged("the voters in the Lease have changed")
         changed = lease_changes.voters_set(now, change.mode, change.voters, change.k)
         wal = self.instance.status.position if self.instance.status is not None else None
         return lease_changes.renewed_with(changed, no_voters=False, wal=wal)

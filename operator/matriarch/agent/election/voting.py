@@ -24,12 +24,12 @@ async def prevote(instance: Instance, epoch: int) -> dict[str, Any]:
     """Report whether this member would promise `epoch`, its end of WAL and its view of the primary. Change nothing."""
     voter = instance.voter()
     if voter is None:
-        answer = VoteResponse(yes=False, why="this instance knows no Lease")
+        answer = VoteResponse(yes=False, why="this instance has not read the Lease")
         return _told(answer) | {"promised": instance.promised}
     answer = would_promise(voter, epoch)
     left = instance.courtesy_until - boottime()
     if answer.yes and epoch > instance.promised and left > 0:
-        answer = VoteResponse(yes=False, why=f"epoch {instance.promised} was promised a moment ago", wait=left)
+        answer = VoteResponse(yes=False, why=f"epoch {instance.promised} was just promised", wait=left)
     told = _told(answer) | {
         "member": [voter.me.instance, voter.me.incarnation],
         "promised": instance.promised,
@@ -65,7 +65,7 @@ async def promise(instance: Instance, epoch: int, *, to_another: bool) -> dict[s
     async with instance.control:
         voter = instance.voter()
         if voter is None:
-            raise Refused("this instance knows no Lease", reason="NoLease")
+            raise Refused("this instance has not read the Lease", reason="NoLease")
         answer = would_promise(voter, epoch)
         if not answer.yes:
             raise Refused(answer.why, reason="NotNow" if answer.wait is not None else "No")
@@ -98,14 +98,14 @@ async def keep_promise(instance: Instance, epoch: int) -> None:
             async with asyncio.timeout(2.0):
                 await asyncio.to_thread(instance.files.write_promise, epoch)
         except TimeoutError:
-            raise Unavailable("the volume did not take the promise within 2 s") from None
+            raise Unavailable("could not write the promise to the volume within 2 s") from None
         except OSError as e:
-            raise MatriarchError(f"the volume did not take the promise: {e}") from e
+            raise MatriarchError(f"could not write the promise to the volume: {e}") from e
         instance.promised = epoch
         note(instance, "promise")
     sequence = await instance.sync_beats()
     if not await instance.heartbeat.in_force(sequence, 0.5):
-        raise Unavailable("the heartbeat did not take the promise within 0.5 s")
+        raise Unavailable("the heartbeat process did not apply the promise within 0.5 s")
 
 
 def _sign_age(sight: LeaderLiveness) -> int:

@@ -46,7 +46,9 @@ class HeartbeatClient:
         client = cls(path)
         if not await client._connection.wait_open(timeout):
             await client.close()
-            raise Unavailable(f"The heartbeat does not listen at {path}; this instance can neither lead nor vote.")
+            raise Unavailable(
+                f"The heartbeat process is not listening at {path}; this instance cannot be primary or vote."
+            )
         return client
 
     async def send(self, state: HeartbeatState) -> None:
@@ -55,7 +57,7 @@ class HeartbeatClient:
         If the heartbeat process is down, the state is sent when it returns. Use `in_force` to confirm that it applies.
         """
         if self._state is not None and state.sequence <= self._state.sequence:
-            raise ValueError(f"sequence {state.sequence} does not follow {self._state.sequence}")
+            raise ValueError(f"sequence {state.sequence} is not higher than {self._state.sequence}")
         self._state = state
         await self._connection.send(encode_state(state))
 
@@ -99,7 +101,7 @@ class HeartbeatClient:
         try:
             view, at = decode_view(raw)
         except ValueError as error:
-            log.warning("a view that cannot be read: %s", error)
+            log.warning("invalid message from the heartbeat process: %s", error)
             return
         if boottime() - at > _STALE:
             return  # sent before this process was paused; a fresh view follows

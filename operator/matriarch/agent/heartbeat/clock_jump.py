@@ -40,14 +40,14 @@ async def watch_clock(instance: Instance) -> None:
             try:
                 await _look_again(instance)
             except MatriarchError as e:
-                log.warning("the clock jumped, and the Lease could not be read: %s", e)
+                log.warning("cannot read the Lease after a clock jump: %s", e)
 
 
 async def _look_again(instance: Instance) -> None:
     """Close the gate, and then read the Lease. If this instance has lost it, the normal path deposes the server."""
     if instance.door == "open" and instance.server_role == "primary" and instance.config and instance.lease:
-        log.warning("this machine's clock jumped: no clients until the Lease was read again")
-        instance.door, instance.door_reason = "closed", "this machine's clock jumped"
+        log.warning("the node's clock jumped; clients are blocked until the Lease is read again")
+        instance.door, instance.door_reason = "closed", "the node's clock jumped"
         await apply_config(instance, standby_names(instance.lease, instance.config.wish), door="waits")
         await instance.server.end_client_sessions()
     await instance.leases.read(wait=1.0)

@@ -124,7 +124,7 @@ def decode(raw: bytes, keys: Sequence[bytes], context: Context) -> tuple[Packet,
 def _name(text: str) -> bytes:
     raw = text.encode("ascii")
     if len(raw) > MAX_NAME:
-        raise ValueError(f"{text!r} is no name of an instance or incarnation")
+        raise ValueError(f"{text!r} is too long for an instance or incarnation name")
     return bytes([len(raw)]) + raw
 
 
@@ -133,7 +133,7 @@ def _names(raw: bytes) -> tuple[tuple[str, str, str], bytes]:
     for _ in range(3):
         end = 1 + raw[0]
         if end > len(raw):
-            raise ValueError("a name is cut off")
+            raise ValueError("a name is truncated")
         names.append(raw[1:end].decode("ascii"))
         raw = raw[end:]
     return (names[0], names[1], names[2]), raw

@@ -31,7 +31,7 @@ def message(instance: Instance) -> str:
     """Return the warning for the user."""
     holder = instance.lease.holder if instance.lease is not None else None
     return (
-        f"no heartbeat of {holder.instance if holder is not None else 'the primary'} arrives, although its WAL does,"
-        " so a lost node is noticed late: let UDP port 7431 through between the instances"
-        " (manifests/samples/network-policy.yaml)"
+        f"WAL arrives from {holder.instance if holder is not None else 'the primary'} but heartbeats do not, "
+        "so a node failure is detected late: allow UDP port 7431 between the instances "
+        "(manifests/samples/network-policy.yaml)"
     )

@@ -33,7 +33,7 @@ class HeartbeatKeys:
         except (OSError, ValueError) as error:
             return f"{self._path} cannot be read: {error}"
         if len(key) != BYTES:
-            return f"{self._path} holds {len(key)} bytes and not {BYTES}"
+            return f"{self._path} contains {len(key)} bytes instead of {BYTES}"
         if key != self._current:
             self._former, self._current, self._changed = self._current, key, now
         return ""

@@ -60,13 +60,13 @@ class Settings:
         for argument in arguments:
             name, _, value = argument.removeprefix("--").partition("=")
             if name not in {"run", "key", "port", "presence"} or not value:
-                raise ValueError(f"{argument!r} is no option of the heartbeat")
+                raise ValueError(f"{argument!r} is not a valid option of the heartbeat process")
             setattr(self, name, value)
         self.address = environment.get("MATRIARCH_POD_IP", "")
         try:
             self.context = Context(environment["MATRIARCH_NAMESPACE"], environment["MATRIARCH_CLUSTER"])
         except KeyError as error:
-            raise ValueError(f"the environment lacks {error.args[0]}") from None
+            raise ValueError(f"the environment variable {error.args[0]} is not set") from None
         number = environment.get(watchdog_message.ENVIRONMENT)
         self.fuse = int(number) if number else None
 
@@ -186,7 +186,7 @@ class Heartbeat:
 
     def _greet(self, connection: Connection) -> None:
         if self._agent is not None:
-            self._control.close(self._agent, "a newer agent came")
+            self._control.close(self._agent, "a newer agent connected")
         connection.keep_short()
         self._agent, self._sequence = connection, 0
         self._tell_agent(boottime())

@@ -99,11 +99,11 @@ def state_of(message: dict[str, Any]) -> HeartbeatState:
     numbers = (state.sequence, state.epoch, state.k, state.promised, state.fenced, state.flush_lsn)
     optional = [state.lease_renewed] if state.lease_renewed is not None else []
     if not all(type(n) is int and 0 <= n < 2**63 for n in (*numbers, *optional)):
-        raise ValueError("not a HeartbeatState: a number is none or out of range")
+        raise ValueError("not a HeartbeatState: a numeric field is not an integer or is out of range")
     if not isinstance(state.by_lease, bool):
-        raise ValueError("not a HeartbeatState: what the fence counts by is unknown")
+        raise ValueError("not a HeartbeatState: by_lease is not a boolean")
     if state.role not in {"holder", "voter", "none"} or not isinstance(state.addresses, dict):
-        raise ValueError("not a HeartbeatState: the role is unknown or the addresses are none")
+        raise ValueError("not a HeartbeatState: the role is unknown or the addresses are not a mapping")
     members = (state.me, *state.voters, *([state.holder] if state.holder is not None else []))
     names = [text for member in members for text in (member.instance, member.incarnation)]
     if not all(_is_name(text) for text in (*names, *state.addresses, *state.addresses.values())):

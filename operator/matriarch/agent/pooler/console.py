@@ -45,7 +45,7 @@ class Console:
                     self.close()
                     raise
         except (OSError, EOFError, TimeoutError, ValueError, struct.error) as e:
-            raise Unavailable(f"PgBouncer's console: {command}: {type(e).__name__} {e}") from e
+            raise Unavailable(f"PgBouncer admin command {command} failed: {type(e).__name__} {e}") from e
 
     def close(self) -> None:
         """Close the connection. PgBouncer abandons a PAUSE that is still pending on it."""
@@ -75,11 +75,11 @@ class Console:
         while True:
             kind, length = struct.unpack("!ci", await reader.readexactly(5))
             if not 4 <= length <= _LONGEST:
-                raise ValueError(f"a message of {length} bytes")
+                raise ValueError(f"invalid message length of {length} bytes")
             body = await reader.readexactly(length - 4)
             match kind:
                 case b"R" if body[:4] != bytes(4):
-                    raise ValueError("it asks for a password")
+                    raise ValueError("PgBouncer asks for a password")
                 case b"T":
                     columns = _columns(body)
                 case b"D":

@@ -76,7 +76,7 @@ class Gate:
                     self._keep(await self._meet(LONGEST))
                 except Unavailable as e:
                     if str(e) != self._problem:
-                        log.warning("no session with the primary: %s", e)
+                        log.warning("cannot connect to the primary: %s", e)
                     self._problem = str(e)
                     await asyncio.sleep(RECOVER)
                 continue
@@ -85,7 +85,7 @@ class Gate:
             await sentinel.lost.wait()
             login.cancel()
             if self._sentinel is sentinel and not self.held:
-                log.info("the primary %s is lost", sentinel.identity.instance)
+                log.info("lost the connection to the primary %s", sentinel.identity.instance)
                 self._hold(None, HOLD)
             if self._sentinel is sentinel:
                 self._sentinel = None
@@ -108,7 +108,7 @@ class Gate:
                 if not await self._busy(timeout=left):
                     return True
             except MatriarchError as e:
-                log.warning("pausing: %s", e)
+                log.warning("cannot check for running transactions during the pause: %s", e)
             await asyncio.sleep(nap)
             nap = min(2 * nap, 0.01)
         return False
@@ -142,7 +142,7 @@ class Gate:
         try:
             await self._drop_servers()
         except MatriarchError as e:
-            log.warning("connections of the old primary: %s", e)
+            log.warning("cannot close the connections to the old primary: %s", e)
 
     async def _drop_servers(self) -> None:
         links = {server["link"] for server in await self.console.query("SHOW SERVERS")} - {""}
@@ -192,7 +192,7 @@ class Gate:
                     found.close()
                 await asyncio.sleep(AGAIN if loop.time() - began < PATIENCE else LATER)
             if loop.time() - began >= seconds:
-                log.warning("nobody took over within %.0f s", seconds)
+                log.warning("no new primary appeared within %.0f s", seconds)
         finally:
             pause.cancel()
             self._pausing.close()

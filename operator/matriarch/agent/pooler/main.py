@@ -127,7 +127,7 @@ class Pooler:
         await control.close()
         await self.kube.close()
         if not self.ending.is_set():
-            log.error("PgBouncer ended with %s", child.returncode)
+            log.error("PgBouncer exited with status %s", child.returncode)
             return 1
         return 0
 
@@ -171,7 +171,7 @@ class Pooler:
     async def _reload(self) -> None:
         self.tls.refresh()
         await self.console.query("RELOAD")
-        log.info("settings or certificates were read again")
+        log.info("reloaded the settings and certificates")
 
     async def _service(self) -> None:
         """Watch the Service's endpoints. A change means a new primary for `rw`, or a changed set of replicas."""
@@ -182,7 +182,7 @@ class Pooler:
             if self.led is None:
                 self.led = now
                 continue
-            log.info("%s leads to %s", self.env.service, ", ".join(sorted(now)) or "nobody")
+            log.info("Service %s routes to %s", self.env.service, ", ".join(sorted(now)) or "no endpoints")
             if self.gate is not None:
                 await self.gate.moved(now)
             else:

@@ -90,7 +90,7 @@ class ServerBase:
     def _running(self, what: str) -> int:
         pid = self.postmaster()
         if pid is None:
-            msg = f"PostgreSQL does not run, and cannot {what}"
+            msg = f"PostgreSQL is not running, so it cannot {what}"
             raise Unavailable(msg)
         return pid
 
@@ -106,7 +106,7 @@ class ServerBase:
             except FileNotFoundError:
                 self._stream = StreamSettings(self._settings.standby_names) if self._settings else StreamSettings()
             except ValueError as error:
-                log.warning("settings of the stream were lost, starting from none: %s", error)
+                log.warning("the replication settings file is damaged; using the strictest defaults: %s", error)
                 self._stream = StreamSettings()
         return self._stream
 

@@ -75,7 +75,7 @@ SELECT format('GRANT CONNECT ON DATABASE %I TO %I', d.datname, r.rolname) FROM p
 class Bootstrap(ExternalSource):
     async def admit(self, *, timeout: float = 10.0) -> None:
         """Grant CONNECT to Matriarch's roles wherever they lack it, including in new or newly restricted databases."""
-        async with self._sessions.new("rights to connect", timeout) as session:
+        async with self._sessions.new("grant CONNECT", timeout) as session:
             for (statement,) in await session.fetch(_ADMIT):
                 await session.execute(statement)
 

@@ -45,7 +45,7 @@ def keep(pg_wal: Path, folder: Path) -> frozenset[str]:
         for name in _segments(pg_wal):
             os.link(pg_wal / name, folder / name)
     except OSError as e:
-        log.warning("a rewind keeps no WAL: %s", e)
+        log.warning("cannot preserve WAL segments for the rewind: %s", e)
     return frozenset(name for name in _segments(pg_wal) if (pg_wal / STATUS / f"{name}.ready").exists())
 
 
@@ -179,8 +179,8 @@ class Cloning(WalDump):
         """
         if await self.has_tablespaces():
             msg = (
-                "the data here has a tablespace, whose files would be in the way of a new copy, so it stays: when the"
-                " primary has no tablespaces, delete this instance's volume"
+                "cannot re-clone: the local data has a tablespace whose files would conflict with the clone. "
+                "Once the primary has no tablespaces, delete this instance's volume"
             )
             raise Unavailable(msg)
 
@@ -201,7 +201,7 @@ class Cloning(WalDump):
         ask = [self._tool("psql"), "--no-psqlrc", "--no-password", "--command=IDENTIFY_SYSTEM"]
         done = await tools.run([*ask, f"--dbname={conninfo} replication=true"], timeout=30.0)
         if done.status != 0:
-            msg = f"{source.instance} lets no copy begin, and the data here stays: {done.complaint}"
+            msg = f"cannot start a clone from {source.instance}, so the local data is kept: {done.complaint}"
             raise Unavailable(msg)
 
     async def fill(self, make: Callable[[Path], Awaitable[None]]) -> None:
@@ -256,7 +256,7 @@ class Cloning(WalDump):
                 return replace(result, unusable=True)
             if result.done and not result.needless:
                 back = await files.in_thread(_REMOVAL, put_back, self.paths.pgdata, kept, waiting)
-                log.info("rewound; %d WAL files that it needs were put back", len(back))
+                log.info("rewind finished; restored %d required WAL files", len(back))
             await files.in_thread(DISK, files.remove_durably, marker)
         finally:
             with suppress(Unavailable):
@@ -279,7 +279,7 @@ class Cloning(WalDump):
         ask = [self._tool("psql"), "--no-psqlrc", "--no-password", "-At", f"--dbname={conninfo}"]
         done = await tools.run([*ask, f"--command={_HAS_BEGUN}"], timeout=_ANSWER)
         if done.status == 0 and done.out.strip() == "f":
-            early = f"{source.instance} was promoted a moment ago, and its first checkpoint is not done yet"
+            early = f"{source.instance} was just promoted and has not finished its first checkpoint"
             now = asyncio.get_running_loop().time()
             if self._hurried[0] == source.instance and now < self._hurried[1]:
                 return early
@@ -289,7 +289,7 @@ class Cloning(WalDump):
                 self._hurried = (source.instance, now + _HURRY)
                 return early
         if done.status == _NO_CONNECTION and not any(words in done.err for words in _FOR_GOOD):
-            raise Unavailable(f"{source.instance} takes no connection for a rewind")
+            raise Unavailable(f"{source.instance} does not accept connections for a rewind")
         return ""
 
     async def _conninfo(self, source: Upstream, *, role: str, database: str | None, purpose: str) -> str:
@@ -340,7 +340,7 @@ class Cloning(WalDump):
                 break
             before = over
             await asyncio.sleep(_REST)
-        msg = "PostgreSQL did not replay what is here, which a rewind needs"
+        msg = "PostgreSQL did not finish replaying the local WAL, which a rewind requires"
         raise Unavailable(msg)
 
 

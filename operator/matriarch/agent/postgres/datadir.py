@@ -51,7 +51,7 @@ class DataDirectory(ServerBase):
     async def initdb(self, *, timeout: float = 120.0) -> str:
         """Create an empty data directory and return its system identifier. Raise Refused if one already exists."""
         if await files.in_thread(DISK, self._anything_here):
-            msg = f"{self.paths.pgdata} holds a database already; it is never initialised again"
+            msg = f"{self.paths.pgdata} already contains a database; refusing to run initdb"
             raise Refused(msg, reason="DataDirectoryExists")
         new = self._folder("new")
         await self._end_strays()
@@ -155,7 +155,7 @@ class DataDirectory(ServerBase):
                 files.rename_durably(self.paths.pgdata, old)
             files.remove_durably(marker)  # the marker referred to the directory that is now `old`
             files.rename_durably(ready, self.paths.pgdata)
-            log.info("a finished clone took its place")
+            log.info("moved a completed clone into place")
         elif old.exists() and not self.paths.pgdata.exists():
             files.rename_durably(old, self.paths.pgdata)
         files.remove_tree(old)
@@ -176,17 +176,17 @@ class DataDirectory(ServerBase):
     async def _end_strays(self) -> None:
         """Kill the tools that a crashed agent left running, so that two never write to the same directory."""
         for pid in processes.strays(self.paths.pgdata):
-            log.warning("ending process %s, which an agent before this one left behind", pid)
+            log.warning("killing process %s, which a previous agent left running", pid)
             stray = processes.look(pid)
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
             if stray is not None and not await self._wait_gone(stray, DISK):
-                msg = f"process {pid} still writes below {self.paths.volume} and cannot be ended"
+                msg = f"process {pid} may still write under {self.paths.volume} and cannot be killed"
                 raise Unavailable(msg)
 
     async def _assert_stopped(self, what: str) -> None:
         """Raise Refused while a server, or an orphan of a crashed server, is still using the data directory."""
         orphans = await files.in_thread(DISK, processes.working_in, self.paths.pgdata)
         if self.postmaster() is not None or orphans:
-            msg = f"processes of PostgreSQL still work on {self.paths.pgdata}; end them before you {what}"
+            msg = f"cannot {what}: PostgreSQL processes are still using {self.paths.pgdata}; stop them first"
             raise Refused(msg, reason="StillRunning")

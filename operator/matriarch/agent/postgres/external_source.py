@@ -30,10 +30,10 @@ class ExternalSource(Cloning):
             _, bar, text = (await self._ask(conninfo, f"TIMELINE_HISTORY {timeline}", source, timeout)).partition("|")
             line = parse_history(timeline, text)
         except (IndexError, ValueError) as e:
-            msg = f"{source.hostname} answers like no PostgreSQL: {e}"
+            msg = f"{source.hostname} sent a response that is not valid for PostgreSQL: {e}"
             raise Unavailable(msg) from e
         if not bar or not line:
-            msg = f"{source.hostname} has no history of its timeline {timeline}"
+            msg = f"{source.hostname} has no history file for its timeline {timeline}"
             raise Unavailable(msg)
         return SourceStatus(identifier, timeline, line)
 
@@ -41,6 +41,6 @@ class ExternalSource(Cloning):
         argv = [self._tool("psql"), "-XAtq", "--no-password", "-c", command, conninfo]
         done = await tools.run(argv, timeout=timeout)
         if done.status != 0:
-            msg = f"{source.hostname} port {source.port} does not answer: {done.complaint}"
+            msg = f"cannot query {source.hostname} port {source.port}: {done.complaint}"
             raise Unavailable(msg)
         return done.out

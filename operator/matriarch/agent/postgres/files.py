@@ -39,7 +39,7 @@ async def ends_within(timeout: float, otherwise: str) -> AsyncIterator[None]:
 
 async def in_thread(timeout: float, call: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run `call` in a worker thread. Raise Unavailable after `timeout` seconds; the thread keeps running."""
-    async with ends_within(timeout, "the disk did not answer"):
+    async with ends_within(timeout, "the disk did not respond"):
         return await asyncio.to_thread(call, *args, **kwargs)
 
 

@@ -72,8 +72,8 @@ class Following(Lifecycle):
         `line` is the history of the timeline to follow, if known. History files that belong neither to it nor to any
         local WAL are removed, which does restart the standby.
         """
-        self._running("follow anybody")
-        async with files.ends_within(timeout, f"PostgreSQL was not told to follow {upstream.instance}"):
+        self._running("follow an upstream")
+        async with files.ends_within(timeout, f"PostgreSQL was not configured to follow {upstream.instance}"):
             if line and (end := await self._end_of_wal()) is not None:
                 await self._drop_dead_branches(end, line, timeout)
             await self._change_stream(
@@ -117,7 +117,7 @@ class Following(Lifecycle):
             if not suspects and not receivers:
                 return
             if asyncio.get_running_loop().time() >= end:
-                msg = f"a WAL receiver did not end within {timeout:g} s, so this instance may still acknowledge writes"
+                msg = f"a WAL receiver did not exit within {timeout:g} s, so this instance may still acknowledge writes"
                 raise Unavailable(msg)
             await asyncio.sleep(_POLL)
 
@@ -130,8 +130,8 @@ class Following(Lifecycle):
 
         Raise Unavailable if the position is not known in time, for example because the standby is not yet consistent.
         """
-        self._running("say how far its WAL reaches")
-        async with files.ends_within(timeout, "the WAL that is here was not replayed"):
+        self._running("report its WAL position")
+        async with files.ends_within(timeout, "the local WAL was not replayed"):
             end = await self._await_end()
             if not self._as_primary and await self._drop_dead_branches(end, (), timeout):
                 end = await self._await_end()
@@ -146,8 +146,8 @@ class Following(Lifecycle):
 
         The archive must already have stopped delivering WAL. Raise Unavailable on a timeout.
         """
-        self._running("replay what it was given")
-        async with files.ends_within(timeout, "the WAL of the source's archive was not replayed"):
+        self._running("replay the fetched WAL")
+        async with files.ends_within(timeout, "the WAL from the source's archive was not replayed"):
             before = None
             while (row := await self._position()).in_recovery and not (row.at_end and before == row.replayed):
                 before = row.replayed if row.at_end else None
@@ -158,7 +158,7 @@ class Following(Lifecycle):
 
         A query on a standby can block replay, and therefore a promotion.
         """
-        row = await self._sessions.fetchrow("end client sessions", _END_SESSIONS, timeout=timeout)
+        row = await self._sessions.fetchrow("terminate client sessions", _END_SESSIONS, timeout=timeout)
         return int(row["ended"])
 
     async def send_clients_away(self, *, timeout: float = 2.0) -> None:
@@ -172,9 +172,9 @@ class Following(Lifecycle):
             return
         await asyncio.sleep(_RELOADS)
         coming = {p.pid: p for p in processes.children(postmaster) if not processes.is_logger(processes.title(p.pid))}
-        async with files.ends_within(timeout, "a client's session did not end"):
+        async with files.ends_within(timeout, "a client session did not terminate"):
             while True:
-                rows = await self._sessions.fetch("send clients away", _SEND_AWAY, timeout=timeout)
+                rows = await self._sessions.fetch("disconnect clients", _SEND_AWAY, timeout=timeout)
                 known = {row["pid"] for row in rows}
                 coming = {pid: p for pid, p in coming.items() if pid not in known and processes.alive(p)}
                 if not coming and not any(row["ended"] is not None for row in rows):
@@ -232,9 +232,9 @@ class Following(Lifecycle):
         dead = dead_branches(await files.in_thread(DISK, wal_files.histories, self._pg_wal), here, line)
         if not dead:
             return False
-        log.info("timelines %s are dead branches; restarting without them", ", ".join(map(str, dead)))
+        log.info("timelines %s are abandoned; restarting without their history files", ", ".join(map(str, dead)))
         if not await self.stop("fast", timeout):
-            msg = "PostgreSQL did not stop, and knows of a timeline that must not be followed"
+            msg = "PostgreSQL did not stop, and it may still follow an abandoned timeline"
             raise Unavailable(msg)
         await files.in_thread(DISK, wal_files.remove_histories, self._pg_wal, dead)
         await self.start_standby(None, line=line, timeout=timeout)

@@ -76,7 +76,7 @@ class Lifecycle(Replacing):
         `configure()`.
         """
         if self._settings is None:
-            msg = "the settings of PostgreSQL are not known yet; call configure() first"
+            msg = "PostgreSQL is not configured yet; call configure() first"
             raise Refused(msg, reason="NotConfigured")
         self._settings = replace(self._settings, door=door)
         if self.postmaster() is not None and await files.in_thread(timeout, self._write_door):
@@ -97,7 +97,10 @@ class Lifecycle(Replacing):
         """
         await self._prepare(primary=True, timeout=timeout)
         if await files.in_thread(DISK, (self.paths.pgdata / "backup_label").exists):
-            msg = "this copy has not replayed what makes it consistent and must not lead; let it follow a primary first"
+            msg = (
+                "this clone has not reached a consistent state and cannot start as primary; it must follow a "
+                "primary first"
+            )
             raise Refused(msg, reason="NotConsistent")
         await files.in_thread(DISK, self._write_signal, standby=False)
         slots = self._settings.standby_slots if self._settings else ()
@@ -190,15 +193,15 @@ class Lifecycle(Replacing):
 
     async def _prepare(self, *, primary: bool, timeout: float, line: Sequence[Switch] = ()) -> None:
         if self._settings is None:
-            msg = "the settings of PostgreSQL are not known yet; call configure() first"
+            msg = "PostgreSQL is not configured yet; call configure() first"
             raise Refused(msg, reason="NotConfigured")
         if not await files.in_thread(DISK, (self.paths.pgdata / "PG_VERSION").exists):
             msg = f"there is no database in {self.paths.pgdata}"
             raise Refused(msg, reason="NoDataDirectory")
         if await files.in_thread(DISK, self._folder("rewinding").exists):
-            msg = "a rewind of this data directory did not finish, so it must never be started; clone it anew"
+            msg = "a rewind of this data directory did not finish, so it must never be started; re-clone it"
             raise Refused(msg, reason="RewindUnfinished")
-        await self._assert_stopped("start another")
+        await self._assert_stopped("start the server")
         await self._check_version(timeout)
         await self._sessions.close()
         self._as_primary = primary
@@ -240,7 +243,7 @@ class Lifecycle(Replacing):
         )
         dead = dead_branches(wal_files.histories(self._pg_wal), WalPosition(newest, 0), line)
         if dead:
-            log.info("removed the histories of timelines %s, of which nothing is here", ", ".join(map(str, dead)))
+            log.info("removed the history files of timelines %s, which have no local WAL", ", ".join(map(str, dead)))
         wal_files.remove_histories(self._pg_wal, dead)
 
     async def _launch(self, timeout: float) -> None:
@@ -254,11 +257,11 @@ class Lifecycle(Replacing):
         end = asyncio.get_running_loop().time() + timeout
         while (left := end - asyncio.get_running_loop().time()) > 0:
             if self.postmaster() is None:
-                msg = "PostgreSQL ended while it started; its log says why"
+                msg = "PostgreSQL exited during startup; see its log"
                 raise Unavailable(msg)
             if await files.in_thread(DISK, self._says_ready):
                 with suppress(Unavailable):
-                    await self._sessions.fetch("is it up", "SELECT 1", timeout=left)
+                    await self._sessions.fetch("startup check", "SELECT 1", timeout=left)
                     return
             await asyncio.sleep(0.01)
         msg = f"PostgreSQL is still starting after {timeout:g} s"

@@ -69,12 +69,14 @@ class Logical(Slots):
         await self.reload()
         end = asyncio.get_running_loop().time() + timeout
         while True:
-            async with self._sessions.new("slots to wait for", timeout) as session:
+            async with self._sessions.new("check synchronized_standby_slots", timeout) as session:
                 shown = await session.fetchval("SELECT current_setting('synchronized_standby_slots')")
             if shown == ",".join(names):
                 return
             if asyncio.get_running_loop().time() >= end:
-                msg = f"new sessions wait for the slots {shown!r} and not for {','.join(names)!r} after {timeout:g} s"
+                msg = (
+                    f"synchronized_standby_slots is still {shown!r} instead of {','.join(names)!r} after {timeout:g} s"
+                )
                 raise Unavailable(msg)
             await asyncio.sleep(0.02)
 
@@ -107,7 +109,7 @@ class Logical(Slots):
                 with suppress(ProcessLookupError):
                     os.kill(process.pid, signal.SIGTERM)
             if asyncio.get_running_loop().time() >= end:
-                msg = f"a consumer of a logical slot did not end within {timeout:g} s"
+                msg = f"a consumer of a logical slot did not exit within {timeout:g} s"
                 raise Unavailable(msg)
             await asyncio.sleep(_POLL)
         return len(users)

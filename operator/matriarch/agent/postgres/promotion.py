@@ -63,13 +63,15 @@ class Promoting(Following):
         timeline = int(state["file"][:8], 16)
         self._timeline = timeline
         if timeline != claim:
-            msg = f"PostgreSQL promoted itself to timeline {timeline} instead of {claim}; it must not take writes"
+            msg = f"PostgreSQL was promoted to timeline {timeline} instead of {claim}; it must not accept writes"
             raise Corrupt(msg)
         line = await files.in_thread(DISK, wal_files.line_of, self._pg_wal, claim)
         if not line:
-            msg = f"PostgreSQL runs on timeline {claim} and has no history of it; it must not take writes"
+            msg = f"PostgreSQL is on timeline {claim} but has no history file for it; it must not accept writes"
             raise Corrupt(msg)
-        log.info("promoted: timeline %s left %s at %s", claim, line[-1].parent, format_lsn(line[-1].lsn))
+        log.info(
+            "promoted: timeline %s forked from timeline %s at %s", claim, line[-1].parent, format_lsn(line[-1].lsn)
+        )
         return Promotion(timeline, line[-1].parent, line[-1].lsn, state["lsn"], line)
 
     @property
@@ -99,9 +101,7 @@ class Promoting(Following):
         """Make PostgreSQL choose `claim` as its next timeline. A switchover target keeps streaming meanwhile."""
         end = await self._await_end()
         if claim <= end.timeline:
-            msg = (
-                f"timeline {claim} cannot follow timeline {end.timeline}, which the WAL here is on; claim a higher one"
-            )
+            msg = f"timeline {claim} cannot follow the local WAL's timeline {end.timeline}; claim a higher one"
             raise Refused(msg, reason="TimelineTaken")
         await self._drop_dead_branches(end, (), timeout)
         await files.in_thread(DISK, wal_files.bury, self._pg_wal, end.timeline, claim)

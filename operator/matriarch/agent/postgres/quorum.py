@@ -93,10 +93,10 @@ class Quorum(StatusQueries):
         Raise Unavailable if this does not finish in time. The caller must then not rely on the change.
         """
         if k > len(set(voters)):
-            msg = f"{k} of {len(set(voters))} voters can never pass a barrier"
+            msg = f"a barrier cannot require {k} voters out of {len(set(voters))}"
             raise Refused(msg, reason="InvalidQuorum")
         value = (await self._stream_settings()).standby_names
-        async with files.ends_within(timeout, "the new rule for commits was not in force everywhere"):
+        async with files.ends_within(timeout, "the new synchronous_standby_names did not take effect in all processes"):
             await self._await_shown(value, timeout)
             named = set(voters) | set(also)
             before = {s.pid for s in await self.replication(timeout=timeout) if s.application_name in named}
@@ -136,7 +136,7 @@ class Quorum(StatusQueries):
 
     async def write_record(self, *, timeout: float = 2.0) -> int:
         """Write and flush a WAL record, and return its end LSN. It needs no transaction and waits for no standby."""
-        row = await self._sessions.fetchrow("write a record", _RECORD, timeout=timeout)
+        row = await self._sessions.fetchrow("write a WAL record", _RECORD, timeout=timeout)
         return int(row["lsn"])
 
     async def pass_segment(self, *, timeout: float = 2.0) -> None:
@@ -145,14 +145,14 @@ class Quorum(StatusQueries):
         A standby that has the first part of a record spanning two segments requests the second segment, and is rejected
         until the primary reaches it. After a promotion that cut off such a record, nothing else would write WAL.
         """
-        await self._sessions.fetch("next segment", _NEXT_SEGMENT, timeout=timeout)
+        await self._sessions.fetch("switch the WAL segment", _NEXT_SEGMENT, timeout=timeout)
 
     async def end_segment(self, *, timeout: float = 2.0) -> int:
         """Close the current WAL segment so that it is archived, unless it is empty.
 
         Return an LSN that follows all earlier WAL.
         """
-        row = await self._sessions.fetchrow("end the segment", _END_SEGMENT, timeout=timeout)
+        row = await self._sessions.fetchrow("close the WAL segment", _END_SEGMENT, timeout=timeout)
         return int(row["lsn"])
 
     async def write_filler(self, size: int, *, timeout: float = 2.0) -> int | None:
@@ -160,7 +160,7 @@ class Quorum(StatusQueries):
 
         Return None without writing if there are logical slots, whose consumers would receive the record.
         """
-        rows = await self._sessions.fetch("fill the segment", _FILLER, size, timeout=timeout)
+        rows = await self._sessions.fetch("pad the WAL segment", _FILLER, size, timeout=timeout)
         return int(rows[0]["lsn"]) if rows else None
 
     async def pass_kept_segments(self) -> None:
@@ -174,7 +174,7 @@ class Quorum(StatusQueries):
 
     async def kept_bytes(self) -> int:
         """Return how many bytes the WAL must advance before the current segment can be removed."""
-        row = await self._sessions.fetchrow("what is kept", _KEPT, timeout=2.0)
+        row = await self._sessions.fetchrow("WAL retention", _KEPT, timeout=2.0)
         return (int(row["megabytes"]) << 20) + 2 * SEGMENT_SIZE
 
     async def slots_are_near(self) -> bool:
@@ -190,7 +190,7 @@ class Quorum(StatusQueries):
             if len(names) >= k:
                 return names
             if asyncio.get_running_loop().time() >= end:
-                msg = f"{len(names)} of the {k} voters needed have {format_lsn(lsn)} after {timeout:g} s"
+                msg = f"only {len(names)} of the {k} required voters flushed {format_lsn(lsn)} within {timeout:g} s"
                 raise Unavailable(msg)
             await asyncio.sleep(_POLL)
 
@@ -217,11 +217,11 @@ class Quorum(StatusQueries):
     async def _await_shown(self, value: str, timeout: float) -> None:
         end = asyncio.get_running_loop().time() + timeout
         while True:
-            async with self._sessions.new("the rule for commits", timeout) as session:
+            async with self._sessions.new("check synchronous_standby_names", timeout) as session:
                 if await session.fetchval("SELECT current_setting('synchronous_standby_names')") == value:
                     return
             if asyncio.get_running_loop().time() >= end:
-                msg = f"new sessions do not follow the rule {value!r} after {timeout:g} s"
+                msg = f"synchronous_standby_names is not {value!r} in new sessions after {timeout:g} s"
                 raise Unavailable(msg)
             await asyncio.sleep(_POLL)
 
@@ -229,7 +229,9 @@ class Quorum(StatusQueries):
         """Terminate these WAL senders and wait for them to exit. The caller must apply a timeout."""
         found = [p for s in senders if (p := processes.look(s.pid)) is not None]
         for sender in senders:
-            await self._sessions.fetch("end a sender", "SELECT pg_terminate_backend($1)", sender.pid, timeout=2.0)
+            await self._sessions.fetch(
+                "terminate a WAL sender", "SELECT pg_terminate_backend($1)", sender.pid, timeout=2.0
+            )
         while any(processes.alive(p) for p in found):  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(_POLL)
 

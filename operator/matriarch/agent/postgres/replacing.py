@@ -46,7 +46,7 @@ class Replacing(DataDirectory):
 
         Raise Refused if the restored data is incomplete or a server is running. Safe to retry after any interruption.
         """
-        await self._assert_stopped("exchange its data")
+        await self._assert_stopped("replace the data directory")
         await self._end_strays()
         await files.in_thread(DISK, self._exchange, restore)
         self._stream = None
@@ -54,10 +54,12 @@ class Replacing(DataDirectory):
     def _exchange(self, restore: str) -> None:
         waiting, kept = self._folder(RESTORED + restore), self._folder(BEFORE + restore)
         if _mark(waiting) != restore:
-            raise Refused(f"{waiting} is not the whole of what Restore {restore} brought", reason="NoRestoredData")
+            raise Refused(f"{waiting} does not contain the complete data of Restore {restore}", reason="NoRestoredData")
         if self.paths.pgdata.exists():
             if kept.exists():
-                raise Refused(f"{kept} is there already, so {self.paths.pgdata} stays", reason="DataDirectoryExists")
+                raise Refused(
+                    f"cannot replace {self.paths.pgdata}: {kept} already exists", reason="DataDirectoryExists"
+                )
             files.rename_durably(self.paths.pgdata, kept)
         files.remove_durably(self._folder("rewinding"))  # the marker referred to the replaced data
         files.rename_durably(waiting, self.paths.pgdata)

@@ -156,5 +156,5 @@ class Sessions:
 
 
 def _unavailable(what: str, error: BaseException, timeout: float) -> Unavailable:
-    why = f"no answer within {timeout:g} s" if isinstance(error, TimeoutError) else str(error) or type(error).__name__
-    return Unavailable(f"PostgreSQL could not be asked ({what}): {why}")
+    why = f"no response within {timeout:g} s" if isinstance(error, TimeoutError) else str(error) or type(error).__name__
+    return Unavailable(f"PostgreSQL query failed ({what}): {why}")

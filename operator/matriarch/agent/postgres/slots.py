@@ -89,8 +89,10 @@ class Slots(Quorum):
         """
         found = foreign(await self.replication(timeout=timeout), allowed)
         for sender in found:
-            log.warning("ending the stream of %s from %s", sender.application_name, sender.address)
-            await self._sessions.fetch("end a sender", "SELECT pg_terminate_backend($1)", sender.pid, timeout=timeout)
+            log.warning("terminating the WAL sender of %s from %s", sender.application_name, sender.address)
+            await self._sessions.fetch(
+                "terminate a WAL sender", "SELECT pg_terminate_backend($1)", sender.pid, timeout=timeout
+            )
         return found
 
 

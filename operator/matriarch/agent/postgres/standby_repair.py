@@ -87,7 +87,7 @@ class StandbyRepair(Logical):
 
     def carry_on(self) -> None:
         """Send SIGCONT to a postmaster that a signal has stopped. Raise Unavailable if there is no postmaster."""
-        os.kill(self._running("go on"), signal.SIGCONT)
+        os.kill(self._running("be resumed"), signal.SIGCONT)
 
     async def resume_replay(self, *, timeout: float = 5.0) -> None:
         """Resume WAL replay. Do nothing if it is not paused."""
@@ -155,11 +155,11 @@ class StandbyRepair(Logical):
         if control is None:
             return
         # Consider every slot, including synchronized logical slots and the slot of a running backup.
-        row = await self._sessions.fetchrow("see what slots keep", _KEPT_FROM, timeout=5.0)
+        row = await self._sessions.fetchrow("WAL retained by slots", _KEPT_FROM, timeout=5.0)
         kept = parse_lsn(row["kept"]) if row["kept"] else control.redo
         removed = await files.in_thread(DISK, wal_files.remove_stored, self._pg_wal, min(control.redo, kept))
         if removed:
-            log.warning("removed %d WAL files that are archived and that nobody needs", removed)
+            log.warning("removed %d archived WAL files that are no longer needed", removed)
 
     async def _await_no_summaries(self) -> None:
         """Wait about 5 s at most for `summarize_wal = off` to take effect, then continue regardless.
@@ -167,7 +167,7 @@ class StandbyRepair(Logical):
         Once a new session shows the value, the checkpointer has been signalled too.
         """
         for _ in range(50):
-            async with self._sessions.new("whether WAL is kept for summaries", 5.0) as session:
+            async with self._sessions.new("check summarize_wal", 5.0) as session:
                 if await session.fetchval("SELECT current_setting('summarize_wal')") == "off":
                     return
             await asyncio.sleep(0.1)
@@ -185,7 +185,7 @@ class StandbyRepair(Logical):
         end = asyncio.get_running_loop().time() + timeout
         while self._children(processes.is_summarizer):
             if asyncio.get_running_loop().time() >= end:
-                msg = f"the WAL summarizer did not end within {timeout:g} s"
+                msg = f"the WAL summarizer did not exit within {timeout:g} s"
                 raise Unavailable(msg)
             await asyncio.sleep(0.05)
 

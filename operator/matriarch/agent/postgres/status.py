@@ -119,12 +119,12 @@ class StatusQueries(Promoting):
 
     async def lowered(self, *, timeout: float = 1.0) -> list[SyncCommitOverride]:
         """Return the roles, databases and subscriptions whose `synchronous_commit` does not wait for replicas."""
-        rows = await self._sessions.fetch("settings of roles", _LOWERED, timeout=timeout)
+        rows = await self._sessions.fetch("synchronous_commit overrides", _LOWERED, timeout=timeout)
         return [SyncCommitOverride(r["role"], r["database"], r["value"], r["subscription"]) for r in rows]
 
     async def ageing(self, *, timeout: float = 1.0) -> list[XidAge]:
         """Return the transaction ID or multixact age of every database, oldest first."""
-        rows = await self._sessions.fetch("age of databases", _AGEING, timeout=timeout)
+        rows = await self._sessions.fetch("transaction ID age", _AGEING, timeout=timeout)
         return [XidAge(r["name"], r["age"], r["resorted"]) for r in rows]
 
     async def unsummarized(self, *, timeout: float = 5.0) -> int | None:

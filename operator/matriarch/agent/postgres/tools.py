@@ -67,10 +67,10 @@ async def run(
             group.create_task(_collect(process.stderr, err, stall, on_line))
             status = await process.wait()
     except TimeoutError:
-        msg = f"{argv[0].rpartition('/')[2]} did not end within {timeout:g} s and was stopped"
+        msg = f"{argv[0].rpartition('/')[2]} did not finish within {timeout:g} s and was killed"
         raise Unavailable(msg) from None
     except ExceptionGroup as group_error:
-        msg = f"{argv[0].rpartition('/')[2]} did not go on for {stall} s and was stopped"
+        msg = f"{argv[0].rpartition('/')[2]} made no progress for {stall} s and was killed"
         raise Unavailable(msg) from group_error
     finally:
         with suppress(ProcessLookupError):

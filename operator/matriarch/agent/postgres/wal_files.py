@@ -101,7 +101,7 @@ def end_of_wal(pg_wal: Path, lsn: int) -> WalPosition:
         for timeline in timelines:
             if _page_address(pg_wal / segment_name(timeline, page), page) == page - page % PAGE_SIZE:
                 return canonical(WalPosition(timeline, lsn), line_of(pg_wal, timeline))
-    msg = f"no WAL file here ends at {format_lsn(lsn)}"
+    msg = f"no local WAL segment contains the end position {format_lsn(lsn)}"
     raise Unavailable(msg)
 
 

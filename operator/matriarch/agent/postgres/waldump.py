@@ -49,7 +49,7 @@ class WalDump(StandbyRepair):
         control = await self.control_data()
         if control is None or not control.minimum_recovery_end:
             return None
-        async with files.ends_within(timeout, "the end of the WAL that is here was not found"):
+        async with files.ends_within(timeout, "the end of the local WAL was not found"):
             before, read = 1, 0
             while before <= _FURTHEST:
                 found = await files.in_thread(DISK, wal_files.around, self._pg_wal, wanted, before)
@@ -61,7 +61,7 @@ class WalDump(StandbyRepair):
                     # timeline even if the WAL for it is missing.
                     return await self._locate(end) if end >= needed.lsn else needed
                 before, read = 2 * before, len(found)  # these segments contain only part of one long record
-        msg = f"no WAL file before {format_lsn(segment_start(wanted))} holds a whole record"
+        msg = f"no WAL segment before {format_lsn(segment_start(wanted))} contains a complete record"
         raise Unavailable(msg)
 
     async def _end_of(self, found: Sequence[Path], timeout: float) -> int | None:

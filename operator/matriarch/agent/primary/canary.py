@@ -95,7 +95,9 @@ class Canary:
                 instance.warnings.pop("canary", None)
                 instance.stuck = "PostgreSQL is out of transaction IDs" if self._out_of_ids else ""
             case "late":
-                instance.warnings["canary"] = f"no commit ended for {(now - self._succeeded) / SECOND:.1f} s"
+                instance.warnings["canary"] = (
+                    f"no canary commit has completed for {(now - self._succeeded) / SECOND:.1f} s"
+                )
             case "hung" if demotion.enough_voters(instance):
                 self._forget(now)
                 if instance.lease is not None and instance.lease.mode == "async" and now - self._restarted > HELPED:
@@ -103,9 +105,9 @@ class Canary:
                     await self._restart()
                     return
                 with contextlib.suppress(MatriarchError):
-                    await demotion.fence(instance, "PostgreSQL does not commit any more")
+                    await demotion.fence(instance, "PostgreSQL no longer completes commits")
             case "hung":
-                instance.stuck = "PostgreSQL does not commit, and nobody can be elected in its place now"
+                instance.stuck = "PostgreSQL does not complete commits, and no replica can be elected now"
                 instance.warnings["canary"] = instance.stuck
 
     async def _restart(self) -> None:

@@ -75,10 +75,10 @@ async def postgres_ended(instance: Instance, status: int | None) -> None:
         return
     with instance.wanted_stop():
         log.warning(
-            "PostgreSQL ended with status %s; %d voters answer, the API server %s",
+            "PostgreSQL exited with status %s; %d voters respond, and the API server %s",
             status,
             instance.answering(SECOND),
-            "is away" if instance.api_away else "was there",
+            "is unavailable" if instance.api_away else "was available",
         )
         instance.ends = [*instance.ends[-9:], (boottime(), instance.starts_primary)]
         led = instance.server_role in ("primary", "starting") and instance.starts_primary and instance.is_holder
@@ -88,11 +88,11 @@ async def postgres_ended(instance: Instance, status: int | None) -> None:
         # a local restart keeps.
         mode = instance.lease.mode if instance.lease is not None else "alone"
         if led and mode == "quorum" and enough_voters(instance):
-            await fence(instance, f"PostgreSQL ended with status {status}")
+            await fence(instance, f"PostgreSQL exited with status {status}")
             return
-        instance.door, instance.door_reason = "closed", "PostgreSQL is started again"
+        instance.door, instance.door_reason = "closed", "PostgreSQL is restarting"
         if not await end_postgres(instance):
-            raise MatriarchError("PostgreSQL's processes do not end; they wait for the disk")
+            raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
         if led:
             await instance.disarm()
 
@@ -107,10 +107,12 @@ def enough_voters(instance: Instance) -> bool:
 
 async def depose(instance: Instance) -> None:
     """Kill PostgreSQL at once, whatever is in progress, because another instance holds the Lease."""
-    instance.door, instance.door_reason = "closed", "another instance leads"
+    instance.door, instance.door_reason = "closed", "another instance is the primary"
     instance.leases.authority = 0
     if not await end_postgres(instance):
-        raise MatriarchError("PostgreSQL does not end; its processes wait for the disk, and this volume stays out")
+        raise MatriarchError(
+            "PostgreSQL processes cannot be killed; they are blocked on disk I/O, so this instance cannot rejoin"
+        )
     note(instance, "depose")
     async with instance.control:
         await instance.disarm()
@@ -126,7 +128,7 @@ async def stop(instance: Instance, why: str, *, timeout: float) -> None:
         instance.leases.authority = 0
         instance.door, instance.door_reason = "closed", why
     if not await instance.server.stop("fast", timeout=timeout) and not await end_postgres(instance):
-        raise MatriarchError("PostgreSQL does not end; its processes wait for the disk")
+        raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
     instance.server_role, instance.status, instance.following = "stopped", None, None
     if led:
         await instance.disarm()
@@ -171,10 +173,12 @@ async def _persist_fence(
     if not await written:
         if final:
             await end_postgres(instance)
-        raise MatriarchError("the volume does not take the fence; nothing is said, voters wait the lease out")
+        raise MatriarchError(
+            "cannot write the fence to the volume, so it is not reported; the voters must wait for the lease to expire"
+        )
     if not gone:
         await fall_silent(instance)
-        raise MatriarchError("PostgreSQL does not end; nothing is said, and the fencing deadline decides")
+        raise MatriarchError("PostgreSQL cannot be killed, so the fence is not reported; the fencing deadline applies")
     instance.fenced, instance.server_role = epoch, "stopped"
     note(instance, "fence")
     instance.quiet_since = boottime()
@@ -186,7 +190,7 @@ async def _write_fence(instance: Instance, epoch: int) -> bool:
         async with asyncio.timeout(0.5):
             await asyncio.to_thread(instance.files.write_fenced, epoch)
     except (TimeoutError, OSError) as e:
-        log.warning("the volume does not take the fence: %s", e or "no answer within 0.5 s")
+        log.warning("cannot write the fence to the volume: %s", e or "no response within 0.5 s")
         await fall_silent(instance)
         return False
     return True
@@ -205,7 +209,7 @@ async def _see_ended(instance: Instance, lease: LeaseState) -> None:
     """
     needed = len(lease.voters) <= lease.k
     if not await instance.server.ended(NEEDED_EXIT_WAIT if needed else EXIT_WAIT):
-        log.warning("PostgreSQL stopped in order, and its last processes do not end; they are killed")
+        log.warning("PostgreSQL shut down cleanly, but some processes did not exit; killing them")
     await end_postgres(instance)
 
 
@@ -234,27 +238,29 @@ async def check_heir(instance: Instance, to: str) -> Member:
     if lease is not None and lease.mode == "follow" and instance.is_holder:
         return await role_changes.check_next(instance, to)
     if lease is None or not instance.is_holder or instance.server_role != "primary":
-        raise Refused(f"{instance.env.instance} is not the primary; ask the one that is", reason="NotPrimary")
+        raise Refused(
+            f"{instance.env.instance} is not the primary; send the request to the primary", reason="NotPrimary"
+        )
     if me is not None and to == me.instance:
-        raise Refused(f"{to} is the primary already", reason="AlreadyPrimary")
+        raise Refused(f"{to} is already the primary", reason="AlreadyPrimary")
     heir = next((v for v in lease.voters if v.instance == to), None)
     if heir is None:
         raise Refused(f"{to} is not a voter yet; wait until it streams", reason="NotAVoter")
     if to in lease.leaving:
         raise Refused(f"{to} is being removed; choose another instance", reason="Leaving")
     if instance.is_frozen(to):
-        raise Refused(f"PostgreSQL of {to} takes no connections now; wait until it does", reason="Frozen")
+        raise Refused(f"PostgreSQL on {to} does not accept connections; wait until it does", reason="Frozen")
     status = await instance.look()
     senders = await instance.server.replication()
     sender = next((s for s in senders if s.application_name == str(heir) and s.role == STREAM_ROLE), None)
     if sender is None or sender.state != "streaming":
-        raise Refused(f"{to} does not stream now; wait until it does", reason="NotStreaming")
+        raise Refused(f"{to} is not streaming; wait until it is", reason="NotStreaming")
     lag = (status.flushed_lsn if status else sender.sent_lsn) - sender.flush_lsn
     if lag > SEGMENT_SIZE:
-        raise Refused(f"{to} is {lag >> 20} MiB behind; wait until it caught up", reason="Behind")
+        raise Refused(f"{to} is {lag >> 20} MiB behind; wait until it has caught up", reason="Behind")
     left = sender.flush_lsn - sender.replay_lsn
     if left > LONG_REPLAY:
-        raise Refused(f"{to} has {left >> 20} MiB of WAL to replay; wait until it did", reason="Replays")
+        raise Refused(f"{to} has {left >> 20} MiB of WAL to replay; wait until it has caught up", reason="Replays")
     return heir
 
 
@@ -269,7 +275,7 @@ async def await_replay(instance: Instance, heir: Member) -> None:
         senders = await instance.server.replication()
         sender = next((s for s in senders if s.application_name == str(heir) and s.role == STREAM_ROLE), None)
         if sender is None:
-            raise Refused(f"{heir.instance} does not stream now; wait until it does", reason="NotStreaming")
+            raise Refused(f"{heir.instance} is not streaming; wait until it is", reason="NotStreaming")
         now = clock()
         if not upto or now - since >= REPLAYED_WITHIN:
             since, upto = now, sender.sent_lsn
@@ -277,8 +283,8 @@ async def await_replay(instance: Instance, heir: Member) -> None:
             return
         if now >= end:
             raise Refused(
-                f"{heir.instance} replays WAL late, since a query there holds it up or there is much of it; wait until"
-                " it caught up, or choose another instance",
+                f"WAL replay on {heir.instance} is lagging, because a query blocks it or there is a backlog; "
+                "wait until it has caught up, or choose another instance",
                 reason="Replays",
             )
         await asyncio.sleep(0.02)
@@ -311,16 +317,18 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
         if not pod_ends:
             await await_replay(instance, heir)  # again, because the checkpoint may have taken long
         if not instance.is_holder or instance.server_role == "stopped":
-            raise Unavailable("this instance leads no more")  # paused poolers would wait for the successor to step down
+            raise Unavailable(
+                "this instance is no longer the primary"
+            )  # paused poolers would wait for the successor to step down
         await poolers.pause(instance)
         await switchover_routing.send_clients(instance, heir, pod_ends=pod_ends or instance.terminating)
         # Without the API server, neither the target nor this instance could continue.
         await instance.leases.read(wait=1.0)
         async with instance.control:
             if instance.lease is None or instance.lease.epoch != lease.epoch or not instance.is_holder:
-                raise Unavailable("the Lease changed meanwhile")
+                raise Unavailable("the Lease changed during the switchover")
             if await check_heir(instance, heir.instance) != heir:
-                raise Unavailable(f"{heir.instance} is another incarnation now")
+                raise Unavailable(f"{heir.instance} has a new incarnation")
             stopping.enter_context(instance.wanted_stop())
             times = [boottime()]
             stopped = await _fast_stop(instance, heir)
@@ -333,7 +341,7 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
                 instance.leases.authority = 0
                 await end_postgres(instance)
                 await instance.disarm()
-                raise Unavailable("PostgreSQL did not stop in order; it is started again here")
+                raise Unavailable("PostgreSQL did not shut down cleanly; it restarts on this instance")
             await _persist_fence(instance, lease.epoch, written, final=clean is not None)
             times.append(boottime())
             try:
@@ -343,7 +351,10 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
                     )
                     times.append(boottime())
                     instance.quiet_since = times[-1]  # the target's time to take over starts now
-                    told = "%d ms to stop PostgreSQL, %d ms to write that down, %d ms to name %s"
+                    told = (
+                        "%d ms to stop PostgreSQL, %d ms to write the fence, %d ms to record %s as the "
+                        "switchover target"
+                    )
                     log.info(told, *((b - a) // 1_000_000 for a, b in pairwise(times)), heir.instance)
             finally:
                 try:
@@ -387,7 +398,7 @@ async def _clean_end(instance: Instance) -> CleanStop | None:
     try:
         control = await instance.server.control_data()
     except (MatriarchError, OSError) as e:
-        log.warning("whether PostgreSQL stopped in order is not known: %s", e)
+        log.warning("cannot determine whether PostgreSQL shut down cleanly: %s", e)
         return None
     if control is None or control.state != "shut down":
         return None

@@ -145,11 +145,11 @@ class Leadership:
             await self._attempt("slots", self._slots())
         if self._due("labels", 30.0):
             instance.routing.forget_labels()
-        if self._due("settings of roles", LOWERED_EVERY):
-            await self._attempt("settings of roles", self._lowered())
-            await self._attempt("age of databases", self._ageing())
+        if self._due("synchronous_commit overrides", LOWERED_EVERY):
+            await self._attempt("synchronous_commit overrides", self._lowered())
+            await self._attempt("transaction ID age", self._ageing())
             if instance.door == "open":
-                await self._attempt("rights to connect", instance.server.admit(timeout=1.0))
+                await self._attempt("CONNECT privileges", instance.server.admit(timeout=1.0))
         if self.bootstrapped and self._due("passwords", PASSWORDS_EVERY):
             self.bootstrapped = not self._has_other_passwords(config)
         late = lease.opened and instance.door != "open"  # opening the gate takes priority
@@ -212,9 +212,10 @@ class Leadership:
         )
         if former:
             said = (
-                f"the database {config.database} of spec.bootstrap was made now, and is empty: this data was made with"
-                f" {former}. If the application's tables are there, delete the DatabaseCluster, which leaves the"
-                f" volumes, and apply it again with bootstrap.database: {former} and its owner"
+                f"the database {config.database} in spec.bootstrap was just created and is empty: the "
+                f"existing data was bootstrapped with {former}. If the application's tables are there, delete "
+                "the DatabaseCluster (the volumes are kept) and apply it again with bootstrap.database: "
+                f"{former} and its owner"
             )
             log.warning("%s", said)
             instance.advice = (said,)
@@ -256,7 +257,9 @@ class Leadership:
             return
         ended = await self.instance.server.terminate_foreign_walsenders(places)
         for s in ended:
-            log.warning("ended a stream that is no member's: %s from %s", s.application_name, s.address)
+            log.warning(
+                "terminated a WAL sender that belongs to no cluster member: %s from %s", s.application_name, s.address
+            )
 
     # --- the connection gate ------------------------------------------------------------------------------------
 
@@ -274,9 +277,9 @@ class Leadership:
             closed = len(instance.confirmed) < lease.k and f"{len(instance.confirmed)} of {lease.k} voters confirmed"
         else:
             alone = lease.mode == "alone" and config.number > 0 and config.required and not lease.opened
-            closed = alone and "no replica streams yet"
+            closed = alone and "no replica is streaming yet"
         if instance.clock_jumped:
-            closed = "this machine's clock jumped, and the Lease was not read since"
+            closed = "the node's clock jumped, and the Lease has not been read since"
         if instance.door == "open" or not self._leads(lease):
             return
         if (other := await self._other_timeline(lease)) is not None:
@@ -288,10 +291,10 @@ class Leadership:
             self._passed += 1
             await instance.server.pass_segment()
         if closed or left > 0:
-            instance.door_reason = closed or "the predecessor's lease runs out"
+            instance.door_reason = closed or "the previous primary's lease has not expired yet"
             return
         if instance.config_asked is not None and not instance.config_asked.done():
-            instance.door_reason = "the API server is asked for the configuration"
+            instance.door_reason = "the configuration is being read from the API server"
             return
         if not lease.opened:
             if not self.bootstrapped:
@@ -315,7 +318,7 @@ class Leadership:
         instance.door, instance.door_reason = "open", ""
         self._opened = boottime()
         log.info(
-            "open for clients at epoch %d, %d ms after PostgreSQL",
+            "accepting clients at epoch %d, %d ms after PostgreSQL became primary",
             lease.epoch,
             (boottime() - self._begun) // MILLISECOND,
         )
@@ -334,7 +337,7 @@ class Leadership:
         status = await self.instance.look()
         if status is not None and status.timeline == claim:
             return None
-        return f"timeline {status.timeline if status else 'unknown'} runs, {claim} was claimed"
+        return f"PostgreSQL is on timeline {status.timeline if status else 'unknown'}, but timeline {claim} was claimed"
 
     async def hurry(self, *, ended: Member | None = None, seconds: float = 3.0) -> None:
         """Right after a promotion, try to open the gate every few milliseconds, for a limited time.
@@ -350,7 +353,7 @@ class Leadership:
             try:
                 await self.door()
             except (MatriarchError, OSError) as e:
-                log.info("door: %s", e)
+                log.info("cannot open the connection gate: %s", e)
             lease = self.instance.lease
             if self.instance.door == "open" or lease is None or self.instance.promise_heard > lease.epoch:
                 return  # a voter with a higher promise cannot follow until this instance reclaims the Lease

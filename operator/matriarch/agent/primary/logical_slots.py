@@ -54,7 +54,9 @@ class LogicalConsumers:
         if ends_consumers(change, self._used, self._number):
             ended = await self._instance.server.end_consumers()
             if ended:
-                log.info("ended %d consumers of logical slots, for they may have seen what new voters lack", ended)
+                log.info(
+                    "terminated %d logical slot consumers, which may have read WAL that the new voters lack", ended
+                )
             self._used, self._number = set(self._present), len(self._present)
 
     async def _set(self, wanted: tuple[Member, ...]) -> None:
@@ -79,7 +81,7 @@ async def await_copies(instance: Instance, heir: Member) -> None:
             here = [s.name for s in await instance.server.logical_slots() if s.whole]
             told = await instance.peers.get(heir.instance, "/v1/status", timeout=2.0) if here else {}
         except (Unavailable, Refused, MatriarchError) as e:
-            log.warning("logical slots of %s are not known: %s", heir.instance, e)
+            log.warning("cannot check the logical slots of %s: %s", heir.instance, e)
             return
         missing = missing_slots(here, told.get("logical_slots") or [])
         if not missing:

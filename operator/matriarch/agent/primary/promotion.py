@@ -63,8 +63,8 @@ class Holder:
                 raise Unavailable(str(e)) from e
             await keep_promise(instance, state.epoch)  # this member must not vote in an election for the epoch it holds
         if instance.switchover.get("state") in ("running", "done"):
-            instance.switchover |= {"state": "aborted", "message": "the heir did not take over in time"}
-        log.info("reclaimed: epoch %d", state.epoch)
+            instance.switchover |= {"state": "aborted", "message": "the switchover target did not take over in time"}
+        log.info("reclaimed the Lease at epoch %d", state.epoch)
         return 0.0
 
     async def start_primary(self) -> float:
@@ -83,7 +83,7 @@ class Holder:
                 await instance.server.start_primary(timeout=START_WAIT)
             except Unavailable as e:
                 if instance.server.postmaster() is None and (changed := await last_good_config.changed(instance)):
-                    why = f"PostgreSQL does not start since {', '.join(changed)} changed; its log says why"
+                    why = f"PostgreSQL fails to start since {', '.join(changed)} changed; see its log"
                     raise Unavailable(why) from e
                 raise
             instance.server_role, instance.mute = "primary", False  # the server that could not be fenced is gone
@@ -136,9 +136,12 @@ class Holder:
         try:
             await self._instance.routing.lead_here(lease.epoch, timeout=1.0)
         except MatriarchError as e:
-            log.warning("routing: %s", e)
+            log.warning("cannot update the write Service: %s", e)
         else:
-            log.info("the write Service leads here, %d ms after promotion began", (boottime() - begun) // MILLISECOND)
+            log.info(
+                "the write Service routes to this instance, %d ms after promotion began",
+                (boottime() - begun) // MILLISECOND,
+            )
 
     async def promote(self) -> float:
         instance = self._instance

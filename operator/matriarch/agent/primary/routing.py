@@ -164,7 +164,7 @@ class Routing:
                 self._slices.pop(name, None)
                 continue
             return
-        raise Unavailable(f"EndpointSlice {name} changed too often")
+        raise Unavailable(f"cannot update EndpointSlice {name}: too many conflicts")
 
     def _before(self, slice_: Mapping[str, Any], wanted: list[dict[str, Any]]) -> dict[str, str]:
         if slice_["metadata"]["name"] != f"{self._env.cluster}-rw":
@@ -176,7 +176,7 @@ class Routing:
     async def _read(self, name: str, timeout: float) -> dict[str, Any]:
         slice_ = await self._kube.get("EndpointSlice", self._env.namespace, name, timeout=timeout)
         if slice_ is None:
-            raise Unavailable(f"EndpointSlice {name} does not exist; the controller makes it")
+            raise Unavailable(f"EndpointSlice {name} does not exist; the controller creates it")
         self.seen(slice_)
         return slice_
 
@@ -202,7 +202,7 @@ class Routing:
                 self._slices.pop(name, None)
                 continue
             return
-        raise Unavailable(f"EndpointSlice {name} changed too often")
+        raise Unavailable(f"cannot update EndpointSlice {name}: too many conflicts")
 
     async def label(self, roles: Mapping[str, str], *, timeout: float = 2.0) -> None:
         """Write the role labels that differ from those last written. Skip Pods that no longer exist."""

@@ -40,7 +40,7 @@ async def step_down(instance: Instance) -> None:
                 # The shutdown completes when the streaming replicas have all WAL.
                 if not await instance.server.stop("fast", timeout=1.0) or not followed:
                     return  # "fenced" would allow an immediate election, losing WAL that only this volume has
-            await demotion.fence(instance, "the pod is ended without grace")
+            await demotion.fence(instance, "the Pod is terminating with too short a grace period")
             return
         for voter in await demotion.heirs(instance, lease):
             try:
@@ -51,7 +51,7 @@ async def step_down(instance: Instance) -> None:
                 await demotion.switchover(instance, heir, pod_ends=True)
                 return
             except MatriarchError as e:
-                log.warning("no hand-over to %s: %s", heir.instance, e)
+                log.warning("switchover to %s failed: %s", heir.instance, e)
                 if instance.lease is not None and instance.lease.epoch != lease.epoch:
                     return  # another instance is primary now, and the local server is being deposed
                 break  # there is no time to try another target, and the server still has to shut down cleanly
@@ -62,14 +62,14 @@ async def step_down(instance: Instance) -> None:
         with instance.wanted_stop():
             # No replica can take over now, so stop cleanly for the restart.
             await instance.server.stop("fast", timeout=20.0)
-            await demotion.fence(instance, "the pod ends, and no replica can take over in order")
+            await demotion.fence(instance, "the Pod is terminating, and no switchover to a replica is possible")
         return
     if instance.server_role == "primary" and not await _short_grace(instance):
         with suppress(MatriarchError):  # do most of the shutdown checkpoint while clients can still connect
             await instance.server.checkpoint(timeout=demotion.LAST_CHECKPOINT_WAIT)
     instance.stopping += 1  # permanently
     if lease is not None and lease.filling is not None:
-        await demotion.stop(instance, "a Restore replaces the data", timeout=45.0)
+        await demotion.stop(instance, "a Restore is replacing the data", timeout=45.0)
         return
     copies: list[int] = []
     with suppress(MatriarchError):  # a clone in progress has to start over anyway

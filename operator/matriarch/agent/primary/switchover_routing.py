@@ -41,7 +41,7 @@ async def send_clients(instance: Instance, heir: Member, *, pod_ends: bool = Fal
         if said.get("waits") and instance.is_holder:
             await instance.routing.write(lease.epoch, {"rw": endpoints([heir.instance], {heir.instance: address})})
     except (MatriarchError, OSError) as e:
-        log.info("clients are not sent ahead to %s: %s", heir.instance, e)
+        log.info("cannot route clients to %s ahead of the switchover: %s", heir.instance, e)
 
 
 async def expect_clients(instance: Instance, epoch: int, *, ends: bool = False) -> dict[str, Any]:
@@ -52,14 +52,14 @@ async def expect_clients(instance: Instance, epoch: int, *, ends: bool = False) 
     """
     lease = instance.lease
     if lease is None or lease.epoch != epoch or instance.is_holder or instance.server_role != "standby":
-        raise Refused(f"{instance.env.instance} is no standby of epoch {epoch}", reason="NotAnHeir")
+        raise Refused(f"{instance.env.instance} is not a standby at epoch {epoch}", reason="NotAnHeir")
     instance.holder_ends = epoch if ends else 0
     if not instance.server.clients_wait():
         return {"waits": False}
     instance.clients_expected_until = boottime() + EXPECTED
     await apply_config(instance, NOBODY, door="waits")
     if instance.applied is None:
-        raise Unavailable("the configuration is not known yet")
+        raise Unavailable("the cluster configuration has not been read yet")
     return {"waits": True}
 
 

@@ -70,5 +70,5 @@ def permit(instance: Instance, asks: str) -> None:
     now = boottime()
     found = permitted(instance.permits, asks, now, now + PERMIT)
     if isinstance(found, str):
-        raise Refused(f"{found} is being copied anew; one at a time", reason="CloneRunning")
+        raise Refused(f"{found} is being re-cloned; only one re-clone runs at a time", reason="CloneRunning")
     instance.permits = found

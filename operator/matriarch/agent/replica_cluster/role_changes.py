@@ -55,7 +55,7 @@ async def change(instance: Instance, derive: Derive) -> LeaseState:
 
     def checked(state: LeaseState) -> LeaseState:
         if state.mode != "follow" or state.holder != me:
-            raise LeaseChanged(f"epoch {state.epoch} is {state.mode}, held by {state.holder}")
+            raise LeaseChanged(f"epoch {state.epoch} is in mode {state.mode} and held by {state.holder}")
         return derive(state)
 
     return await instance.leases.change(checked)
@@ -116,7 +116,7 @@ async def promotes(instance: Instance, status: ServerStatus, archive: SourceArch
             raise Unavailable(str(e)) from e
         await keep_promise(instance, epoch)  # this member must not vote for an epoch below the one that it holds
     instance.site.clear()
-    log.warning("this cluster is promoted at epoch %d: %s", epoch, found.why)
+    log.warning("promoted this cluster at epoch %d: %s", epoch, found.why)
     return True
 
 
@@ -183,7 +183,7 @@ class Demotion:
         await self._look_at_source(lease)
         await self._look_for_slots()
         await self._look_for_lag()
-        log.warning("demoting this cluster, as spec.replica.enabled asks")
+        log.warning("demoting this cluster, as requested by spec.replica.enabled")
         await instance.server.checkpoint(timeout=CHECKPOINT_WAIT)  # do most of the work while clients can still write
         heard = await _promised(instance)
         stopping = contextlib.ExitStack()
@@ -191,7 +191,7 @@ class Demotion:
             await poolers.pause(instance)
             async with instance.control:
                 if instance.lease is None or instance.lease.epoch != lease.epoch or not instance.is_holder:
-                    raise Unavailable("the Lease changed meanwhile")
+                    raise Unavailable("the Lease changed during the demotion")
                 stopping.enter_context(instance.wanted_stop())
                 instance.leases.authority = 0
                 token = await self._stopped_at()
@@ -210,7 +210,7 @@ class Demotion:
             instance.nudge()
             if instance.server_role == "primary":  # nothing was stopped
                 await poolers.resume(instance)
-        log.warning("this cluster is demoted at epoch %d; its last write is at %s", epoch, token.position)
+        log.warning("demoted this cluster at epoch %d; its last write is at %s", epoch, token.position)
 
     async def _fence(self, epoch: int) -> None:
         """Write the fence, as a single instance may start from its own copy of the Lease, which may predate the swap.
@@ -222,7 +222,7 @@ class Demotion:
             async with asyncio.timeout(5.0):
                 await asyncio.to_thread(instance.files.write_fenced, epoch)
         except (TimeoutError, OSError) as e:
-            raise Unavailable(f"the volume does not take the fence, so this cluster is not demoted: {e}") from e
+            raise Unavailable(f"cannot write the fence to the volume, so this cluster is not demoted: {e}") from e
         instance.fenced = epoch
         note(instance, "fence")
 
@@ -244,13 +244,13 @@ class Demotion:
         try:
             says = await instance.server.identify(config.replica.upstream(instance.env))
         except Unavailable as e:
-            log.warning("demoting all the same: %s", e)
+            log.warning("cannot identify the source, demoting anyway: %s", e)
             return
         if says.system_identifier != lease.system_identifier:
             why = (
-                f"the source {config.replica.host} is database system {says.system_identifier}, and this cluster is"
-                f" {lease.system_identifier}, so it could never follow it: correct replica.source, or set"
-                " replica.enabled: false"
+                f"this cluster (database system {lease.system_identifier}) can never follow the source "
+                f"{config.replica.host} (database system {says.system_identifier}): correct replica.source, "
+                "or set replica.enabled: false"
             )
             instance.site |= {"promotion": "refuse", "message": why}
             raise Unavailable(why)
@@ -264,8 +264,8 @@ class Demotion:
         names = await instance.server.every_logical_slot()
         if names:
             why = (
-                f"the logical slots {', '.join(names)} exist, and they cannot go along to another site: end their"
-                " consumers and drop them; consumers begin anew there"
+                f"the logical slots {', '.join(names)} cannot move to another site: stop their consumers and "
+                "drop the slots; the consumers must start over there"
             )
             instance.site |= {"promotion": "refuse", "message": why}
             raise Unavailable(why)
@@ -278,7 +278,10 @@ class Demotion:
                 copies = (await instance.peers.get(name, "/v1/status", timeout=2.0)).get("logical_slots") or []
             if copies:
                 # PostgreSQL removes them within half a minute, but never on a standby of a standby.
-                why = f"{name} still has copies of the logical slots {', '.join(copies)}, which go by themselves"
+                why = (
+                    f"{name} still has copies of the logical slots {', '.join(copies)}, which PostgreSQL removes "
+                    "automatically"
+                )
                 instance.site |= {"promotion": "wait", "message": why}
                 raise Unavailable(why)
 
@@ -296,8 +299,8 @@ class Demotion:
                 continue  # it reports no flush position, like pg_receivewal
             if (lag := status.flushed_lsn - sender.flush_lsn) > MOST_BEHIND:
                 why = (
-                    f"the other site ({sender.address}) is {lag >> 20} MiB behind: this cluster serves on, and is"
-                    " demoted when that one has caught up"
+                    f"the other site ({sender.address}) is {lag >> 20} MiB behind: this cluster keeps serving "
+                    "clients and is demoted when that site has caught up"
                 )
                 instance.site |= {"promotion": "wait", "message": why}
                 raise Unavailable(why)
@@ -308,14 +311,14 @@ class Demotion:
         Raises Unavailable if the shutdown was not clean. The next start then recovers, and this instance stays primary.
         """
         instance, env = self._instance, self._instance.env
-        instance.door, instance.door_reason = "closed", "this cluster becomes a replica cluster"
+        instance.door, instance.door_reason = "closed", "this cluster is becoming a replica cluster"
         if not await instance.server.stop("fast", timeout=STOP_WAIT):
             await instance.supervisor.end_others(5.0)
         instance.server_role, instance.status, instance.following = "stopped", None, None
         control = await instance.server.control_data()
         lease = instance.lease
         if control is None or control.state != "shut down" or lease is None:
-            raise Unavailable("PostgreSQL did not stop cleanly; the demotion is tried again in a minute")
+            raise Unavailable("PostgreSQL did not stop cleanly; the demotion is retried in a minute")
         return Token(
             control.system_identifier,
             control.timeline,
@@ -343,16 +346,16 @@ class Demotion:
 async def check_next(instance: Instance, to: str) -> Member:
     """Return the member `to` if it may become the designated primary, or raise Refused. This changes nothing."""
     if instance.server_role != "standby" or instance.status is None:
-        raise Refused(f"{instance.env.instance} does not run as a standby now; wait until it does", reason="NotNow")
+        raise Refused(f"{instance.env.instance} is not running as a standby; wait until it is", reason="NotNow")
     if to == instance.env.instance:
-        raise Refused(f"{to} is the designated primary already", reason="AlreadyPrimary")
+        raise Refused(f"{to} is already the designated primary", reason="AlreadyPrimary")
     if instance.config is not None and to in instance.config.nonvoting:
-        raise Refused(f"{to} is delayed or cascades on purpose; choose another instance", reason="NeverPrimary")
+        raise Refused(f"{to} is a delayed or cascading replica; choose another instance", reason="NeverPrimary")
     for sender in await instance.server.replication():
         member = Member.parse(sender.application_name)
         if member and member.instance == to and sender.role == STREAM_ROLE and sender.state == "streaming":
             return member
-    raise Refused(f"{to} does not stream now; wait until it does", reason="NotStreaming")
+    raise Refused(f"{to} is not streaming; wait until it is", reason="NotStreaming")
 
 
 async def hand_on(instance: Instance, to: Member) -> None:
@@ -382,7 +385,7 @@ async def take_place(instance: Instance) -> None:
         if s.holder == me:
             return s
         if s.mode != "follow" or s.holder is None or s.holder.instance != me.instance:
-            raise LeaseChanged(f"epoch {s.epoch} is {s.mode}, held by {s.holder}")
+            raise LeaseChanged(f"epoch {s.epoch} is in mode {s.mode} and held by {s.holder}")
         return following.designated(s, me, next_epoch(s, instance.promised, instance.promise_heard), new_nonce())
 
     try:
@@ -405,7 +408,7 @@ async def keep_designated(instance: Instance) -> None:
         try:
             await _stand(instance)
         except (MatriarchError, ValueError) as e:
-            log.info("no other designated primary now: %s", e)
+            log.info("cannot take over as designated primary: %s", e)
 
 
 def _silent(instance: Instance) -> int:

@@ -90,12 +90,12 @@ class SourceArchive:
         """Why no WAL comes from the archive. Empty if the reader has merely reached its end."""
         told, config = self.told, self._instance.config
         if told is None or config is None:
-            return "the reader of the source's archive does not answer yet"
+            return "the reader of the source's archive is not responding yet"
         if told.gap:
             return (
-                f"{told.store} lacks {told.gap}, although later WAL is there, so nothing after it can be replayed: its"
-                " retention was shorter than this cluster was away. Make a physical Backup of the source."
-                f" {copied_anew(config.instances)}"
+                f"{told.store} is missing {told.gap} but has later WAL, so replay cannot continue: the "
+                "archive's retention was shorter than this cluster's downtime. Create a physical Backup of "
+                f"the source. {copied_anew(config.instances)}"
             )
         return told.error
 
@@ -172,7 +172,7 @@ class SourceArchive:
                 finally:
                     writer.close()
         except (OSError, ValueError, TimeoutError) as error:
-            raise Unavailable(f"the reader of the source's archive does not answer: {error}") from error
+            raise Unavailable(f"the reader of the source's archive is not responding: {error}") from error
         self._told_at = time.monotonic()
         return self._told
 
@@ -214,7 +214,7 @@ class SourceArchive:
                 try:
                     await self._speak("trail closed")
                 except Unavailable as error:
-                    log.warning("%s; it is ended", error)
+                    log.warning("%s; stopping it", error)
                     await self._stop()
             yield
         finally:
@@ -242,12 +242,12 @@ class SourceArchive:
                     if done.isdecimal() and total.isdecimal():
                         progress(CloneProgress("copy", int(done) << 10, int(total) << 10))
                     else:
-                        log.info("copy: %s", line)
+                        log.info("clone from the archive: %s", line)
                         said = line.removeprefix("error: ")
                 if await child.wait() != 0:
-                    raise Unavailable(f"no copy could be made from the source's archive: {said}")
+                    raise Unavailable(f"cannot clone from the source's archive: {said}")
             except TimeoutError:
-                raise Unavailable(f"the copy from the source's archive stood still for {STALL:g} s") from None
+                raise Unavailable(f"the clone from the source's archive made no progress for {STALL:g} s") from None
             finally:
                 with contextlib.suppress(ProcessLookupError):
                     child.kill()

@@ -97,7 +97,7 @@ class SourceFollower:
     def _config(self) -> ReplicaConfig:
         config = self._instance.config
         if config is None or config.replica is None:
-            raise Unavailable("this is a replica cluster, and spec.replica names no source; put it back")
+            raise Unavailable("this is a replica cluster, but spec.replica names no source; add the source again")
         return config.replica
 
     # --- one iteration ------------------------------------------------------------------------------------------
@@ -122,7 +122,7 @@ class SourceFollower:
             return 0.0
         self._takes_wal = takes_wal(self._takes_wal, instance.space)
         if not self._takes_wal:
-            instance.site |= {"streaming": False, "replays": False, "problem": "the volume here is full"}
+            instance.site |= {"streaming": False, "replays": False, "problem": "the volume is full"}
             return await park(instance)
         follows = instance.following == self.key
         replays = follows and not streaming and self._replays(status, lease)
@@ -150,7 +150,8 @@ class SourceFollower:
             return False  # replay is running, or a user paused it on purpose
         self._no_restart_before = boottime() + RESTART_EVERY
         message = (
-            f"{instance.env.instance}: the source has more {', '.join(lacks)}, so replay is paused; remedy: restart."
+            f"{instance.env.instance}: replay is paused because the source has a higher {', '.join(lacks)}; "
+            "remedy: restart."
         )
         log.warning("%s", message)
         await EventReporter(instance).warn("ReplicaRepair", message)
@@ -207,7 +208,7 @@ class SourceFollower:
                 return found
         self._away = away
         if (shown := self.archive.source()) is None:
-            problem = self.archive.problem or "the archive was not read yet"
+            problem = self.archive.problem or "the archive has not been read yet"
             raise Unavailable(f"{away}; {problem}" if away else problem)
         self._by_archive = True
         return shown
@@ -233,8 +234,9 @@ class SourceFollower:
                 if boottime() - self._streamed > GONE_AFTER and instance.following == self.key and not self._by_archive:
                     at = (await instance.position()).lsn
                     self._error = self._error or (
-                        f"{self._config().host} answers and sends no WAL; it has probably removed what comes after"
-                        f" {at >> 32:X}/{at & 0xFFFFFFFF:X}. {source.copied_anew(instance.config.instances)}"
+                        f"{self._config().host} responds but sends no WAL; it has probably removed the WAL "
+                        f"after {at >> 32:X}/{at & 0xFFFFFFFF:X}. "
+                        f"{source.copied_anew(instance.config.instances)}"
                     )
                     return 5.0
                 again = boottime() - self._attached < SILENT_STREAM  # however often the loop is woken in between
@@ -248,10 +250,10 @@ class SourceFollower:
                 self._error = why
                 return 1.0
             case "rewind" if self._by_archive and self._config().host and not self._config().forced:
-                self._error = f"{found.why}; it is taken back when {self._config().host} answers"
+                self._error = f"{found.why}; the rewind starts when {self._config().host} responds"
                 return 1.0
             case "rewind" if self._by_archive:
-                log.warning("%s; an archive has nothing to rewind by, so this copy is made anew", found.why)
+                log.warning("%s; re-cloning, because pg_rewind cannot use an archive as its source", found.why)
                 await self.clone(rewinds=True)
                 return 0.0
             case "rewind" if (pause := self._rewinds.pause(boottime())) > 0:
@@ -337,10 +339,10 @@ class SourceFollower:
         except Unavailable as e:
             if self.archive.wish is None:
                 raise
-            log.warning("copying from the archive: %s", e)
+            log.warning("cannot reach the source, cloning from its archive: %s", e)
             return False
         if lease.system_identifier not in ("", says.system_identifier):
-            msg = f"the source is database system {says.system_identifier}, this cluster is a copy of"
+            msg = f"the source is database system {says.system_identifier}, but this cluster is a copy of"
             raise Unavailable(f"{msg} {lease.system_identifier}: correct spec.replica.source")
         return True
 
@@ -350,8 +352,8 @@ class SourceFollower:
         says = await self._identify()
         if me is None or says.system_identifier != instance.system_identifier:
             raise Unavailable(
-                f"the volume holds database system {instance.system_identifier}, the source is"
-                f" {says.system_identifier}: correct spec.replica.source, or delete this cluster with its data"
+                f"the volume contains database system {instance.system_identifier}, but the source is "
+                f"{says.system_identifier}: correct spec.replica.source, or delete this cluster with its data"
             )
         try:
             await instance.leases.change(
@@ -386,7 +388,7 @@ class SourceFollower:
             with instance.wanted_stop():
                 stopped = await instance.server.stop("fast", timeout=30.0)
                 if not stopped and not await instance.supervisor.end_others(5.0):
-                    raise MatriarchError("PostgreSQL does not end; its processes wait for the disk")
+                    raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
                 instance.server_role, instance.status, instance.following = "stopped", None, None
 
     def _progress(self, progress: CloneProgress) -> None:
@@ -401,7 +403,7 @@ class SourceFollower:
         """
         lease, own = self._instance.lease, self._instance.env.instance
         if lease is not None and lease.holder is not None and lease.holder.instance != own:
-            raise Unavailable(f"{lease.holder.instance} is the designated primary by now; the copy is given up")
+            raise Unavailable(f"{lease.holder.instance} is now the designated primary; the clone is cancelled")
         self._progress(progress)
 
     # --- status -------------------------------------------------------------------------------------------------
@@ -413,8 +415,9 @@ class SourceFollower:
         if replays and boottime() - self._came[1] > ENDLESS:
             replays = False
             problem = (
-                f"its archive has brought nothing for {ENDLESS // SECOND // 60} minutes, and a source writes all the"
-                " time: look whether it still archives there, or goes on in another folder after a Restore"
+                f"the archive has had no new WAL for {ENDLESS // SECOND // 60} minutes, although a running "
+                "source always writes WAL: check whether the source still archives there, or has moved to "
+                "another folder after a Restore"
             )
         self._instance.site |= {
             "source": self._config().name,

@@ -93,7 +93,7 @@ class Follower:
             self.doctor.waits = False
         address = instance.addresses.get(lease.holder.instance)
         if address is None:
-            instance.reason = f"no address of {lease.holder.instance} is known"
+            instance.reason = f"the address of {lease.holder.instance} is unknown"
             return 0.5
         silent_since = 0 if streams else self._streamed
         self._relay.look(lease, status, silent_since=silent_since, still_since=self.doctor.receiver_still_since)
@@ -128,9 +128,9 @@ class Follower:
     async def _stays(self, status: ServerStatus) -> str:
         """Return why a delayed replica that is not streaming must be left alone, or an empty string."""
         if self.doctor.held:  # PostgreSQL starts no stream while paused, and a rewind would bring in current data
-            return "somebody paused its replay, so it stays as it is"
+            return "replay was paused manually, so the replica is left unchanged"
         if self._instance.delay and status.received_lsn is None and not await self._replayed_all():
-            return "replays what it has, late as it should, before it streams"
+            return "replaying local WAL with the configured delay before streaming"
         return ""
 
     async def _replayed_all(self) -> bool:
@@ -164,7 +164,7 @@ class Follower:
         """Attach, rewind, re-clone or wait. `end` is the end of WAL if PostgreSQL cannot be queried."""
         instance = self._instance
         if instance.epoch_heard > lease.epoch:
-            instance.reason = f"a peer knows epoch {instance.epoch_heard}, the Lease is at {lease.epoch}"
+            instance.reason = f"a peer reports epoch {instance.epoch_heard}, but the Lease is at epoch {lease.epoch}"
             return 0.1
         facts = attach.AttachFacts(
             me=me,
@@ -254,9 +254,14 @@ class Follower:
             await instance.server.ensure_slots({slot_name(i): flushed.get(i) for i in instance.others})
             await instance.server.wake_slot_worker()
             for name in await instance.server.drop_leftovers():
-                log.info("dropped logical slot %s of a time as primary; its copy from %s follows", name, holder)
+                log.info(
+                    "dropped logical slot %s, left from when this instance was primary; it will be synchronized "
+                    "from %s",
+                    name,
+                    holder,
+                )
         except MatriarchError as e:
-            log.info("slots: %s", e)
+            log.info("cannot maintain the replication slots: %s", e)
 
     async def _forget_copies(self) -> bool:
         """Remove logical slot copies from before this replica cascaded. Return True if PostgreSQL was stopped.
@@ -271,7 +276,7 @@ class Follower:
         copies = [s.name for s in await instance.server.logical_slots() if s.copy and s.whole]
         if not copies:
             return False
-        log.info("starting again without copies of the logical slots %s", ", ".join(copies))
+        log.info("restarting to remove the copies of the logical slots %s", ", ".join(copies))
         async with instance.control:
             await self._stop()
             await instance.server.remove_copies(copies)
@@ -327,12 +332,12 @@ class Follower:
         instance = self._instance
         address = instance.addresses.get(holder.instance)
         if address is None:
-            raise Unavailable(f"no address of {holder.instance} is known")
+            raise Unavailable(f"the address of {holder.instance} is unknown")
         rest = [v for v in lease.voters if v != instance.me]
         # A data directory left by an unfinished rewind cannot vote, so there is no reason to keep it.
         if instance.me in lease.voters and len(rest) >= max(lease.k, 1) and await instance.server.kind() != "broken":
             # This volume's data may be needed until the other voters are known to have it (I8, S1).
-            raise Unavailable(f"{holder.instance} must take this volume out of the voters first")
+            raise Unavailable(f"{holder.instance} must remove this instance from the voters first")
         # Replacing the data of a system that a Restore superseded does not count as a repair.
         again = await instance.server.kind() != "none" and instance.system_identifier not in lease.replaced
         await self._assert_no_tablespaces(holder)
@@ -374,8 +379,8 @@ class Follower:
         server, source = self._instance.server, self.doctor.source
         if source is not None and source.tablespaces and await server.kind() != "none":
             raise Unavailable(
-                f"{holder.instance} has a tablespace, and with one no replica is copied again, so the data here stays:"
-                " move its tables into the default tablespace and drop it"
+                f"{holder.instance} has a tablespace, which prevents a re-clone, so the local data is kept: "
+                "move its tables into the default tablespace and drop it"
             )
         await server.assert_no_tablespaces()
 
@@ -397,7 +402,7 @@ class Follower:
     async def _clone_anew(self) -> None:
         lease = self._instance.lease
         if lease is None or lease.holder is None or lease.holder == self._instance.me:
-            raise Unavailable("no primary is known to copy from")
+            raise Unavailable("no primary is known to clone from")
         if why := self._instance.not_by_a_copy(lease):  # `decide/ha/role.py` checks this for the loop's own clone step
             raise Unavailable(why)
         await self.clone(lease, lease.holder)
@@ -415,7 +420,7 @@ class Follower:
         instance = self._instance
         with instance.wanted_stop():
             if not await instance.server.stop("fast", timeout=30.0) and not await instance.supervisor.end_others(5.0):
-                raise MatriarchError("PostgreSQL does not end; its processes wait for the disk")
+                raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
             instance.server_role, instance.status, instance.following = "stopped", None, None
 
 
@@ -425,5 +430,5 @@ async def _reachable(address: str) -> None:
         async with asyncio.timeout(3.0):
             _, writer = await asyncio.open_connection(address, 5432)
     except (OSError, TimeoutError) as e:
-        raise Unavailable(f"{address} takes no connections to copy from: {e or 'no answer'}") from e
+        raise Unavailable(f"cannot connect to {address} to clone from it: {e or 'no answer'}") from e
     writer.close()

@@ -61,7 +61,7 @@ class OfflineWalPosition:
         try:
             found = self._asking.result()
         except (MatriarchError, OSError) as e:
-            log.warning("how far the WAL here reaches is not known: %s", e)
+            log.warning("cannot find the end of the local WAL: %s", e)
             found = None
         if found is None:
             self._asking = None

@@ -59,14 +59,14 @@ class Relay:
             ),
         )
         if self._way.left > before.left:
-            log.warning("%s %s: back to the primary", name, self._way.why)
+            log.warning("%s %s: falling back to the primary", name, self._way.why)
 
     @property
     def reason(self) -> str:
         """A message on why a cascading replica streams from the primary, or empty if nothing blocks the relay."""
         if self._way.relay is not None or not self._way.why:
             return ""
-        return f"streams from the primary: {f'{self._name} {self._way.why}' if self._name else 'no replica votes'}"
+        return f"streams from the primary: {f'{self._name} {self._way.why}' if self._name else 'no replica is a voter'}"
 
     def source(self, holder: Member, address: str) -> tuple[Member, str]:
         """Return the member to stream from, the relay or the primary, and its address."""

@@ -231,7 +231,7 @@ class ReplicaRepair:
             instance.starved_since = None
         elif instance.starved_since is None:
             instance.starved_since = datetime.now(UTC) - timedelta(seconds=(now - since) / SECOND)
-            log.warning("%s serves, and no WAL has come from it for a minute", holder.instance)
+            log.warning("%s is serving clients, but no WAL has arrived from it for a minute", holder.instance)
 
     def _ask(self) -> None:
         """Request the primary's report in the background. It may be down, and the loop must not wait for it."""
@@ -302,7 +302,7 @@ class ReplicaRepair:
         found, since = self._decided
         if now - since > GIVE_UP_AFTER:
             self._decided = None
-            self._tell_state(found, "wait", "the new copy could not begin")
+            self._tell_state(found, "wait", "the re-clone could not start")
             await self._note(rules.noted(await self._known_case(), found, "clone", time.time()))
             return 0.5
         if self._instance.server_role != "stopped":
@@ -326,11 +326,15 @@ class ReplicaRepair:
         """Check the rate limit and get a permit before replacing existing data. Raises Unavailable if it must wait."""
         left = rules.clone_pause(await self._known_case(), time.time())
         if left > 0:
-            raise Unavailable(f"a new copy is due in {left:.0f} s: {rules.CLONES_A_DAY} a day, with pauses")
+            raise Unavailable(
+                f"the next re-clone is allowed in {left:.0f} s (at most {rules.CLONES_A_DAY} a day, with back-off)"
+            )
         await self._join(again=True)
         await self._note(rules.clone_begun(await self._known_case(), time.time()))
         name = self._instance.env.instance
-        await self._notices.warn("ReplicaCopied", f"{name} is copied anew from the primary; its own data goes.")
+        await self._notices.warn(
+            "ReplicaCopied", f"{name} is being re-cloned from the primary; its local data is discarded."
+        )
 
     async def cloned(self) -> None:
         """Record that a clone which replaced existing data has completed."""
@@ -340,7 +344,7 @@ class ReplicaRepair:
         with contextlib.suppress(MatriarchError):
             await self._join(done=True)  # release the permit, so that another member need not wait for it to expire
         await self._note(rules.clone_finished(await self._known_case(), time.time()))
-        await self._notices.tell("ReplicaCopied", f"{self._instance.env.instance} is a new copy of the primary.")
+        await self._notices.tell("ReplicaCopied", f"{self._instance.env.instance} was re-cloned from the primary.")
 
     async def keep_permit(self) -> None:
         """Renew the permit during a clone, until cancelled."""
@@ -389,7 +393,7 @@ class ReplicaRepair:
         try:
             await asyncio.to_thread(self._instance.files.write_doctor, asdict(case))
         except OSError as e:
-            log.warning("what was tried is not written down: %s", e)
+            log.warning("cannot save the repair history: %s", e)
 
     def _tell_state(self, found: Diagnosis, remedy: Remedy, why: str) -> None:
         instance = self._instance

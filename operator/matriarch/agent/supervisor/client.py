@@ -66,7 +66,7 @@ class SupervisorClient:
         self._first = True
         self._terminating = False
         self._connection = SeqpacketClient(path, on_open=_nothing, on_message=self._receive, on_lost=self._lost)
-        self._alive = asyncio.create_task(self._say_alive(), name="signs of life to the supervisor")
+        self._alive = asyncio.create_task(self._say_alive(), name="supervisor keepalive")
 
     @classmethod
     async def connect(cls, path: str = SOCKET, *, timeout: float = 10.0) -> SupervisorClient:
@@ -74,7 +74,7 @@ class SupervisorClient:
         client = cls(path)
         if not await client._connection.wait_open(timeout):
             await client.close()
-            raise Unavailable(f"The supervisor does not listen at {path}; this pod cannot start its database.")
+            raise Unavailable(f"The supervisor is not listening at {path}; this Pod cannot start PostgreSQL.")
         return client
 
     async def start_postgres(self, argv: Sequence[str], env: Mapping[str, str], *, timeout: float = 5.0) -> int:
@@ -142,7 +142,7 @@ class SupervisorClient:
             async with asyncio.timeout(timeout):
                 await self._connection.wait_open(timeout)
                 if not await self._connection.send(json.dumps({"id": identity, **request}).encode()):
-                    raise Unavailable(f"The supervisor could not be asked for {request['op']!r}: no connection.")
+                    raise Unavailable(f"Cannot send {request['op']!r} to the supervisor: no connection.")
                 reply = await answer
         except TimeoutError:
             raise Unavailable(f"The supervisor did not answer {request['op']!r} within {timeout:g} s.") from None
@@ -169,7 +169,7 @@ class SupervisorClient:
             case {"id": identity} if (waiting := self._waiting.get(identity)) is not None and not waiting.done():
                 waiting.set_result(message)
             case _:
-                log.debug("late or unknown message of the supervisor: %s", message)
+                log.debug("late or unknown message from the supervisor: %s", message)
 
     def _put(self, event: ProcessExit | TerminationRequested) -> None:
         if self.events.full():

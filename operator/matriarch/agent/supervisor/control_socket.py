@@ -40,7 +40,7 @@ class Connection:
         if not self.open:
             return
         if len(self._outbox) >= MAX_OUTBOX:
-            self._control.close(self, "it does not read")
+            self._control.close(self, "the peer does not read its messages")
             return
         self._outbox.append(json.dumps(message).encode())
         self._flush()
@@ -73,14 +73,14 @@ class Connection:
         try:
             message = json.loads(raw)
             if flags & socket.MSG_TRUNC or not isinstance(message, dict):
-                raise ValueError("not one JSON object")
+                raise ValueError("not a single JSON object")
         except ValueError as error:
-            self._control.close(self, f"its message cannot be read: {error}")
+            self._control.close(self, f"invalid message: {error}")
             return
         try:
             self._control.serve(self, message)
         except Exception as error:  # noqa: BLE001 - no request may crash PID 1
-            self._control.close(self, f"its message could not be served: {error!r}")
+            self._control.close(self, f"the request failed: {error!r}")
 
     def _flush(self) -> None:
         try:
@@ -148,7 +148,7 @@ class ControlSocket:
         raw = accepted.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
         pid, uid, _ = _CREDENTIALS.unpack(raw)
         if uid != os.getuid():
-            self._console.say(f"process {pid} of user {uid} was turned away: only user {os.getuid()} may ask")
+            self._console.say(f"rejected process {pid} of user {uid}: only user {os.getuid()} may connect")
             accepted.close()
             return
         if len(self._connections) >= MAX_CONNECTIONS:

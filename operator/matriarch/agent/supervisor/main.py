@@ -58,7 +58,7 @@ class Settings:
         for argument in arguments:
             name, _, value = argument.removeprefix("--").partition("=")
             if name not in {"lock", "run", "port", "heartbeat", "agent"} or not value:
-                raise ValueError(f"{argument!r} is no option of the supervisor")
+                raise ValueError(f"{argument!r} is not a valid option of the supervisor")
             setattr(self, name, value)
         grace = float(self.grace)
         if not 0 < grace < 86400:
@@ -132,7 +132,7 @@ class Supervisor:
         if self._phase == "running":
             self._check_deadline(now)
         if self._phase == "running" and self._terminate_at is not None and now >= self._terminate_at:
-            self._end_all("the time to terminate is up")
+            self._end_all("the termination grace period has expired")
         match self._phase:
             case "locking":
                 self._try_lock(now)
@@ -143,7 +143,7 @@ class Supervisor:
                     if helper.pid is None and now >= helper.start_at:
                         start(now)
                     elif helper.hangs(now):
-                        self._console.say(f"the {helper.name} hangs: ending it")
+                        self._console.say(f"the {helper.name} is not responding: killing it")
                         processes.kill([helper.pid] if helper.pid is not None else [])
             case "ending":
                 self._finish_ending(now)
@@ -159,13 +159,13 @@ class Supervisor:
             self._step(now)
         elif now >= self._give_up:
             self._console.say(
-                f"{self._settings.lock} is still locked after {_LOCK_LIMIT // SECOND} s: another Pod uses this volume. "
-                "Find and delete it; this one starts again by itself."
+                f"{self._settings.lock} is still locked after {_LOCK_LIMIT // SECOND} s: another Pod uses "
+                "this volume. Find and delete that Pod; this one restarts automatically."
             )
             raise SystemExit(1)
         elif not self._told_waiting:
             self._told_waiting = True
-            self._console.say(f"{self._settings.lock} is locked by another Pod on this volume: waiting for its end")
+            self._console.say(f"{self._settings.lock} is locked by another Pod on this volume: waiting for it to exit")
 
     # The fencing deadline
 
@@ -177,7 +177,7 @@ class Supervisor:
             return
         late = (now - self._deadline) / MILLISECOND
         self._fences += 1
-        self._end_all(f"the deadline passed {late:.1f} ms ago: no voter answers and the Lease is not renewed")
+        self._end_all(f"the fencing deadline passed {late:.1f} ms ago: no voter responds and the Lease is not renewed")
 
     def _read_deadlines(self) -> None:
         for _ in range(64):
@@ -188,7 +188,7 @@ class Supervisor:
             except (BlockingIOError, InterruptedError):
                 return
             except OSError as error:
-                self._console.say(f"the heartbeat's deadlines cannot be read: {error}")
+                self._console.say(f"cannot read deadlines from the heartbeat process: {error}")
                 return
             if len(raw) == watchdog_message.BYTES:
                 epoch, deadline = watchdog_message.unpack(raw)
@@ -208,7 +208,7 @@ class Supervisor:
             sweep.answer(False)  # noqa: FBT003 - the argument is the result
         self._sweeps, self._sweep_at = [], None
         self._orphaned.clear()
-        self._console.say(f"ending all processes: {why}")
+        self._console.say(f"killing all processes: {why}")
 
     def _finish_ending(self, now: int) -> None:
         self._reap()
@@ -221,12 +221,12 @@ class Supervisor:
                 # them anyway.
                 self._told_staying = stayed
                 self._console.say(
-                    f"processes {left} do not end: they wait for a disk. The volume stays locked; "
-                    "nothing starts until they are gone. Look at the node and its storage."
+                    f"processes {left} cannot be killed: they are blocked on disk I/O. The volume stays "
+                    "locked, and nothing starts until they exit. Check the node and its storage."
                 )
             return
         took = (boottime() - self._ending_since) / MILLISECOND
-        self._console.say(f"all processes have ended, {took:.0f} ms after the kill")
+        self._console.say(f"all processes have exited, {took:.0f} ms after the kill")
         if self._terminate_at is not None:
             raise SystemExit(0)
         self._lock.drop()
@@ -267,18 +267,18 @@ class Supervisor:
             elif pid == self._heartbeat.pid:
                 self._heartbeat.ended(now)
                 if self._phase == "running":
-                    self._console.say(f"the heartbeat ended with status {status} and is started again")
+                    self._console.say(f"the heartbeat process exited with status {status}; restarting it")
 
     def _agent_ended(self, pid: int, status: int, now: int) -> None:
         if self._phase != "running":
             return
         if self._terminate_at is not None and status == 0:
-            self._end_all("the agent has finished its work for the termination")
+            self._end_all("the agent has completed its shutdown")
             return
         # Kill the agent's subprocesses, so that a new base backup does not run alongside the old one.
         self._orphaned.add(pid)
         self._sweep_at = now
-        self._console.say(f"the agent ended with status {status} and is started again")
+        self._console.say(f"the agent exited with status {status}; restarting it")
 
     def _sweep(self, now: int) -> None:
         for session in list(self._orphaned):
@@ -301,10 +301,12 @@ class Supervisor:
             return
         now = boottime()
         if self._phase == "locking":
-            self._console.say("asked to terminate before anything was started")
+            self._console.say("termination requested before any process was started")
             raise SystemExit(0)
         self._terminate_at = now + self._settings.termination_time
-        self._console.say(f"asked to terminate: {self._settings.termination_time / SECOND:.1f} s for the agent's work")
+        self._console.say(
+            f"termination requested: the agent has {self._settings.termination_time / SECOND:.1f} s to shut down"
+        )
         self._control.tell_all({"event": "terminate", "deadline": self._terminate_at})
 
     # The agent's requests
@@ -328,14 +330,14 @@ class Supervisor:
             case {"op": "alive"}:
                 pass
             case _ if self._phase != "running":
-                answer("everything is being ended: ask again when it has started anew")
+                answer("all processes are being killed: retry after the restart")
             case {"op": "start", "name": "postgres", "argv": [str(), *_] as argv, "env": dict(env)}:
                 if self._postgres is not None:
-                    answer(f"postgres runs already, as process {self._postgres}")
+                    answer(f"postgres is already running as process {self._postgres}")
                 elif not all(isinstance(text, str) for text in (*argv, *env, *env.values())):
-                    answer("argv and env hold text alone")
+                    answer("argv and env must contain only strings")
                 elif self._sweeps:
-                    answer("end-others is under way: start postgres when it has answered")
+                    answer("end-others is in progress: start postgres after it returns")
                 else:
                     self._postgres = processes.spawn(argv, env, nice=_POSTGRES_NICE)
                     answer(pid=self._postgres)
@@ -353,9 +355,9 @@ class Supervisor:
             case {"op": "arm"}:
                 self._read_deadlines()
                 if self._deadline is None:
-                    answer("no deadline is known yet: the heartbeat has no state in which it counts")
+                    answer("no deadline is known yet: the heartbeat process has not reported one")
                 elif self._deadline <= boottime():
-                    answer("the last deadline is past: renew the Lease or hear voters first")
+                    answer("the last deadline has passed: the Lease must be renewed or voters must respond first")
                 else:
                     self._armed = True
                     answer()
@@ -364,7 +366,7 @@ class Supervisor:
                 self._armed, self._deadline = False, None
                 answer()
             case _:
-                answer(f"{message.get('op')!r} with these fields is nothing that the supervisor does")
+                answer(f"unknown operation {message.get('op')!r} or invalid fields")
 
     def _end_others(self, connection: Connection, seconds: float, answer: Callable[..., None]) -> None:
         now = boottime()
@@ -373,7 +375,7 @@ class Supervisor:
             if gone:
                 answer()
             else:
-                answer("some processes do not end: they wait for a disk")
+                answer("some processes cannot be killed: they are blocked on disk I/O")
 
         self._sweeps.append(Sweep(connection.pid, now + round(seconds * SECOND), done))
         self._sweep_at = now
@@ -382,7 +384,11 @@ class Supervisor:
 def main() -> NoReturn:
     console = Console(_NAME)
     if os.getpid() != 1:
-        refuse(_NAME, "must be PID 1 of its container: it ends every process that it can see. Start it as entry point.")
+        refuse(
+            _NAME,
+            "must be PID 1 of its container, because it kills every process that it can see. Run it as the entry "
+            "point.",
+        )
         raise SystemExit(64)
     os.umask(0o077)
     try:

@@ -69,7 +69,7 @@ class ArchiverProcess:
             elif self._process is None or self._process.returncode is not None:
                 if self._process is not None:
                     self._instance.archive = None
-                    log.warning("the archiver ended with %s and is started again", self._process.returncode)
+                    log.warning("the archiver exited with status %s; restarting it", self._process.returncode)
                     pause = min(2 * pause, LONGEST_PAUSE)
                     await rest(AFTER_ITS_END)
                 await self._start(wish)
@@ -80,7 +80,7 @@ class ArchiverProcess:
                     self._warn()
                     await self._last_word()
                 except (OSError, ValueError, TimeoutError) as error:
-                    log.debug("the archiver: %s", error)
+                    log.debug("cannot get the archiver's status: %s", error)
             if wish is not None:
                 self._wake_checkpointer()
             await rest(pause)
@@ -92,7 +92,7 @@ class ArchiverProcess:
         if instance.is_holder or since is None or time.time() - float(since) < WARNED_AFTER:
             instance.warnings.pop("archive", None)
         else:
-            instance.warnings["archive"] = f"cannot store its WAL, which fills its volume: {said.get('error')}"
+            instance.warnings["archive"] = f"cannot archive WAL, so it accumulates on the volume: {said.get('error')}"
 
     def _wake_checkpointer(self) -> None:
         """Reload PostgreSQL once per start as primary, so that `archive_timeout` takes effect.
@@ -146,9 +146,9 @@ class ArchiverProcess:
         said = await self._ask(f"last {segment_name(token.timeline, token.lsn)} {token.lsn}")
         if said.startswith("ok "):
             self._stored_last = text
-            log.info("the archive has the last record of this cluster, at %s", token.position)
+            log.info("archived the last WAL record of this cluster, at %s", token.position)
         else:
-            log.debug("the last segment: %s", said)
+            log.debug("the last segment is not archived yet: %s", said)
 
     async def _ask(self, line: str) -> str:
         async with asyncio.timeout(ANSWER):
@@ -163,7 +163,7 @@ class ArchiverProcess:
         """Send this member's role to the archiver, and return the archiver's status."""
         told = json.loads(await self._ask(f"status {'leads' if self._instance.is_holder else 'follows'}"))
         if not isinstance(told, dict):
-            raise TypeError("the archiver says no object")
+            raise TypeError("the archiver's status is not a JSON object")
         return told
 
 

@@ -70,7 +70,7 @@ class Ballast:
             _fill(self._crumb, CRUMB)
         except OSError as e:
             self._crumb.unlink(missing_ok=True)
-            log.debug("no room for the agent's own files: %s", e)
+            log.debug("cannot reserve space for the agent's own files: %s", e)
 
     def with_room(self, write: Callable[[], T]) -> T:
         """Call `write`. If the volume is full, free the small reserve and retry. Raises the last attempt's error."""

@@ -50,7 +50,7 @@ class DiskSpaceMonitor:
             try:
                 await self.look()
             except (MatriarchError, OSError) as e:
-                log.warning("the volume's room: %s", e)
+                log.warning("cannot check the volume's free space: %s", e)
                 await asyncio.sleep(DISK)
                 continue
             await rest(rules.next_look(self._instance.space))
@@ -65,7 +65,7 @@ class DiskSpaceMonitor:
         )
         if rules.releases(now, ended=ended, leads=instance.is_holder):
             await self._disk(self._reserve.release)
-            log.warning("the volume is full: its ballast of %d MiB is released", now.ballast_bytes >> 20)
+            log.warning("the volume is full: released its ballast of %d MiB", now.ballast_bytes >> 20)
             now = rules.seen(now, *await self._disk(self._reserve.look))
         elif rules.remakes(now):
             with contextlib.suppress(OSError):
@@ -85,11 +85,11 @@ class DiskSpaceMonitor:
     async def _disk(self, call: Callable[..., T], *args: Any, timeout: float = DISK) -> T:
         """Run `call` in its own thread, so that a hung disk blocks no shared one. Raises Unavailable while it hangs."""
         if self._stuck is not None and not self._stuck.done():
-            raise Unavailable("the volume does not answer")
+            raise Unavailable("the volume is not responding")
         self._stuck = asyncio.get_running_loop().run_in_executor(self._thread, partial(call, *args))
         await asyncio.wait({self._stuck}, timeout=timeout)
         if not self._stuck.done():
-            raise Unavailable(f"the volume did not answer within {timeout:g} s")
+            raise Unavailable(f"the volume did not respond within {timeout:g} s")
         found: T = self._stuck.result()
         return found
 
@@ -103,13 +103,13 @@ class DiskSpaceMonitor:
         if now.writes_stopped == before.writes_stopped and now.state == before.state:
             return
         instance.nudge()  # the main loop applies the resulting settings
-        log.warning("the volume: %s", said or "there is room again")
+        log.warning("disk space: %s", said or "the volume has enough free space again")
         name = instance.env.instance
         # If the ballast was released in this poll, the volume no longer looks full, but writes are still stopped.
         if (now.state == "full" and before.state != "full") or (now.writes_stopped and not before.writes_stopped):
             await self._notices.warn("VolumeFull", f"{name}: {said}")
         elif before.writes_stopped and not now.writes_stopped:
-            await self._notices.tell("VolumeHasRoom", f"{name} takes writes again: its volume has room.")
+            await self._notices.tell("VolumeHasRoom", f"{name} accepts writes again: its volume has enough free space.")
 
     async def _hand_over(self) -> None:
         """Switch over to a voter with enough free space. If there is none, writes stay stopped here."""
@@ -128,12 +128,14 @@ class DiskSpaceMonitor:
         self._handed_over = boottime()
         try:
             heir = await demotion.check_heir(instance, to)
-            message = f"{instance.env.instance}: its volume is full, so {to}, which has room, takes over."
+            message = (
+                f"{instance.env.instance}: the volume is full; switching over to {to}, which has enough free space."
+            )
             log.warning("%s", message)
             await self._notices.warn("VolumeFull", message)
             await demotion.switchover(instance, heir, writes_stopped=True)
         except MatriarchError as e:
-            log.warning("%s could not take over: %s", to, e)
+            log.warning("switchover to %s failed: %s", to, e)
 
     async def _passes(self) -> bool:
         """Return whether space will free itself when the temporary files of queries are deleted.
@@ -159,7 +161,7 @@ async def park(instance: Instance) -> float:
         async with instance.control:
             await instance.server.cut_stream()
             instance.following = None
-        log.warning("the volume is full: no more WAL is taken")
+        log.warning("the volume is full: stopped receiving WAL")
     instance.state, instance.reason = "waiting", rules.advice(instance.space, leads=False)
     return 1.0
 

@@ -32,7 +32,7 @@ class OldTimelineCleanup:
             try:
                 await self.look()
             except (MatriarchError, OSError) as e:
-                log.warning("WAL of former timelines: %s", e)
+                log.warning("cannot clean up the WAL of old timelines: %s", e)
                 self._pause = min(2 * self._pause, LONGEST)
             await asyncio.sleep(self._pause)
 
@@ -54,7 +54,7 @@ class OldTimelineCleanup:
             await self._go_on()
         await instance.server.checkpoint()
         left = await instance.server.former_segments()
-        log.info("WAL of former timelines: %d segments, %d after a checkpoint", former, left)
+        log.info("WAL of old timelines: %d segments before the checkpoint, %d after", former, left)
         # If switching segments did not help, repeat it only when the count changes. It writes WAL that others must
         # keep.
         self._in_vain = 0 if left < former else left

@@ -25,7 +25,7 @@ class ReplacedData:
             try:
                 await self.look()
             except (MatriarchError, OSError) as e:
-                log.warning("data of before a Restore: %s", e)
+                log.warning("cannot check or remove the data that a Restore replaced: %s", e)
             await asyncio.sleep(EVERY)
 
     async def look(self) -> None:
@@ -42,6 +42,6 @@ class ReplacedData:
         if not waiting and not confirmed:
             return
         for uid in confirmed:
-            log.warning("removing the data that Restore %s replaced, as was confirmed", uid)
+            log.warning("removing the data that Restore %s replaced, as confirmed", uid)
         await instance.server.forget(confirmed, waiting)
         instance.kept_data = await instance.server.kept()

@@ -34,8 +34,8 @@ CALM = 600 * SECOND
 
 _DUTY = "summaries"
 _SAID = (
-    "the WAL summarizer fails again and again, and keeps WAL by that, so it is off for a while; the next incremental "
-    "backup of this instance is a full one"
+    "the WAL summarizer keeps failing, which retains WAL, so it is temporarily disabled; the next "
+    "incremental backup of this instance will be a full backup"
 )
 
 
@@ -65,7 +65,7 @@ class Summarizer:
             if now >= self._until:
                 self._until, self._on_since, instance.summarizes = 0, now, True
                 instance.warnings.pop(_DUTY, None)
-                log.info("the WAL summarizer is switched on again")
+                log.info("the WAL summarizer is enabled again")
                 instance.nudge()
             else:
                 instance.warnings[_DUTY] = _SAID  # set it again, because an exit of PostgreSQL clears the warnings
@@ -92,7 +92,7 @@ async def set_aside(instance: Instance, promoting: ExitStack) -> None:
     """
     try:
         if instance.summarizes and await instance.server.summarizer_failed(timeout=0.5, or_off=True):
-            log.info("the WAL summarizer failed and would hold up the promotion: it is off until then")
+            log.info("the WAL summarizer failed and would delay the promotion: disabling it until the promotion ends")
             instance.summarizes = False
             promoting.callback(_again, instance)
     except (MatriarchError, OSError) as e:
@@ -109,7 +109,7 @@ async def quiet(instance: Instance, names: str, stopping: ExitStack) -> None:
         if instance.summarizes:
             if not await instance.server.summarizer_failed():
                 return
-            log.info("the WAL summarizer failed and would hold up the stop: it is switched off first")
+            log.info("the WAL summarizer failed and would delay the shutdown: disabling it first")
             instance.summarizes = False
             stopping.callback(_again, instance)
             await apply_config(instance, names, door="open" if instance.door == "open" else "waits")

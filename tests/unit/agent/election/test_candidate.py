@@ -80,7 +80,7 @@ async def test_a_renewal_right_before_the_swap_makes_it_void(monkeypatch: pytest
 async def test_who_holds_more_wins_although_another_begins(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, ASYNC, b=WAL - 4096, c=WAL)
     herd.now += ASYNC_LEASE
-    with pytest.raises(ElectionDeferred, match="orders-3 was asked to stand"):
+    with pytest.raises(ElectionDeferred, match="orders-3 was asked to run for election"):
         await run_election(herd.b)
     assert await run_election(herd.c) is not None
     assert herd.api.state.holder == C
@@ -90,7 +90,7 @@ async def test_who_saw_the_last_renewal_a_little_later_is_waited_for(monkeypatch
     herd = Herd(monkeypatch, ASYNC, b=WAL - 4096, c=WAL)
     herd.now += ASYNC_LEASE
     herd.c.leases.renewal_seen += SECOND // 100
-    with pytest.raises(ElectionDeferred, match="orders-3 holds more") as why:
+    with pytest.raises(ElectionDeferred, match="orders-3 has more WAL") as why:
         await run_election(herd.b)
     assert why.value.wait == pytest.approx(0.01)
 
@@ -114,7 +114,7 @@ async def test_a_hand_over_is_checked_by_who_takes_it(monkeypatch: pytest.Monkey
     herd.c.leases.renewal_seen = herd.now
     await voting.keep_promise(herd.c, 6)
     body = {"epoch": 6, "state": lease_codec.encode(ASYNC), "others": 1, "sign_ages": []}
-    with pytest.raises(Refused, match="renewed a moment ago"):
+    with pytest.raises(Refused, match="recent renewal of the Lease"):
         await taken_from_peer(herd.c, body)
     assert herd.api.state.holder == A
 
@@ -133,7 +133,7 @@ async def test_a_lease_of_which_a_voter_knows_a_newer_one_elects_nobody(monkeypa
     herd = Herd(monkeypatch, QUORUM)
     herd.c.leases.state = replace(QUORUM, epoch=9, holder=C, voters=(A, B), claimed=4)
     herd.now += 10 * SECOND
-    with pytest.raises(ElectionDeferred, match="epoch 9 is known elsewhere"):
+    with pytest.raises(ElectionDeferred, match="a peer reports epoch 9"):
         await run_election(herd.b)
     assert herd.b.promised == 0, "half an election costs a good standby"
     assert herd.api.state.holder == A
@@ -189,7 +189,7 @@ async def test_one_that_cannot_reach_the_api_server_is_not_waited_for_for_ever(m
     herd.b.leases.kube = away  # type: ignore[assignment]
     herd.b.kube = away  # type: ignore[assignment]
     herd.now += 10 * SECOND
-    with pytest.raises(ElectionDeferred, match="orders-2 was asked to stand"):
+    with pytest.raises(ElectionDeferred, match="orders-2 was asked to run for election"):
         await run_election(herd.c)
     assert await run_election(herd.c) is not None
     assert herd.api.state.holder == C
@@ -220,7 +220,7 @@ async def test_who_would_promise_and_then_does_not_elects_nobody(monkeypatch: py
         return await post(to, path, body, timeout=timeout)
 
     monkeypatch.setattr(herd, "post", deaf)
-    with pytest.raises(ElectionDeferred, match="only 0 of 1 promised epoch 6"):
+    with pytest.raises(ElectionDeferred, match="only 0 of 1 other voters promised epoch 6"):
         await run_election(herd.b)
     assert (herd.api.state.holder, herd.b.promised) == (A, 0)
 

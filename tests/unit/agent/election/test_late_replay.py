@@ -76,7 +76,7 @@ async def test_one_that_is_current_is_elected_although_another_has_the_lower_nam
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     herd = herd_of(monkeypatch, b=5 << 30)
-    with pytest.raises(ElectionDeferred, match="orders-3 was asked to stand"):
+    with pytest.raises(ElectionDeferred, match="orders-3 was asked to run for election"):
         await run_election(herd.b)
     assert await run_election(herd.c) is not None
     assert herd.api.state.holder == C
@@ -108,7 +108,7 @@ async def test_agents_of_before_do_not_tell_and_are_elected_as_ever(monkeypatch:
         return dict(told)
 
     monkeypatch.setattr(herd, "post", _answered_by(herd, prevote))
-    with pytest.raises(ElectionDeferred, match="orders-2 was asked to stand"):
+    with pytest.raises(ElectionDeferred, match="orders-2 was asked to run for election"):
         await run_election(herd.c)
 
 
@@ -126,9 +126,9 @@ async def test_who_alone_holds_the_newest_wal_leads_when_it_has_replayed_most_of
 ) -> None:
     """Until then the old holder may come back, and go on: nothing is promised, and the Lease still names it."""
     herd = herd_of(monkeypatch, b=LONG_REPLAY + MIB, more=8)
-    with pytest.raises(ElectionDeferred, match="orders-2 was asked to stand"):
+    with pytest.raises(ElectionDeferred, match="orders-2 was asked to run for election"):
         await run_election(herd.c)
-    with pytest.raises(ElectionDeferred, match="orders-2 has 1025 MiB of WAL to replay before it can lead"):
+    with pytest.raises(ElectionDeferred, match="orders-2 has 1025 MiB of WAL to replay before it can be promoted"):
         await run_election(herd.b)
     assert not herd.b.server.readers, "one of them may hold up the replay"  # type: ignore[attr-defined]
     assert (herd.api.state.holder, herd.b.promised, herd.c.promised) == (A, 0, 0)
@@ -173,7 +173,7 @@ def primary(looks: Sequence[WalSender], lease: LeaseState = QUORUM, frozen: Sequ
 
 async def test_an_heir_with_much_to_replay_is_refused_at_once() -> None:
     assert await demotion.check_heir(primary([sender(END - LONG_REPLAY)]), "orders-2") == B
-    with pytest.raises(Refused, match="orders-2 has 5120 MiB of WAL to replay; wait until it did"):
+    with pytest.raises(Refused, match="orders-2 has 5120 MiB of WAL to replay; wait until it has caught up"):
         await demotion.check_heir(primary([sender(END - (5 << 30))]), "orders-2")
 
 
@@ -195,7 +195,7 @@ async def test_an_heir_that_stays_late_by_one_record_costs_no_client_its_connect
 
     monkeypatch.setattr(demotion.poolers, "resume", resume)
     instance = primary([sender(END - 8)])
-    with pytest.raises(Refused, match="orders-2 replays WAL late"):
+    with pytest.raises(Refused, match="WAL replay on orders-2 is lagging"):
         await demotion.switchover(instance, B)
     assert instance.switchover["state"] == "aborted"
 

@@ -68,7 +68,7 @@ async def test_an_heir_that_no_watch_told_of_yet_is_left_to_take_over(monkeypatc
         member.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
     named = replace(QUORUM, heir=C, clean_stop=CleanStop(1, WAL - 100))
     herd.api.write(named, "t1")
-    with pytest.raises(ElectionDeferred, match="another by now"):
+    with pytest.raises(ElectionDeferred, match="Lease changed during the pre-vote"):
         await run_election(herd.b)
     assert (herd.b.promised, herd.c.promised, herd.api.state) == (
         0,
@@ -82,7 +82,7 @@ async def test_a_lease_that_is_another_by_then_is_not_swapped(monkeypatch: pytes
     for member in herd.members.values():
         member.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
     herd.api.write(replace(QUORUM, leaving=("orders-3",)), "t1")  # and no watch told of it yet
-    with pytest.raises(ElectionDeferred, match="another by now"):
+    with pytest.raises(ElectionDeferred, match="Lease changed during the pre-vote"):
         await run_election(herd.b)
     assert (herd.api.state.holder, herd.b.promised, herd.c.promised) == (A, 0, 0)
     assert await run_election(herd.b) is not None

@@ -71,5 +71,5 @@ def test_without_a_key_nothing_is_believed() -> None:
 
 @pytest.mark.parametrize("name", ["ü", "x" * 128])
 def test_a_name_that_does_not_fit_is_refused_where_it_is_made(name: str) -> None:
-    with pytest.raises(ValueError, match=r"is no name|ascii"):
+    with pytest.raises(ValueError, match=r"is too long|ascii"):
         encode(replace(BEAT, sender=name), KEY, CONTEXT)

@@ -105,21 +105,21 @@ def test_killed_anywhere_it_is_finished_by_the_next(
 
 def test_only_what_is_whole_and_of_that_restore_takes_the_place(volume: Path) -> None:
     one = server(volume)
-    with pytest.raises(Refused, match="not the whole"):
+    with pytest.raises(Refused, match="does not contain the complete data"):
         asyncio.run(one.exchange("r2"))
     (volume / "pgdata.restored-r1" / MARK).unlink()
     assert asyncio.run(one.beside()) == ()
-    with pytest.raises(Refused, match="not the whole"):
+    with pytest.raises(Refused, match="does not contain the complete data"):
         asyncio.run(one.exchange("r1"))
     (volume / "pgdata.restored-r1" / MARK).write_text(json.dumps({"restore": "r3"}))
-    with pytest.raises(Refused, match="not the whole"):
+    with pytest.raises(Refused, match="does not contain the complete data"):
         asyncio.run(one.exchange("r1"))
     assert contents(volume) == {"pgdata": "old", "pgdata.restored-r1": "new"}
 
 
 def test_data_that_is_kept_is_never_written_over(volume: Path) -> None:
     directory(volume / "pgdata.before-r1", "older")
-    with pytest.raises(Refused, match="there already"):
+    with pytest.raises(Refused, match="already exists"):
         asyncio.run(server(volume).exchange("r1"))
     assert contents(volume)["pgdata"] == "old"
 

@@ -28,5 +28,5 @@ async def test_what_is_copied_may_be_synced_in_silence(line: str) -> None:
 
 @pytest.mark.parametrize("line", ["12345/12399 kB (99%), 0/1 tablespace", "12345/12399 kB (99%), 1/11 tablespaces"])
 async def test_what_stands_still_before_is_ended(line: str) -> None:
-    with pytest.raises(Unavailable, match="did not go on"):
+    with pytest.raises(Unavailable, match="made no progress"):
         await tools.run(_says(line), stall=1.0)

@@ -155,7 +155,10 @@ async def test_a_winner_lets_nobody_in_before_it_knows_the_configuration_of_now(
 async def test_it_stays_shut_on_another_timeline_than_was_claimed() -> None:
     world = World(runs=CLAIM + 1, seen=CLAIM - 1)
     await world.leadership().door()
-    assert (world.made.door, world.made.door_reason) == ("closed", "timeline 8 runs, 7 was claimed")
+    assert (world.made.door, world.made.door_reason) == (
+        "closed",
+        "PostgreSQL is on timeline 8, but timeline 7 was claimed",
+    )
 
 
 async def test_with_the_door_the_write_service_is_led_here_and_the_rest_waits_for_the_clients() -> None:
@@ -251,7 +254,7 @@ async def test_it_waits_until_its_predecessor_can_serve_no_reads() -> None:
     leadership = world.leadership()
     leadership.door_not_before = boottime() + 60 * SECOND
     await leadership.door()
-    assert (world.made.door, world.made.door_reason) == ("closed", "the predecessor's lease runs out")
+    assert (world.made.door, world.made.door_reason) == ("closed", "the previous primary's lease has not expired yet")
     leadership.door_not_before = 0
     await leadership.door()
     assert world.made.door == "open"

@@ -85,7 +85,7 @@ async def test_a_copy_for_another_instance_costs_it_no_slot(monkeypatch: pytest.
     api._instance = made
     await api.join(SimpleNamespace(), {"member": ["orders-2", "new"]})  # type: ignore[arg-type]
     assert kept == [{"matriarch_2", "matriarch_3"}]
-    with pytest.raises(Refused, match="not wanted"):
+    with pytest.raises(Refused, match="not an instance of the cluster's spec"):
         await api.join(SimpleNamespace(), {"member": ["orders-3", "new"]})  # type: ignore[arg-type]
 
 

@@ -282,7 +282,7 @@ async def test_on_a_disk_that_hangs_it_falls_silent_before_its_processes_end(mon
     finally:
         disk.set()
         ended.set()
-    with pytest.raises(MatriarchError, match="does not take the fence"):
+    with pytest.raises(MatriarchError, match="cannot write the fence"):
         await fencing
     assert a.fenced == 0
 
@@ -307,7 +307,7 @@ async def test_a_primary_that_ends_beside_a_new_agent_is_a_primary_that_ended(mo
     await cluster.live(1)
     await holder.lead()
     await demotion.postgres_ended(a, 9)
-    assert why == ["PostgreSQL ended with status 9"]
+    assert why == ["PostgreSQL exited with status 9"]
 
 
 async def test_while_processes_are_left_nobody_hears_that_it_is_fenced(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -319,6 +319,6 @@ async def test_while_processes_are_left_nobody_hears_that_it_is_fenced(monkeypat
 
     a.supervisor = SimpleNamespace(end_others=end_others)  # type: ignore[assignment]
     a.files = SimpleNamespace(write_fenced=lambda _: None)  # type: ignore[assignment]
-    with pytest.raises(MatriarchError, match="PostgreSQL does not end"):
+    with pytest.raises(MatriarchError, match="PostgreSQL cannot be killed"):
         await demotion.fence(a, "it hangs")
     assert (a.fenced, a._beat_role()) == (0, "none")

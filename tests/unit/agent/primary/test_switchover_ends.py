@@ -127,7 +127,7 @@ async def test_poolers_are_not_paused_by_one_that_leads_no_more(monkeypatch: pyt
         lease=QUORUM, switchover={}, server=SimpleNamespace(checkpoint=checkpoint), server_role="primary",
         nudge=lambda: None, routing=SimpleNamespace(rest=done), is_holder=True,
     )  # fmt: skip
-    with pytest.raises(Unavailable, match="leads no more"):
+    with pytest.raises(Unavailable, match="no longer the primary"):
         await demotion.switchover(instance, B, pod_ends=True)
 
 

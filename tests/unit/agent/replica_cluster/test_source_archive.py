@@ -137,7 +137,7 @@ def test_a_copy_is_given_up_once_another_instance_has_the_place(place: str) -> N
     lease = replace(FOLLOWS, holder=Member(place, "new"))
     instance: Any = SimpleNamespace(env=ENVIRONMENT, lease=lease, reason="")
     follower = SourceFollower(instance)
-    with nullcontext() if place == "dr-1" else pytest.raises(Unavailable, match="dr-2 is the designated primary by"):
+    with nullcontext() if place == "dr-1" else pytest.raises(Unavailable, match="dr-2 is now the designated primary"):
         follower._progress_in_place(CloneProgress("copy", 1 << 20, 4 << 20))
     assert instance.reason == ("copy: 1 MiB, 25 %" if place == "dr-1" else "")
 
@@ -235,7 +235,7 @@ async def test_a_copy_that_the_source_left_is_made_anew_where_no_host_will_come(
     follower._says, follower._by_archive = source.SourceStatus("7", 3, (Switch(2, 1, 100), Switch(3, 2, 600))), True
     await follower._decide(FOLLOWS)
     assert clone.await_count == forced
-    assert ("it is taken back when orders-rw.prod.svc answers" in follower._error) is not forced
+    assert ("the rewind starts when orders-rw.prod.svc responds" in follower._error) is not forced
 
 
 async def test_a_key_is_asked_for_before_a_new_copy(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -247,7 +247,7 @@ async def test_a_key_is_asked_for_before_a_new_copy(monkeypatch: pytest.MonkeyPa
     assert follower._error == "The key is wrong."
     follower.archive._told = FollowerReport()
     await follower._decide(FOLLOWS)
-    assert "answers and sends no WAL" in follower._error
+    assert "responds but sends no WAL" in follower._error
 
 
 def follows(monkeypatch: pytest.MonkeyPatch, **change: Any) -> tuple[SourceFollower, AsyncMock]:

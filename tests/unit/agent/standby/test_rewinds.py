@@ -86,7 +86,7 @@ async def test_a_delayed_replica_that_somebody_paused_is_not_rewound(
     follower.doctor._signs = replace(follower.doctor._signs, held=True)
     await follower.step()
     assert not decide.await_count
-    assert instance.reason == "somebody paused its replay, so it stays as it is"
+    assert instance.reason == "replay was paused manually, so the replica is left unchanged"
 
 
 @pytest.mark.parametrize(("unusable", "tries"), [(False, 2), (True, 1)])

@@ -59,7 +59,7 @@ async def test_two_looks_in_a_row_switch_it_off_and_it_comes_back(world: World) 
     await world.until_off()
     world.instance.warnings.clear()  # as when PostgreSQL ends
     assert not await world.look(FIRST_REST - 60 * SECOND)
-    assert "is off for a while" in world.instance.warnings["summaries"]
+    assert "is temporarily disabled" in world.instance.warnings["summaries"]
     assert await world.look(60 * SECOND)
     assert world.instance.warnings == {}
 
