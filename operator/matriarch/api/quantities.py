@@ -31,8 +31,8 @@ def quantity(text: str) -> Decimal:
 
 SIZE = Rule(
     cel=f"!has(self.size) || quantity(self.size).compareTo(quantity('{MINIMUM_STORAGE}')) >= 0",
-    message=f"size must be {MINIMUM_STORAGE} or more, because PostgreSQL needs that much when it is empty: write a"
-    " unit, as in 10Gi",
+    message=f"size must be {MINIMUM_STORAGE} or more, because an empty PostgreSQL instance needs that much: include a "
+    "unit, as in 10Gi",
     field=".size",
     broken=lambda s: s.size is not None and quantity(s.size) < quantity(MINIMUM_STORAGE),
 )
@@ -80,7 +80,7 @@ def _are_quantities_cel(field: str) -> str:
 RESOURCES: tuple[Rule, ...] = (
     Rule(  # the schema rejects these too, but its message is a regular expression
         cel=f"{_are_quantities_cel('requests')} && {_are_quantities_cel('limits')}",
-        message="requests and limits hold Kubernetes quantities, such as 500m, 2 and 4Gi",
+        message="requests and limits must be Kubernetes quantities, such as 500m, 2 and 4Gi",
         broken=_not_quantities,
     ),
     Rule(
@@ -105,8 +105,8 @@ MEMBER_RESOURCES: tuple[Rule, ...] = (
     Rule(
         cel="!has(self.limits) || !('memory' in self.limits) || !isQuantity(string(self.limits['memory'])) ||"
         f" quantity(string(self.limits['memory'])).compareTo(quantity('{_LEAST_MEMORY}')) >= 0",
-        message=f"limits.memory is below {_LEAST_MEMORY}, with which no instance starts; m stands for"
-        " thousandths of a byte: write 512Mi",
+        message=f"limits.memory is below {_LEAST_MEMORY}, too little for an instance to start; the suffix m means "
+        "thousandths of a byte: use a value such as 512Mi",
         broken=_little_memory,
     ),
 )

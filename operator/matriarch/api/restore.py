@@ -76,7 +76,7 @@ class RestoreStore(Model):
         ONE_KIND,
         Rule(
             cel="!has(self.asOf) || has(self.s3)",
-            message="asOf goes with s3 only: stores of other kinds are read as they are now",
+            message="asOf requires s3: other kinds of store can be read only in their current state",
             field=".asOf",
             broken=lambda s: s.as_of is not None and s.s3 is None,
         ),
@@ -98,7 +98,7 @@ class RestoreSource(Model):
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
             cel="[has(self.backup), has(self.schedule), has(self.store)].filter(x, x).size() == 1",
-            message="set exactly one of backup (a Backup in this namespace), schedule (the newest good one of a "
+            message="set exactly one of backup (a Backup in this namespace), schedule (the newest good Backup of a "
             "BackupSchedule) and store (a backup in a store)",
             broken=lambda s: sum(x is not None for x in (s.backup, s.schedule, s.store)) != 1,
         ),
@@ -207,8 +207,8 @@ class ApplicationSelector(Model):
         Rule(
             cel="self.matchLabels.all(k, k.matches('^([a-z0-9.-]{1,253}/)?"
             "[A-Za-z0-9]([A-Za-z0-9_.-]{0,61}[A-Za-z0-9])?$'))",
-            message="matchLabels has a name that no label can have: write labels as `kubectl get deploy --show-labels`"
-            " shows them",
+            message="matchLabels has an invalid label name: write labels as `kubectl get deploy --show-labels` shows "
+            "them",
             field=".matchLabels",
             broken=lambda s: any(not _LABEL.fullmatch(name) for name in s.match_labels),
         ),
@@ -260,15 +260,15 @@ class RestoreSpec(OneShot):
         ),
         Rule(
             cel="!has(self.inPlace) || !has(self.target.overrides)",
-            message="overrides are for a new cluster: with inPlace change the DatabaseCluster itself",
+            message="overrides are for a new cluster: with inPlace, edit the DatabaseCluster instead",
             field=".target",
             broken=lambda s: s.in_place is not None and s.target.overrides is not None,
         ),
         Rule(
             cel="!has(self.recoveryTarget) || !has(self.source.store) || !has(self.source.store.method) ||"
             " self.source.store.method == 'physical'",
-            message="WAL is replayed onto physical backups only: set source.store.method to physical, or leave"
-            " recoveryTarget out",
+            message="point-in-time recovery needs a physical backup: set source.store.method to physical, or remove "
+            "recoveryTarget",
             field=".source.store.method",
             broken=lambda s: (
                 s.recovery_target is not None and s.source.store is not None and s.source.store.method == "logical"

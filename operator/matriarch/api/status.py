@@ -100,6 +100,6 @@ class OneShot(Model):
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
             cel="self == oldSelf",
-            message="the spec cannot change, because this runs only once: make a new object instead",
+            message="the spec cannot change, because this resource runs only once: create a new one instead",
         ),
     )

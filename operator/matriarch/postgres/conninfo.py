@@ -66,7 +66,7 @@ def application_name(instance: str, incarnation: str) -> str:
     """
     name = f"{instance}-{incarnation}"
     if len(name.encode()) > 63:
-        msg = f"{name!r} is longer than the 63 bytes that PostgreSQL keeps of an application_name"
+        msg = f"{name!r} is longer than PostgreSQL's limit of 63 bytes for an application_name"
         raise ValueError(msg)
     return name
 
@@ -78,7 +78,7 @@ def slot_name(instance: str) -> str:
     """
     _, _, number = instance.rpartition("-")
     if not number.isdecimal():
-        msg = f"not an instance's name: {instance!r}"
+        msg = f"invalid instance name: {instance!r}"
         raise ValueError(msg)
     return SLOT_PREFIX + number
 
@@ -115,7 +115,7 @@ def render_service(folder: str) -> str:
     entries = {"user": STREAM_ROLE, **_TRANSPORT, **_tls(folder)}
     for key, value in entries.items():
         if re.search(r"[\r\n]", value):
-            msg = f"{key} cannot stand in a service file"
+            msg = f"{key} contains a line break, which a service file does not allow"
             raise ValueError(msg)
     return f"[{STREAM_SERVICE}]\n" + "".join(f"{key}={value}\n" for key, value in entries.items())
 

@@ -69,5 +69,7 @@ def parse_controldata(text: str) -> ControlData:
             critical={_SETTING.get(n, n): int(fields[f"{n} setting"]) for n in STANDBY_CRITICAL},
         )
     except (KeyError, ValueError) as error:
-        msg = f"pg_controldata's answer cannot be used: {error!r}; the control file is damaged or of another version"
+        msg = (
+            f"cannot parse the output of pg_controldata: {error!r}; the control file is damaged or from another version"
+        )
         raise Corrupt(msg) from error

@@ -66,7 +66,7 @@ def parse_history(timeline: int, text: str) -> tuple[Switch, ...]:
         if not words:
             continue
         if len(words) < 2 or not words[0].isdecimal():
-            msg = f"history of timeline {timeline}: not understood: {line!r}"
+            msg = f"history of timeline {timeline}: invalid line: {line!r}"
             raise ValueError(msg)
         points.append((int(words[0]), parse_lsn(words[1])))
     if not points:
@@ -74,7 +74,7 @@ def parse_history(timeline: int, text: str) -> tuple[Switch, ...]:
     children = [parent for parent, _ in points[1:]] + [timeline]
     line_of = tuple(Switch(child, parent, lsn) for child, (parent, lsn) in zip(children, points, strict=True))
     if any(s.timeline <= s.parent for s in line_of):
-        msg = f"history of timeline {timeline}: numbers do not grow"
+        msg = f"history of timeline {timeline}: timeline numbers do not increase"
         raise ValueError(msg)
     return line_of
 

@@ -69,7 +69,7 @@ def test_every_rule_that_is_not_an_owned_parameter_is_in_the_table() -> None:
     messages = [b.message for b in BAD]
     for kind in KINDS:
         for rule in _rules(kind, set()):
-            if "belongs to Matriarch" in rule.message or rule.message in messages:
+            if "is managed by Matriarch" in rule.message or rule.message in messages:
                 continue
             dynamic = rule.message_cel is not None and any(m.startswith(rule.message.split()[0]) for m in messages)
             engine = rule.message.startswith("engine cannot change")  # no second engine to change to exists yet

@@ -58,7 +58,7 @@ def test_slot_names(instance: str, slot: str) -> None:
 
 @pytest.mark.parametrize("instance", ["orders", "orders-", "orders-x", ""])
 def test_only_instances_have_slots(instance: str) -> None:
-    with pytest.raises(ValueError, match="not an instance"):
+    with pytest.raises(ValueError, match="invalid instance name"):
         slot_name(instance)
 
 

@@ -236,7 +236,7 @@ def test_the_library_is_always_asked_for_and_a_users_image_may_lack_it() -> None
 @pytest.mark.parametrize("level", ["error", "LOG", "fatal", "panic"])
 def test_what_hides_a_cancelled_wait_is_refused(level: str) -> None:
     (found,) = validate({"log_min_messages": level}, "17")
-    assert "hides cancelled waits for replication" in found.message
+    assert "cancelled waits for replication" in found.message
     assert validate({"log_min_messages": "warning"}, "17") == []
 
 

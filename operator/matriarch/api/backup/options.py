@@ -13,8 +13,8 @@ LEAST = 1 << 20  # bytes per second
 
 MAX_RATE = Rule(
     cel="!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity('1Mi')) >= 0",
-    message="maxRate is in bytes a second and at least 1Mi, such as 20Mi: with less, a GiB takes longer than a quarter"
-    " of an hour",
+    message="maxRate is in bytes per second and must be at least 1Mi, such as 20Mi: at a lower rate, one GiB takes "
+    "over 15 minutes",
     field=".maxRate",
     broken=lambda s: s.max_rate is not None and quantity(s.max_rate) < LEAST,
 )
@@ -26,13 +26,13 @@ Jobs = Annotated[int, Field(ge=1, le=8)]  # the Job's memory limit is sized for 
 DIRECTORY = (
     Rule(
         cel="!has(self.format) || !has(self.method) || self.method == 'logical'",
-        message="format is of logical backups alone: leave it out, or set method to logical",
+        message="format applies only to logical backups: remove it, or set method to logical",
         field=".format",
         broken=lambda s: s.format is not None and s.method == "physical",
     ),
     Rule(
         cel="!has(self.jobs) || (has(self.format) && self.format == 'directory')",
-        message="jobs read the tables of a backup in a directory: set format to directory, or leave jobs out",
+        message="jobs applies only to the directory format: set format to directory, or remove jobs",
         field=".jobs",
         broken=lambda s: s.jobs is not None and s.format != "directory",
     ),
@@ -50,7 +50,7 @@ class Incremental(Model):
 
 INCREMENTAL = Rule(
     cel="!has(self.incremental) || (has(self.method) && self.method == 'physical')",
-    message="incremental is of physical backups alone: set method to physical, or leave incremental out",
+    message="incremental applies only to physical backups: set method to physical, or remove incremental",
     field=".incremental",
     broken=lambda s: s.incremental is not None and s.method != "physical",
 )

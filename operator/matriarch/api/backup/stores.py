@@ -102,13 +102,14 @@ class GcsBucket(Model):
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
             cel="!self.bucket.startsWith('goog') && !self.bucket.contains('google')",
-            message="no bucket's name begins with goog or holds google, as Google makes none: name an existing one",
+            message="Google does not allow bucket names that begin with goog or contain google: name an existing "
+            "bucket",
             field=".bucket",
             broken=lambda s: s.bucket.startswith("goog") or "google" in s.bucket,
         ),
         Rule(
             cel="!has(self.ca) || has(self.endpoint)",
-            message="ca goes with endpoint only: Google's own server has a public certificate",
+            message="ca requires endpoint: Google's own endpoint has a publicly trusted certificate",
             broken=lambda s: s.ca is not None and s.endpoint is None,
         ),
     )
@@ -134,12 +135,12 @@ class LocalStore(Model):
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
             cel="has(self.claimName) != has(self.size)",
-            message="set exactly one of claimName (a claim that exists) and size (a claim to make)",
+            message="set exactly one of claimName (use an existing claim) and size (create a claim)",
             broken=lambda s: (s.claim_name is None) == (s.size is None),
         ),
         Rule(
             cel="!has(self.storageClassName) || has(self.size)",
-            message="storageClassName goes with size only: an existing claim has its class already",
+            message="storageClassName requires size: an existing claim already has a storage class",
             broken=lambda s: s.storage_class_name is not None and s.size is None,
         ),
     )
@@ -147,7 +148,7 @@ class LocalStore(Model):
 
 ONE_KIND = Rule(
     cel="[has(self.s3), has(self.gcs), has(self.local)].filter(x, x).size() == 1",
-    message="set exactly one of s3, gcs and local: a store is of one kind",
+    message="set exactly one of s3, gcs and local",
     broken=lambda s: sum(kind is not None for kind in (s.s3, s.gcs, s.local)) != 1,
 )
 
@@ -175,13 +176,13 @@ class Encryption(Model):
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
             cel=f"!has(self.disabled) || self.disabled == '{PLAINTEXT}'",
-            message=f"backups are encrypted: to store them readable for everybody write disabled: {PLAINTEXT}",
+            message=f"backups are encrypted by default: to store them unencrypted, set disabled: {PLAINTEXT}",
             field=".disabled",
             broken=lambda e: e.disabled is not None and e.disabled != PLAINTEXT,
         ),
         Rule(
             cel="!(has(self.disabled) && has(self.keySecret))",
-            message="keySecret and disabled contradict each other: set one of them",
+            message="keySecret and disabled are mutually exclusive: set only one of them",
             broken=lambda e: e.disabled is not None and e.key_secret is not None,
         ),
     )
@@ -197,8 +198,8 @@ class ClusterStore(BackupStore):
         *BackupStore.rules,
         Rule(
             cel="!has(self.encryption) || has(self.encryption.keySecret) || has(self.encryption.disabled)",
-            message="encryption of a store names no key: set its keySecret, or leave encryption out, and the store has"
-            " the key of spec.backup.encryption",
+            message="the store's encryption names no key: set its keySecret, or remove encryption to use the key of "
+            "spec.backup.encryption",
             field=".encryption",
             broken=lambda s: (
                 s.encryption is not None and s.encryption.key_secret is None and s.encryption.disabled is None
@@ -230,8 +231,8 @@ class WalArchive(Model):
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
             cel="!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity('1Mi')) >= 0",
-            message="maxRate is in bytes a second and at least 1Mi: with less, a cluster that writes anything falls"
-            " behind for ever",
+            message="maxRate is in bytes per second and must be at least 1Mi: at a lower rate, archiving cannot keep "
+            "up with writes",
             field=".maxRate",
             broken=lambda a: a.max_rate is not None and _bytes(a.max_rate) < 1 << 20,
         ),
@@ -273,7 +274,8 @@ class BackupSettings(Model):
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
             cel="!has(self.jobMemory) || quantity(self.jobMemory).compareTo(quantity('256Mi')) >= 0",
-            message="jobMemory is below 256Mi, which every Job has: write more, such as 2Gi, or leave it out",
+            message="jobMemory must be at least 256Mi, the minimum for every Job: set a larger value, such as 2Gi, "
+            "or remove it",
             field=".jobMemory",
             broken=lambda b: b.job_memory is not None and _bytes(b.job_memory) < 256 << 20,
         ),
@@ -282,8 +284,8 @@ class BackupSettings(Model):
             " || (has(self.walArchive.store)"
             " ? self.stores.exists(s, s.name == self.walArchive.store && (has(s.s3) || has(s.gcs)))"
             " : size(self.stores) > 0 && (has(self.stores[0].s3) || has(self.stores[0].gcs)))",
-            message="walArchive.store names no s3 or gcs store of stores: a bucket is needed, because every instance"
-            " writes to it, and a volume can't be mounted by all of them",
+            message="walArchive.store must name an s3 or gcs store in stores: every instance writes to the archive, "
+            "and they cannot all mount one volume",
             field=".walArchive.store",
             broken=_archives_nowhere,
         ),

@@ -27,7 +27,7 @@ def seconds(text: str) -> int:
 
 
 def _refuse(text: str) -> int:
-    raise ValueError(f"{text!r} is neither a word nor a duration")
+    raise ValueError(f"{text!r} is neither a preset nor a duration")
 
 
 class Objectives(Model):

@@ -15,8 +15,7 @@ POOLER: tuple[Rule, ...] = (
     Rule(
         cel="(has(self.minConnections) ? self.minConnections : 2) <="
         " (has(self.maxConnections) ? self.maxConnections : 10)",
-        message="minConnections (2 if absent) must not exceed maxConnections (10 if absent): a pool cannot keep more"
-        " than it may open",
+        message="minConnections (default 2) must not exceed maxConnections (default 10)",
         broken=lambda p: _or(p.min_connections, 2) > _or(p.max_connections, 10),
     ),
 )

@@ -22,19 +22,19 @@ REPLICA: tuple[Rule, ...] = (
     ),
     Rule(
         cel="!self.enabled || (!has(self.promotionToken) && !has(self.promotion))",
-        message="promotionToken and promotion belong to enabled: false, because they end following: remove them, or set"
-        " enabled: false to promote",
+        message="promotionToken and promotion require enabled: false, because they end replication from the source: "
+        "remove them, or set enabled: false to promote",
         broken=lambda r: r.enabled and (r.promotion_token is not None or r.promotion is not None),
     ),
     Rule(
         cel="!has(self.promotionToken) || !has(self.promotion)",
-        message="promotionToken and promotion: forced exclude each other: with the token nothing is lost, so remove"
-        " promotion; without the source the token is never fulfilled, so remove promotionToken",
+        message="promotionToken and promotion: forced are mutually exclusive: remove promotion to promote without "
+        "data loss, or remove promotionToken if the source is lost",
         broken=lambda r: r.promotion_token is not None and r.promotion is not None,
     ),
     Rule(
         cel=f"!has(self.promotionToken) || self.promotionToken.matches('{_TOKEN}')",
-        message="promotionToken is not a demotion token: copy status.demotionToken of the demoted cluster whole",
+        message="promotionToken is not a demotion token: copy the complete status.demotionToken of the demoted cluster",
         field=".promotionToken",
         broken=lambda r: r.promotion_token is not None and not re.fullmatch(_TOKEN, r.promotion_token),
     ),
@@ -43,12 +43,13 @@ REPLICA: tuple[Rule, ...] = (
 SOURCE: tuple[Rule, ...] = (
     Rule(
         cel="has(self.host) == has(self.secret)",
-        message="host and secret go together: the Secret has what opens that server, and an archive has its own",
+        message="host and secret must be set together: the Secret holds the credentials for that server, and an "
+        "archive has its own",
         broken=lambda s: (s.host is None) != (s.secret is None),
     ),
     Rule(
         cel="has(self.host) || !(has(self.port) || has(self.user) || has(self.sslMode))",
-        message="port, user and sslMode say how host is reached: set host, or remove them",
+        message="port, user and sslMode require host: set host, or remove them",
         broken=lambda s: s.host is None and any(x is not None for x in (s.port, s.user, s.ssl_mode)),
     ),
 )

@@ -39,8 +39,8 @@ REPLICATION: tuple[Rule, ...] = (
         " (!has(c.upstream) || !self.cascading.exists(o, o.instance == c.upstream)) &&"
         " (!has(self.delayed) || !self.delayed.exists(d, d.instance == c.instance ||"
         " (has(c.upstream) && d.instance == c.upstream))))",
-        message="a cascading replica streams from one that votes: an upstream can be neither cascading, which rules out"
-        " itself, nor delayed, and a delayed replica cannot cascade; name another upstream, or none",
+        message="a cascading replica must stream from a voter: its upstream cannot be itself, another cascading "
+        "replica or a delayed one, and a delayed replica cannot cascade; name another upstream, or none",
         field=".cascading",
         broken=_chained,
     ),
@@ -49,7 +49,7 @@ REPLICATION: tuple[Rule, ...] = (
 SYNC: tuple[Rule, ...] = (
     Rule(
         cel="!has(self.mode) || self.mode != 'async' || !(has(self.number) || has(self.durability))",
-        message="sync.mode async waits for no replica: remove number and durability, or write mode: quorum",
+        message="sync.mode async waits for no replica: remove number and durability, or set mode: quorum",
         field=".mode",
         broken=lambda s: s.mode == "async" and (s.number is not None or s.durability is not None),
     ),
@@ -59,8 +59,8 @@ HEALTH: tuple[Rule, ...] = (
     Rule(
         cel="(has(self.timeoutMilliseconds) ? self.timeoutMilliseconds : 5000) <="
         " (has(self.intervalMilliseconds) ? self.intervalMilliseconds : 10000)",
-        message="timeoutMilliseconds (5000 if absent) must not exceed intervalMilliseconds (10000 if absent): a look"
-        " must end before the next begins",
+        message="timeoutMilliseconds (default 5000) must not exceed intervalMilliseconds (default 10000): a probe "
+        "must end before the next begins",
         broken=lambda h: (h.timeout_milliseconds or 5000) > (h.interval_milliseconds or 10_000),
     ),
 )

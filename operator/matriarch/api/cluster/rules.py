@@ -29,7 +29,7 @@ def _words(names: tuple[str, ...]) -> str:
 
 LOWER_CASE = Rule(
     cel=f"!has(self.parameters) || self.parameters.all(name, name.matches('{PARAMETER_NAME}'))",
-    message="parameter names are written in lower case with at most one dot, as in work_mem and pgaudit.log",
+    message="parameter names must be in lower case with at most one dot, as in work_mem and pgaudit.log",
     field=".parameters",
     broken=lambda s: not all(re.fullmatch(PARAMETER_NAME, name) for name in s.parameters or {}),
 )
@@ -79,11 +79,11 @@ class ClusterFields(Protocol):
     def spec(self) -> SpecFields: ...
 
 
-_KNOWN_VERSIONS = f'this release runs {", ".join(VERSIONS)}. Write version: "{VERSIONS[-1]}"'
+_KNOWN_VERSIONS = f'this release runs {", ".join(VERSIONS)}. Set version: "{VERSIONS[-1]}"'
 
 
 def _version(spec: SpecFields) -> str | None:
-    return None if spec.version in VERSIONS else f"version {spec.version} is not known: {_KNOWN_VERSIONS}"
+    return None if spec.version in VERSIONS else f"version {spec.version} is not supported: {_KNOWN_VERSIONS}"
 
 
 def _number_too_high(spec: SpecFields) -> bool:
@@ -152,8 +152,8 @@ def not_pooler(cel: str, field: str, name: Callable[[Any], str]) -> Rule:
     """Reject names ending in `-pooler`: `orders` and `orders-pooler` would both own the Service `orders-pooler-rw`."""
     return Rule(
         cel=f"!{cel}.endsWith('-pooler')",
-        message="a cluster's name cannot end in -pooler, because another cluster's objects may be called so: choose"
-        " another name",
+        message="a cluster's name cannot end in -pooler, because it may clash with another cluster's objects: "
+        "choose another name",
         field=field,
         broken=lambda part: name(part).endswith("-pooler"),
     )
@@ -163,8 +163,8 @@ def not_backup(cel: str, field: str, name: Callable[[Any], str]) -> Rule:
     """Reject names ending in `-backup`: `orders-backup` is the ServiceAccount of the Jobs of `orders`."""
     return Rule(
         cel=f"!{cel}.endsWith('-backup')",
-        message="a cluster's name cannot end in -backup, because another cluster's objects may be called so: choose"
-        " another name",
+        message="a cluster's name cannot end in -backup, because it may clash with another cluster's objects: "
+        "choose another name",
         field=field,
         broken=lambda part: name(part).endswith("-backup"),
     )
@@ -173,8 +173,8 @@ def not_backup(cel: str, field: str, name: Callable[[Any], str]) -> Rule:
 CLUSTER_OBJECT: tuple[Rule, ...] = (
     Rule(
         cel=f"self.metadata.name.size() <= 40 && self.metadata.name.matches('{NAME}')",
-        message="a cluster's name has at most 40 characters of a-z, 0-9 and -, and starts with a letter, because"
-        " Services and Pods carry it: choose another name",
+        message="a cluster's name must have at most 40 characters of a-z, 0-9 and -, and start with a letter, "
+        "because it is used in Service and Pod names: choose another name",
         field=".metadata.name",
         broken=lambda c: len(c.metadata.name) > 40 or not re.fullmatch(NAME, c.metadata.name),
     ),
@@ -190,10 +190,10 @@ CLUSTER_OBJECT: tuple[Rule, ...] = (
         cel="!has(self.status) || !has(self.status.volumeSize) ||"
         " self.spec.storage.size == oldSelf.spec.storage.size ||"
         " quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0",
-        message="size cannot shrink, because no volume can: put the old size back, or restore a backup into a new"
-        " cluster",
-        message_cel="'size cannot shrink from ' + self.status.volumeSize + ' to ' + self.spec.storage.size + ', because"
-        " no volume can: put the old size back, or restore a backup into a new cluster'",
+        message="size cannot shrink, because volumes can only grow: put the old size back, or restore a backup into "
+        "a new cluster",
+        message_cel="'size cannot shrink from ' + self.status.volumeSize + ' to ' + self.spec.storage.size + ',"
+        " because volumes can only grow: put the old size back, or restore a backup into a new cluster'",
         field=".spec.storage.size",
     ),
     Rule(
@@ -208,8 +208,8 @@ CLUSTER_OBJECT: tuple[Rule, ...] = (
         cel="!has(self.spec.replication) || !has(self.spec.replication.delayed) ||"
         f" self.spec.replication.delayed.all(d, {_is_instance('d.instance')} &&"
         " (!has(self.spec.primary) || d.instance != self.spec.primary))",
-        message="delayed names an instance that this cluster does not have, or the one that should be primary: name"
-        " <cluster>-1 to <cluster>-<instances>, and not spec.primary",
+        message="delayed names an instance that this cluster does not have, or the requested primary: name "
+        "<cluster>-1 to <cluster>-<instances>, and not spec.primary",
         field=".spec.replication.delayed",
         broken=_stray_delayed,
     ),
@@ -218,8 +218,8 @@ CLUSTER_OBJECT: tuple[Rule, ...] = (
         f" self.spec.replication.cascading.all(c, {_is_instance('c.instance')} &&"
         " (!has(self.spec.primary) || c.instance != self.spec.primary) &&"
         f" (!has(c.upstream) || ({_is_instance('c.upstream')})))",
-        message="cascading names an instance that this cluster does not have, or the one that should be primary: name"
-        " <cluster>-1 to <cluster>-<instances>, and not spec.primary",
+        message="cascading names an instance that this cluster does not have, or the requested primary: name "
+        "<cluster>-1 to <cluster>-<instances>, and not spec.primary",
         field=".spec.replication.cascading",
         broken=_stray_cascading,
     ),
@@ -234,21 +234,21 @@ CLUSTER_SPEC: tuple[Rule, ...] = (
     ),
     Rule(
         cel="(has(self.engine) ? self.engine : 'postgresql') == (has(oldSelf.engine) ? oldSelf.engine : 'postgresql')",
-        message="engine cannot change: make a new cluster and move the data",
+        message="engine cannot change: create a new cluster and migrate the data",
         field=".engine",
     ),
     Rule(
         cel=f"string(self.version) in {_words(VERSIONS)}",
-        message=f"version is not known: {_KNOWN_VERSIONS}",
-        message_cel=f"'version ' + string(self.version) + ' is not known: {_KNOWN_VERSIONS}'",
+        message=f"version is not supported: {_KNOWN_VERSIONS}",
+        message_cel=f"'version ' + string(self.version) + ' is not supported: {_KNOWN_VERSIONS}'",
         field=".version",
         broken=_version,
     ),
     Rule(
         cel="!has(self.replication) || !has(self.replication.sync) || !has(self.replication.sync.number) ||"
         " self.replication.sync.number < self.instances",
-        message="sync.number must be below instances, because a write can wait for the other instances only: lower"
-        " sync.number or raise instances",
+        message="sync.number must be below instances, because only replicas can acknowledge a commit: lower "
+        "sync.number or raise instances",
         field=".replication.sync.number",
         broken=_number_too_high,
     ),
@@ -256,8 +256,8 @@ CLUSTER_SPEC: tuple[Rule, ...] = (
         cel="!has(self.replication) || !has(self.replication.delayed) || self.replication.delayed.size() == 0 ||"
         " (has(self.replication.sync) && has(self.replication.sync.number) ? self.replication.sync.number : 0) +"
         " self.replication.delayed.size() < self.instances",
-        message="too many instances are delayed: beside the primary, sync.number instances must not be, because"
-        " delayed ones acknowledge nothing and are never primary; raise instances or delay fewer",
+        message="too many instances are delayed: the primary needs sync.number replicas that are not, because "
+        "delayed replicas acknowledge no commits and are never promoted; raise instances or delay fewer",
         field=".replication.delayed",
         broken=_too_many_delayed,
     ),
@@ -266,23 +266,23 @@ CLUSTER_SPEC: tuple[Rule, ...] = (
         " (has(self.replication.sync) && has(self.replication.sync.number) ? self.replication.sync.number : 1) +"
         " (has(self.replication.delayed) ? self.replication.delayed.size() : 0) +"
         " self.replication.cascading.size() < self.instances",
-        message="too many instances cascade: beside the primary, sync.number instances (at least one) must be neither"
-        " cascading nor delayed, because those acknowledge nothing and are never primary; raise instances or let fewer"
-        " cascade",
+        message="too many instances cascade: the primary needs sync.number replicas (at least one) that are neither "
+        "cascading nor delayed, because those acknowledge no commits and are never promoted; raise instances "
+        "or cascade fewer",
         field=".replication.cascading",
         broken=_too_many_cascading,
     ),
     Rule(
         cel="(has(self.bootstrap) && has(self.bootstrap.database) ? self.bootstrap.database : 'app') =="
         " (has(oldSelf.bootstrap) && has(oldSelf.bootstrap.database) ? oldSelf.bootstrap.database : 'app')",
-        message="bootstrap.database cannot change, because it was made when the cluster was born: put the old value"
-        " back",
+        message="bootstrap.database cannot change, because the database was created with the cluster: put the old "
+        "value back",
         field=".bootstrap",
     ),
     Rule(
         cel="(has(self.bootstrap) && has(self.bootstrap.owner) ? self.bootstrap.owner : 'app') =="
         " (has(oldSelf.bootstrap) && has(oldSelf.bootstrap.owner) ? oldSelf.bootstrap.owner : 'app')",
-        message="bootstrap.owner cannot change, because it was made when the cluster was born: put the old value back",
+        message="bootstrap.owner cannot change, because the role was created with the cluster: put the old value back",
         field=".bootstrap",
     ),
     Rule(
@@ -308,16 +308,16 @@ BOOTSTRAP: tuple[Rule, ...] = (
     Rule(
         cel=f"!has(self.database) || !(self.database in {_words(_DATABASES)} ||"
         " self.database.startsWith('matriarch_restore_'))",
-        message=f"database cannot be {', '.join(_DATABASES[:-1])} or {_DATABASES[-1]}, nor begin with"
-        " matriarch_restore_, because such a database is not the application's own: choose another name",
+        message=f"database cannot be {', '.join(_DATABASES[:-1])} or {_DATABASES[-1]}, nor begin with "
+        "matriarch_restore_, because these names are reserved: choose another name",
         field=".database",
         broken=lambda b: _is_taken(b.database, _DATABASES, "matriarch_restore_"),
     ),
     Rule(
         cel=f"!has(self.owner) || !(self.owner in {_words(_ROLES)} || self.owner.startsWith('pg_') ||"
         " self.owner.startsWith('matriarch_'))",
-        message=f"owner cannot be {', '.join(_ROLES[:-1])} or {_ROLES[-1]}, nor begin with pg_ or matriarch_, because"
-        " PostgreSQL and Matriarch keep these names for themselves: choose another name",
+        message=f"owner cannot be {', '.join(_ROLES[:-1])} or {_ROLES[-1]}, nor begin with pg_ or matriarch_, because "
+        "PostgreSQL and Matriarch reserve these names: choose another name",
         field=".owner",
         broken=lambda b: _is_taken(b.owner, _ROLES, "pg_", "matriarch_"),
     ),

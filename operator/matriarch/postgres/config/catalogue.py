@@ -68,7 +68,7 @@ class Parameter:
             return number
         if unit not in self.units:
             allowed = f"use {', '.join(self.units)}" if self.units else "it has no unit"
-            raise ValueError(f"{value!r} has a unit that does not fit: {allowed} (upper and lower case matter)")
+            raise ValueError(f"{value!r} has an invalid unit: {allowed} (units are case-sensitive)")
         return number * _size(unit) / _size(self.unit)
 
     def _with_unit(self) -> str:
@@ -115,7 +115,7 @@ def catalogue(version: str) -> Mapping[str, Parameter]:
     """Return all parameters of a major version, keyed by lowercase name. Raise Refused for an unknown version."""
     if version not in VERSIONS:
         raise Refused(
-            f"version {version} is not known: this release runs {', '.join(VERSIONS)}", reason="UnknownVersion"
+            f"version {version} is not supported: this release runs {', '.join(VERSIONS)}", reason="UnknownVersion"
         )
     return _read(catalogue_17.PARAMETERS)
 

@@ -62,10 +62,10 @@ def render_ident(cluster: str, system_user: str) -> str:
     for names with characters that are special in these files.
     """
     if not re.fullmatch(r"[a-z0-9]([a-z0-9.-]*[a-z0-9])?", cluster):
-        msg = f"not a cluster's name: {cluster!r}"
+        msg = f"invalid cluster name: {cluster!r}"
         raise ValueError(msg)
     if not re.fullmatch(r"[a-z_][a-z0-9_.-]*", system_user):
-        msg = f"not a system user: {system_user!r}"
+        msg = f"invalid system user name: {system_user!r}"
         raise ValueError(msg)
     pattern = cluster.replace(".", r"\.")
     return _IDENT.format(agent=AGENT_MAP, instances=INSTANCES_MAP, cluster=pattern, system_user=system_user)

@@ -40,7 +40,7 @@ def _list_of(what: str, allowed: Iterable[str]) -> Check:
 
     def check(_: Parameter, value: str) -> str | None:
         stray = [word for word in libraries(value) if word not in words]
-        return f"{stray[0]} is no {what} of the image: use any of {', '.join(words)}" if stray else None
+        return f"{stray[0]} is not a {what} in the image: use any of {', '.join(words)}" if stray else None
 
     return check
 
@@ -48,7 +48,7 @@ def _list_of(what: str, allowed: Iterable[str]) -> Check:
 def _in_a_session(_: Parameter, value: str) -> str | None:
     """Reject libraries that cannot be loaded in a session, because they would make every login fail."""
     stray = [word for word in libraries(value) if word not in SESSION_LIBRARIES]
-    return f"{stray[0]} is loaded at the start alone: name it in shared_preload_libraries" if stray else None
+    return f"{stray[0]} can be loaded only at server start: add it to shared_preload_libraries" if stray else None
 
 
 def _none(_: Parameter, value: str) -> str | None:
@@ -61,29 +61,31 @@ _WORD = r'(?:[^\s,"][^\s,]*|"(?:[^"]|"")*")'
 def _identifiers(_: Parameter, value: str) -> str | None:
     """Check a list as SplitIdentifierString does. A reload ignores an invalid list, but a start fails on it."""
     good = not value.strip() or re.fullmatch(rf"\s*{_WORD}\s*(,\s*{_WORD}\s*)*", value)
-    return None if good else f"{value!r} is no list of names: write them with commas between them"
+    return None if good else f"{value!r} is not a list of names: separate the names with commas"
 
 
 def _any_of(*words: str) -> Check:
     def check(_: Parameter, value: str) -> str | None:
         stray = [part.strip() for part in value.lower().split(",") if part.strip() not in words]
         empty = not value.strip()
-        return None if empty or not stray else f"{stray[0]!r} is not known: write any of {', '.join(words)}"
+        return None if empty or not stray else f"{stray[0]!r} is not valid: use any of {', '.join(words)}"
 
     return check
 
 
 def _functions(_: Parameter, value: str) -> str | None:
-    return None if re.fullmatch(r"[\w, \t]*", value, re.ASCII) else f"{value!r} is no list of functions of PostgreSQL"
+    return (
+        None if re.fullmatch(r"[\w, \t]*", value, re.ASCII) else f"{value!r} is not a list of PostgreSQL function names"
+    )
 
 
 def _access_method(_: Parameter, value: str) -> str | None:
-    return None if value and len(value.encode()) < 64 else "it names the access method of new tables, such as heap"
+    return None if value and len(value.encode()) < 64 else "it must name a table access method, such as heap"
 
 
 def _names(_: Parameter, value: str) -> str | None:
     stray = [word for word in libraries(value) if not re.fullmatch(r"[\w$./@-]+", word)]
-    return f"{stray[0]!r} is not the name of a file: write names with commas between them" if stray else None
+    return f"{stray[0]!r} is not a file name: separate the names with commas" if stray else None
 
 
 _OFFSET = re.compile(r"[-+]?1?\d|(UTC|GMT)[-+]1?\d")
@@ -94,11 +96,11 @@ def _zone(_: Parameter, value: str) -> str | None:
         return None
     close = difflib.get_close_matches(value.lower(), time_zones(), n=1)
     hint = f" (did you mean {time_zones()[close[0]]}?)" if close else ""
-    return f"{value!r} is not a time zone: write a name such as Europe/Berlin{hint}"
+    return f"{value!r} is not a time zone: use a name such as Europe/Berlin{hint}"
 
 
 def _locale(_: Parameter, value: str) -> str | None:
-    return None if value in LOCALES else f"{value!r} is not a locale of the image: write C, or one such as de_DE.UTF-8"
+    return None if value in LOCALES else f"{value!r} is not a locale in the image: use C, or one such as de_DE.UTF-8"
 
 
 def _one_of(*words: str) -> Check:
@@ -113,9 +115,9 @@ def _date_style(_: Parameter, value: str) -> str | None:
     words = [word.lower() for word in libraries(value)]
     stray = [word for word in words if word not in _STYLES + _ORDERS]
     if stray:
-        return f"{stray[0]!r} is not known: write a style and an order, as in iso, dmy"
+        return f"{stray[0]!r} is not valid: use a style and an order, as in iso, dmy"
     twice = [kind for kind in (_STYLES, _ORDERS) if len(set(words) & set(kind)) > 1]
-    return f"{value!r} contradicts itself: write one style and one order, as in iso, dmy" if twice else None
+    return f"{value!r} contradicts itself: use one style and one order, as in iso, dmy" if twice else None
 
 
 _ENCODING = re.compile(
@@ -125,7 +127,7 @@ _ENCODING = re.compile(
 
 def _encoding(_: Parameter, value: str) -> str | None:
     plain = re.sub(r"[^a-z0-9]", "", value.lower())
-    return None if _ENCODING.fullmatch(plain) else f"{value!r} is not a known encoding: write a name such as UTF8"
+    return None if _ENCODING.fullmatch(plain) else f"{value!r} is not a known encoding: use a name such as UTF8"
 
 
 def _whole(parameter: Parameter, value: str) -> int:
@@ -134,18 +136,16 @@ def _whole(parameter: Parameter, value: str) -> int:
 
 def _banks(parameter: Parameter, value: str) -> str | None:
     blocks = _whole(parameter, value)
-    return None if blocks % 16 == 0 else f"{value} is {blocks} blocks of 8kB, and only multiples of 16 will do"
+    return None if blocks % 16 == 0 else f"{value} is {blocks} blocks of 8kB, and only multiples of 16 are allowed"
 
 
 def _ring(parameter: Parameter, value: str) -> str | None:
     size = _whole(parameter, value)
-    return None if size == 0 or size >= 128 else f"{value} is too little: write 0, or 128kB or more"
+    return None if size == 0 or size >= 128 else f"{value} is too low: use 0, or 128kB or more"
 
 
 def _stack(parameter: Parameter, value: str) -> str | None:
-    return (
-        None if _whole(parameter, value) <= 7168 else f"{value} is more than the container's stack: write 7MB or less"
-    )
+    return None if _whole(parameter, value) <= 7168 else f"{value} exceeds the container's stack size: use 7MB or less"
 
 
 _HIDES_WARNINGS = ("error", "log", "fatal", "panic")
@@ -154,11 +154,11 @@ _HIDES_WARNINGS = ("error", "log", "fatal", "panic")
 def _log_level(_: Parameter, value: str) -> str | None:
     if value.lower() not in _HIDES_WARNINGS:
         return None
-    return f"{value!r} hides cancelled waits for replication, which are found by their warning: write warning or lower"
+    return f"{value!r} hides the warning by which cancelled waits for replication are detected: use warning or lower"
 
 
 def _per_transaction(_: Parameter, __: str) -> str | None:
-    return "it belongs to each transaction and cannot be set for all: use the one that begins with default_"
+    return "it applies to a single transaction and cannot be set globally: use the parameter that begins with default_"
 
 
 _CHECKS: Mapping[str, Check] = {

@@ -20,10 +20,10 @@ from matriarch.postgres.config.settings import SHARED_DEFAULTS
 __all__ = ["OWNED", "Change", "Finding", "catalogue", "change", "merge", "needs_restart", "validate"]
 
 FLOORS: Mapping[str, tuple[int, str]] = {
-    "max_connections": (20, "the operator and the superuser need some of them"),
-    "max_wal_senders": (20, "instances copy each other through them"),
-    "max_replication_slots": (20, "every instance keeps one for each other"),
-    "superuser_reserved_connections": (4, "the agent's probes must get in when clients have taken the rest"),
+    "max_connections": (20, "the operator and the superuser need some connections"),
+    "max_wal_senders": (20, "replication and cloning need WAL senders"),
+    "max_replication_slots": (20, "every instance keeps a slot for each of the others"),
+    "superuser_reserved_connections": (4, "the agent's probes must connect when clients use all other connections"),
     "min_wal_size": (32, "PostgreSQL does not start with less than two segments of 16MB"),
     "max_wal_size": (32, "PostgreSQL does not start with less than two segments of 16MB"),
 }
@@ -117,7 +117,7 @@ def _check_unknown(name: str, value: str, known: Mapping[str, Parameter], versio
     prefix, dot, _ = lower.partition(".")
     if dot and not any(other.startswith(f"{prefix}.") for other in known):
         if not re.fullmatch(r"[a-z_][a-z0-9_$]*(\.[a-z_][a-z0-9_$]*)+", lower):
-            return Finding(name, "UnknownParameter", f"parameter {name} is no name that PostgreSQL reads: correct it")
+            return Finding(name, "UnknownParameter", f"parameter {name} is not a valid parameter name: correct it")
         if re.search(r"[\r\n\0]", value):
             return Finding(name, "InvalidParameter", f"parameter {name}: its value must be on one line")
         return None  # a custom setting, which PostgreSQL stores as a placeholder
@@ -139,7 +139,7 @@ def _limit(parameter: Parameter, value: str) -> str | None:
     least, why = FLOORS[parameter.name]
     if parameter.number(value) >= least:
         return None
-    return f"{value} is too little, because {why}: write {least}{parameter.unit} or more"
+    return f"{value} is too low, because {why}: use {least}{parameter.unit} or more"
 
 
 _STAGES = ("log_parser_stats", "log_planner_stats", "log_executor_stats")
@@ -173,8 +173,9 @@ def _check_together(parameters: Mapping[str, str], known: Mapping[str, Parameter
             Finding(
                 "max_connections",
                 "InvalidParameter",
-                f"parameter max_connections: with autovacuum_max_workers, max_worker_processes and max_wal_senders it"
-                f" comes to {processes} processes, and PostgreSQL starts with at most {MAX_PROCESSES}: lower them",
+                "parameter max_connections: with autovacuum_max_workers, max_worker_processes and "
+                f"max_wal_senders it adds up to {processes} processes, and PostgreSQL allows at most "
+                f"{MAX_PROCESSES}: lower them",
             )
         )
     parts = [n for n in _STAGES if truth(parameters.get(n, "off"))]
@@ -183,7 +184,8 @@ def _check_together(parameters: Mapping[str, str], known: Mapping[str, Parameter
             Finding(
                 "log_statement_stats",
                 "InvalidParameter",
-                f"parameter log_statement_stats: PostgreSQL does not start with it beside {parts[0]}: remove one",
+                f"parameter log_statement_stats: PostgreSQL does not start if {parts[0]} is also on: remove "
+                "one of them",
             )
         )
     return found

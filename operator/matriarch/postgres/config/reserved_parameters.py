@@ -15,7 +15,7 @@ GROUPS: tuple[tuple[str, tuple[str, ...]], ...] = (
         ("fsync", "full_page_writes", "data_checksums"),
     ),
     (
-        "it stays on, because a failover would lose writes acknowledged under less; a session may lower it for itself",
+        "it stays on, because a failover could otherwise lose acknowledged writes; a session may lower it for itself",
         ("synchronous_commit",),
     ),
     (
@@ -23,7 +23,7 @@ GROUPS: tuple[tuple[str, tuple[str, ...]], ...] = (
         ("data_sync_retry", "ignore_checksum_failure", "ignore_invalid_pages", "zero_damaged_pages"),
     ),
     (
-        "replication and failover are built on it; use spec.replication",
+        "replication and failover depend on it; use spec.replication",
         (
             "hot_standby",
             "hot_standby_feedback",
@@ -44,7 +44,7 @@ GROUPS: tuple[tuple[str, tuple[str, ...]], ...] = (
         ),
     ),
     (
-        "recovery is run by the agent; make a Restore to go back in time",
+        "the agent manages recovery; create a Restore for point-in-time recovery",
         (
             "archive_cleanup_command",
             "recovery_end_command",
@@ -60,15 +60,15 @@ GROUPS: tuple[tuple[str, tuple[str, ...]], ...] = (
         ),
     ),
     (
-        "the agent sees by it what a recovery waits for",
+        "the agent reads the process title to see what recovery is waiting for",
         ("update_process_title",),
     ),
     (
-        "the WAL archive is run by Matriarch; use spec.backup",
+        "WAL archiving depends on it; use spec.backup",
         ("archive_command", "archive_library", "archive_mode", "archive_timeout"),
     ),
     (
-        "clients and instances find each other by it",
+        "clients and instances rely on it to connect",
         (
             "bonjour",
             "bonjour_name",
@@ -81,7 +81,7 @@ GROUPS: tuple[tuple[str, tuple[str, ...]], ...] = (
         ),
     ),
     (
-        "certificates and logins are managed by Matriarch",
+        "the operator configures TLS and authentication",
         (
             "gss_accept_delegation",
             "krb_caseins_users",
@@ -104,7 +104,7 @@ GROUPS: tuple[tuple[str, tuple[str, ...]], ...] = (
         ),
     ),
     (
-        "files have their fixed places in the container",
+        "file locations in the container are fixed",
         (
             "config_file",
             "data_directory",
@@ -146,4 +146,4 @@ OWNED: Mapping[str, str] = MappingProxyType({name: reason for reason, names in G
 
 def refusal(name: str) -> str:
     """Return the error message for a user who set `name`. The API server's validation uses the same text."""
-    return f"parameter {name} belongs to Matriarch: {OWNED[name]}. Remove it from parameters"
+    return f"parameter {name} is managed by Matriarch: {OWNED[name]}. Remove it from parameters"

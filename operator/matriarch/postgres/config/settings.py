@@ -242,7 +242,7 @@ def parse_stream(text: str) -> StreamSettings:
             continue
         match = re.fullmatch(r"([a-z_]+) = '(.*)'", line)
         if match is None:
-            msg = f"not a line of {STREAM_FILE}: {line!r}"
+            msg = f"invalid line in {STREAM_FILE}: {line!r}"
             raise ValueError(msg)
         values[match[1]] = re.sub(r"''|\\(.)", lambda m: m[1] or "'", match[2])
     try:
@@ -329,7 +329,7 @@ def _render(values: Mapping[str, str]) -> str:
     lines = ["# Written by Matriarch; changes are overwritten.\n"]
     for name in sorted(values):
         if not _NAME.fullmatch(name) or re.search(r"[\r\n\0]", values[name]):
-            msg = f"not a parameter: {name!r}"
+            msg = f"invalid parameter: {name!r}"
             raise ValueError(msg)
         escaped = values[name].replace("\\", "\\\\").replace("'", "''")
         lines.append(f"{name} = '{escaped}'\n")

@@ -65,5 +65,5 @@ def test_only_this_clusters_instances_are_let_in(cluster: str, name: str, *, exp
     ("cluster", "user"), [("or ders", "postgres"), ("orders\nx", "postgres"), ("o", "a b"), ("o", "")]
 )
 def test_names_that_mean_more_than_themselves_are_refused(cluster: str, user: str) -> None:
-    with pytest.raises(ValueError, match="not a"):
+    with pytest.raises(ValueError, match="invalid"):
         render_ident(cluster, user)

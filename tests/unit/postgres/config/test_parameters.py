@@ -48,7 +48,7 @@ BAD = [
         {"fsync": "off"},
         "OwnedParameter",
         (
-            "parameter fsync belongs to Matriarch: it stays on, because an acknowledged write must be on disk."
+            "parameter fsync is managed by Matriarch: it stays on, because an acknowledged write must be on disk."
             " Remove it from parameters"
         ),
     ),
@@ -56,7 +56,7 @@ BAD = [
         {"Synchronous_Standby_Names": "*"},
         "OwnedParameter",
         (
-            "parameter synchronous_standby_names belongs to Matriarch: replication and failover are built on it; use"
+            "parameter synchronous_standby_names is managed by Matriarch: replication and failover depend on it; use"
             " spec.replication. Remove it from parameters"
         ),
     ),
@@ -69,20 +69,17 @@ BAD = [
     (
         {"work_mem": "64mb"},
         "InvalidParameter",
-        "parameter work_mem: '64mb' has a unit that does not fit: use B, kB, MB, GB, TB (upper and lower case matter)",
+        "parameter work_mem: '64mb' has an invalid unit: use B, kB, MB, GB, TB (units are case-sensitive)",
     ),
     (
         {"statement_timeout": "1GB"},
         "InvalidParameter",
-        (
-            "parameter statement_timeout: '1GB' has a unit that does not fit: use us, ms, s, min, h, d (upper and lower"
-            " case matter)"
-        ),
+        ("parameter statement_timeout: '1GB' has an invalid unit: use us, ms, s, min, h, d (units are case-sensitive)"),
     ),
     (
         {"max_connections": "100MB"},
         "InvalidParameter",
-        "parameter max_connections: '100MB' has a unit that does not fit: it has no unit (upper and lower case matter)",
+        "parameter max_connections: '100MB' has an invalid unit: it has no unit (units are case-sensitive)",
     ),
     (
         {"work_mem": "plenty"},
@@ -102,8 +99,8 @@ BAD = [
         {"max_connections": "10"},
         "InvalidParameter",
         (
-            "parameter max_connections: 10 is too little, because the operator and the superuser need some of them:"
-            " write 20 or more"
+            "parameter max_connections: 10 is too low, because the operator and the superuser need some connections:"
+            " use 20 or more"
         ),
     ),
     (
@@ -122,13 +119,13 @@ BAD = [
     (
         {"log_statement_stats": "on", "log_parser_stats": "true"},
         "InvalidParameter",
-        "parameter log_statement_stats: PostgreSQL does not start with it beside log_parser_stats: remove one",
+        "parameter log_statement_stats: PostgreSQL does not start if log_parser_stats is also on: remove one of them",
     ),
     (
         {"wal_consistency_checking": "on"},
         "InvalidParameter",
         (
-            "parameter wal_consistency_checking: 'on' is not known: write any of all, heap, heap2, btree, hash, gin,"
+            "parameter wal_consistency_checking: 'on' is not valid: use any of all, heap, heap2, btree, hash, gin,"
             " gist, sequence, spgist, brin, generic"
         ),
     ),
@@ -136,15 +133,15 @@ BAD = [
         {"max_connections": "262143"},
         "InvalidParameter",
         (
-            "parameter max_connections: with autovacuum_max_workers, max_worker_processes and max_wal_senders it comes"
-            " to 262186 processes, and PostgreSQL starts with at most 262142: lower them"
+            "parameter max_connections: with autovacuum_max_workers, max_worker_processes and max_wal_senders it adds"
+            " up to 262186 processes, and PostgreSQL allows at most 262142: lower them"
         ),
     ),
     (
         {"shared_preload_libraries": "pg_stat_statements,timescaledb"},
         "InvalidParameter",
         (
-            "parameter shared_preload_libraries: timescaledb is no library of the image: use any of auth_delay,"
+            "parameter shared_preload_libraries: timescaledb is not a library in the image: use any of auth_delay,"
             " auto_explain, passwordcheck, pg_prewarm, pg_qualstats, pg_stat_statements, pgaudit"
         ),
     ),
@@ -152,7 +149,7 @@ BAD = [
         {"timezone": "Europe/Berln"},
         "InvalidParameter",
         (
-            "parameter timezone: 'Europe/Berln' is not a time zone: write a name such as Europe/Berlin (did you mean"
+            "parameter timezone: 'Europe/Berln' is not a time zone: use a name such as Europe/Berlin (did you mean"
             " Europe/Berlin?)"
         ),
     ),
@@ -169,7 +166,7 @@ BAD = [
     (
         {"my.app = 1\nfsync": "off"},
         "UnknownParameter",
-        "parameter my.app = 1\nfsync is no name that PostgreSQL reads: correct it",
+        "parameter my.app = 1\nfsync is not a valid parameter name: correct it",
     ),
 ]
 
@@ -207,7 +204,7 @@ def test_every_mistake_is_reported_at_once() -> None:
 
 
 def test_an_unknown_version_is_refused_with_the_list() -> None:
-    with pytest.raises(Refused, match="version 12 is not known: this release runs 17"):
+    with pytest.raises(Refused, match="version 12 is not supported: this release runs 17"):
         validate({}, "12")
 
 

@@ -170,7 +170,7 @@ def test_the_default_rule_lets_nobody_acknowledge() -> None:
 
 @pytest.mark.parametrize(("name", "value"), [("a b", "1"), ("x;y", "1"), ("x", "1\nfsync = off"), ("", "1")])
 def test_no_value_can_become_another_line(name: str, value: str) -> None:
-    with pytest.raises(ValueError, match="not a parameter"):
+    with pytest.raises(ValueError, match="invalid parameter"):
         _render(ServerSettings({name: value}))
 
 
