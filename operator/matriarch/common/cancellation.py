@@ -19,7 +19,7 @@ class StopFlag(threading.Event):
     def check(self) -> None:
         """Raise Unavailable with reason `Cancelled` if the flag is set."""
         if self.is_set():
-            raise Unavailable("The work was cancelled; nothing of it is left behind.", reason=Reason.CANCELLED)
+            raise Unavailable("The operation was cancelled and left nothing behind.", reason=Reason.CANCELLED)
 
     def sleep(self, seconds: float) -> None:
         """Sleep for `seconds`, but wake up and raise as `check` does if the flag is set."""

@@ -90,7 +90,7 @@ def _decode(kind: Any, value: Any, path: str) -> Any:
         return value
     # In Python a bool is an int, but in JSON it is not.
     if not isinstance(value, kind) or (kind is int and isinstance(value, bool)):
-        raise ValueError(f"{path}: must be {kind.__name__}, is {type(value).__name__}")
+        raise ValueError(f"{path}: must be {kind.__name__}, not {type(value).__name__}")
     return value
 
 

@@ -156,9 +156,9 @@ def _load(pair: Pair) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
         certificate = x509.load_pem_x509_certificate(pair.certificate.encode())
         key = serialization.load_pem_private_key(pair.key.encode(), password=None)
     except ValueError as e:
-        raise Corrupt("the authority's certificate or key cannot be read; restore its Secret", reason="BadCA") from e
+        raise Corrupt("the CA's certificate or key cannot be read; restore its Secret", reason="BadCA") from e
     if not isinstance(key, ec.EllipticCurvePrivateKey) or key.public_key() != certificate.public_key():
-        raise Corrupt("the authority's key does not belong to its certificate; restore its Secret", reason="BadCA")
+        raise Corrupt("the CA's key does not match its certificate; restore its Secret", reason="BadCA")
     return certificate, key
 
 

@@ -125,7 +125,7 @@ class AgentClient:
             ):
                 parsed = json.loads(await _read(answer))
                 if answer.status >= 500:
-                    raise Unavailable(f"{instance}: {path} answered {answer.status}: {_message(parsed)}")
+                    raise Unavailable(f"{instance}: {path} returned {answer.status}: {_message(parsed)}")
                 if answer.status >= 400:
                     reason = parsed.get("reason") if isinstance(parsed, dict) else None
                     raise Refused(_message(parsed), reason=str(reason or "RefusedByAgent"))
@@ -169,7 +169,7 @@ async def _read(answer: aiohttp.ClientResponse) -> bytes:
     async for piece in answer.content.iter_any():
         body += piece
         if len(body) > _MOST:
-            raise ValueError(f"the answer is longer than {_MOST} bytes")
+            raise ValueError(f"the response is longer than {_MOST} bytes")
     return bytes(body)
 
 

@@ -49,7 +49,7 @@ class Health:
         if run > DEADLINE * 2:
             found.append(f"a reconcile has been running for {run:.0f} s")
         if self.active and self.echo is not None and (silence := self.echo()) > STALLED_WATCH:
-            found.append(f"our own Lease was not seen on the watch for {silence:.0f} s")
+            found.append(f"the controller's own Lease was not seen on the watch for {silence:.0f} s")
         return found
 
     async def serve(self, port: int) -> None:

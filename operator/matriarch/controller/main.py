@@ -110,7 +110,7 @@ async def _act(env: Env, leadership: Leadership, stop: asyncio.Event, health: He
             done, _ = await asyncio.wait({stopping, watching, *working}, return_when=asyncio.FIRST_COMPLETED)
             for part in done - {stopping}:
                 part.result()
-                raise RuntimeError(f"{part.get_name()} ended by itself")
+                raise RuntimeError(f"{part.get_name()} ended unexpectedly")
         finally:
             health.active = False
             stopping.cancel()
@@ -159,7 +159,7 @@ def main() -> int:
         log.error("%s", e)
         return 1
     except Exception:
-        log.exception("the controller ends")
+        log.exception("the controller is exiting after an unexpected error")
         return 1
     return 0
 

@@ -39,7 +39,7 @@ def reconciles(kind: str) -> Callable[[Reconciler], Reconciler]:
 
     def register(fn: Reconciler) -> Reconciler:
         if kind in RECONCILERS:
-            raise ValueError(f"{kind} has a reconciler already")
+            raise ValueError(f"{kind} already has a reconciler")
         RECONCILERS[kind] = fn
         return fn
 
@@ -70,13 +70,13 @@ async def run_one(key: Key, env: Env) -> None:
             again = await RECONCILERS[key.kind](key, env)
     except Conflict as e:  # a concurrent write won: retry soon with fresh objects
         METRICS.reconciles[key.kind, "conflict"] += 1
-        log.info("%s: %s; looking again in %.1f s", key, e, queue.retry(key))
+        log.info("%s: %s; retrying in %.1f s", key, e, queue.retry(key))
     except (Unavailable, ApiError, TimeoutError) as e:
         METRICS.reconciles[key.kind, "unavailable"] += 1
-        log.warning("%s: %s; looking again in %.1f s", key, e or f"took over {DEADLINE:.0f} s", queue.retry(key))
+        log.warning("%s: %s; retrying in %.1f s", key, e or f"timed out after {DEADLINE:.0f} s", queue.retry(key))
     except Exception:  # this is the outermost handler that can still log the key
         METRICS.reconciles[key.kind, "error"] += 1
-        log.exception("%s: unexpected; looking again in %.1f s", key, queue.retry(key))
+        log.exception("%s: unexpected error; retrying in %.1f s", key, queue.retry(key))
     else:
         METRICS.reconciles[key.kind, "ok"] += 1
         queue.forget(key)
@@ -95,7 +95,7 @@ async def resync(env: Env) -> None:
             try:
                 found = await env.kube.list(kind, env.settings.watch_namespace or None, keep=keep)
             except (ApiError, Unavailable) as e:
-                log.warning("resync of %s: %s", kind, e)
+                log.warning("resync of %s failed: %s", kind, e)
                 continue
             for obj in found:
                 key = Key(kind, obj["metadata"]["namespace"], obj["metadata"]["name"])
@@ -105,7 +105,7 @@ async def resync(env: Env) -> None:
         try:  # restart the workloads of Restores that were deleted while no controller was watching
             await application.start_again(env, env.settings.watch_namespace or None)
         except (ApiError, Unavailable) as e:
-            log.warning("applications that a Restore stopped: %s", e)
+            log.warning("cannot restart the applications that a Restore stopped: %s", e)
         await asyncio.sleep(env.settings.resync)
 
 

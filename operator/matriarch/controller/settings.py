@@ -61,8 +61,8 @@ def from_environment(environ: Mapping[str, str] = os.environ) -> Settings:
     at_once = environ.get("MATRIARCH_UPDATES_AT_ONCE") or str(_UPDATES_AT_ONCE)
     if not at_once.isdecimal() or int(at_once) < 1:
         raise Refused(
-            "MATRIARCH_UPDATES_AT_ONCE must be a whole number from 1: how many clusters an upgrade of the operator "
-            f"updates at the same time; it is {at_once!r}."
+            "MATRIARCH_UPDATES_AT_ONCE, the number of clusters that an operator upgrade updates at the same "
+            f"time, must be a positive integer; it is {at_once!r}."
         )
     return Settings(
         postgres_images={str(k): str(v) for k, v in images.items()},

@@ -34,7 +34,7 @@ async def watch(feed: EventHandlers, env: Env) -> None:
     while True:
         missing = await _missing_at_first(feed, env)
         if missing:
-            log.warning("not watched until their definitions are installed: %s", ", ".join(sorted(missing)))
+            log.warning("these kinds are not watched until their CRDs are installed: %s", ", ".join(sorted(missing)))
         loop, stop = asyncio.new_event_loop(), asyncio.Event()
         watching = asyncio.create_task(asyncio.to_thread(_run, feed, env.settings, loop, stop), name="kopf")
         try:
@@ -42,11 +42,11 @@ async def watch(feed: EventHandlers, env: Env) -> None:
                 await asyncio.wait({watching}, timeout=_LOOK_AGAIN)
             if not missing or watching.done():
                 await asyncio.shield(watching)
-                raise RuntimeError("Kopf ended by itself")
+                raise RuntimeError("Kopf ended unexpectedly")
         except Exception as e:
             if getattr(e, "status", None) != 404:  # Kopf's exception classes are not public
                 raise
-            log.warning("a definition is gone: watching what is left")
+            log.warning("a CRD was removed: watching the remaining kinds")
         finally:
             with suppress(RuntimeError):  # the loop is closed if Kopf has already exited
                 loop.call_soon_threadsafe(stop.set)
@@ -65,7 +65,7 @@ async def _missing_at_first(feed: EventHandlers, env: Env) -> frozenset[str]:
         try:
             return await _missing(feed, env)
         except (ApiError, Unavailable) as e:
-            log.warning("which definitions there are is not known: %s; asking again in %.1f s", e, pause)
+            log.warning("cannot discover the installed CRDs: %s; retrying in %.1f s", e, pause)
         await asyncio.sleep(pause)
         pause = min(pause * 2, _LOOK_AGAIN)
 

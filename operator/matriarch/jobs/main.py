@@ -29,7 +29,7 @@ async def _run(spec: JobSpec) -> NoReturn:
         if not signal.getitimer(signal.ITIMER_REAL)[0]:
             signal.alarm(TO_END)
 
-    message = "The Job was told to stop, and its store or server did not answer; a later Job removes what is left."
+    message = "The Job was stopped while its store or server was not responding; a later Job cleans up after it."
     overdue = Result(ok=False, task=spec.task, reason=Reason.CANCELLED, message=message, retryable=True)
     signal.signal(signal.SIGALRM, lambda *_: _leave(overdue))
     result = await Job(spec, os.environ.get("MATRIARCH_KEY_FOLDER", job_spec.KEY_FOLDER)).run(count_down)
@@ -52,7 +52,7 @@ def main() -> NoReturn:
     try:
         spec = JobSpec.from_json(os.environ[job_spec.ENVIRONMENT])
     except (KeyError, ValueError) as error:
-        message = f"The task in {job_spec.ENVIRONMENT} is not usable: {error}"
+        message = f"The task in {job_spec.ENVIRONMENT} is invalid: {error}"
         _leave(Result(ok=False, task=job_result.UNKNOWN_TASK, reason=Reason.BAD_SPEC, message=message))
     asyncio.run(_run(spec))
     raise AssertionError("unreachable: _run ends the process")

@@ -80,12 +80,12 @@ class Job:
                 self.tracker.step("Done")
             return result
         except asyncio.CancelledError:
-            message = "The Job was told to stop; nothing of this attempt is left behind."
+            message = "The Job was stopped; this attempt left nothing behind."
             return Result(ok=False, task=spec.task, reason=Reason.CANCELLED, message=message, retryable=True)
         except MatriarchError as error:
             return failure(spec, error)
         except Exception as error:
-            log.exception("unexpected")
+            log.exception("unexpected error")
             message = f"{type(error).__name__}: {safe_error_text(error)}"
             return Result(ok=False, task=spec.task, reason=Reason.INTERNAL, message=message, retryable=True)
         finally:

@@ -198,11 +198,11 @@ class JobSpec:
 
     def __post_init__(self) -> None:
         if self.payload is None:
-            raise ValueError(f"task {self.task} needs the member {self.task}")
+            raise ValueError(f"task {self.task} needs the field {self.task}")
         if self.task in ("backup", "restore") and self.server is None:
             raise ValueError(f"task {self.task} needs a server")
         if self.backup is not None and (self.backup.method == "physical") != (self.backup.pgdata is not None):
-            raise ValueError("a physical backup, and no other, needs pgdata")
+            raise ValueError("pgdata must be set for a physical backup, and for no other")
 
     @property
     def payload(self) -> object:

@@ -187,7 +187,7 @@ class Kube:
         """
         row, name = kind_named(obj["kind"]), obj["metadata"]["name"]
         if not obj["metadata"].get("resourceVersion"):
-            raise ValueError(f"replace of {row.name} {name} without a resourceVersion")
+            raise ValueError(f"cannot replace {row.name} {name} without a resourceVersion")
         path = row.path(_namespace(row, obj), name)
         return await self._call("PUT", path, body=_named(row, obj), query=self._manager, timeout=timeout)
 

@@ -63,7 +63,7 @@ class Connection:
             Refused: This connection uses a client certificate, so any token would get that certificate's permissions.
         """
         if self.by_certificate:
-            raise Refused("A client certificate would overrule the token: use a kubeconfig without one.")
+            raise Refused("A client certificate would override the token: use a kubeconfig without one.")
         return replace(self, credentials=Credentials(authorization=f"Bearer {token}" if token else None))
 
 

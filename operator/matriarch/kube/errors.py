@@ -105,7 +105,7 @@ def from_answer(status: int, body: bytes | dict[str, Any], *, doing: str) -> Api
     text = f"{doing}: {message or 'no reason given'} ({status})"
     if status == 500 and "not declared in schema" in message:
         # The API server reports a field that is missing from the CRD in this way (kubernetes#139253).
-        text += "; apply the definitions of this version: kubectl apply --server-side -f crds/"
+        text += "; apply the CRDs of this version: kubectl apply --server-side -f crds/"
         return Invalid(text, status=status, reason=reason, said=message)
     if status == 500 and "failed calling webhook" in message:
         return WebhookUnavailable(text, status=status, reason=reason, said=message)

@@ -204,7 +204,7 @@ def _impersonation_headers(user: Mapping[str, Any]) -> tuple[tuple[str, str], ..
     for key, values in user.get("as-user-extra", {}).items():
         headers[f"Impersonate-Extra-{quote(key, safe='')}"] = values
     if not all(isinstance(values, list) and all(isinstance(v, str) for v in values) for values in headers.values()):
-        raise TypeError("impersonation fields hold strings")
+        raise TypeError("impersonation fields must be strings")
     return tuple((name, value) for name, values in headers.items() for value in values)
 
 

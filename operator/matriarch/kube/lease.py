@@ -172,13 +172,13 @@ class Leadership:
         if lease is not None and (lease.get("spec") or {}).get("holderIdentity") == self.identity:
             self._lease, self._stale = lease, True
             return
-        log.error("the Lease %s/%s is held by another: ending at once", self._namespace, self._name)
+        log.error("another replica holds the Lease %s/%s: exiting immediately", self._namespace, self._name)
         self._give_up()
 
     def _guard(self, stopped: threading.Event) -> None:
         while not stopped.wait(0.1):
             if time.monotonic() - self._renewed > self._duration * 2 / 3:
-                log.critical("the Lease %s/%s could not be renewed: ending at once", self._namespace, self._name)
+                log.critical("the Lease %s/%s could not be renewed: exiting immediately", self._namespace, self._name)
                 self._give_up()
                 return
 
@@ -190,7 +190,7 @@ class Leadership:
         try:
             await self._kube.replace(wanted, timeout=2.0)
         except (ApiError, Unavailable) as e:
-            log.warning("the Lease %s/%s was not let go and will run out instead: %s", self._namespace, self._name, e)
+            log.warning("cannot release the Lease %s/%s, so it will expire instead: %s", self._namespace, self._name, e)
 
 
 def _timestamp() -> str:

@@ -79,9 +79,9 @@ async def watch_objects(
                 # from a version that it has not reached yet would receive nothing.
                 version = None
                 continue
-            problem: Exception = Unavailable(f"watch {kind}: ended at once")
+            problem: Exception = Unavailable(f"watch {kind}: ended immediately")
         except Gone as e:
-            log.debug("watch of %s in %s lists again: %s", kind, namespace or "all namespaces", e)
+            log.debug("watch of %s in %s is relisting: %s", kind, namespace or "all namespaces", e)
             version, problem = None, e
         except (Unavailable, ApiError) as e:
             problem = e
@@ -90,7 +90,7 @@ async def watch_objects(
         if failures >= 3:
             version = None  # after an etcd restore, the server may reject this version indefinitely
         if failures in {3, 10, 100}:  # one or two failures are normal when the API server restarts
-            log.warning("watch of %s in %s: %s; trying on", kind, namespace or "all namespaces", problem)
+            log.warning("watch of %s in %s: %s; retrying", kind, namespace or "all namespaces", problem)
         await asyncio.sleep(pause)
 
 
@@ -104,7 +104,7 @@ def selectors(
     query: dict[str, str] = {}
     for value in (labels or {}).values():
         if not _VALUE.fullmatch(value):  # a comma would inject another selector
-            raise Refused(f"{value!r} is no value of a label.", reason="BadName")
+            raise Refused(f"{value!r} is not a valid label value.", reason="BadName")
     if labels:
         query["labelSelector"] = ",".join(f"{k}={v}" if v else k for k, v in sorted(labels.items()))
     wanted = {**({"metadata.name": name} if name is not None else {}), **(fields or {})}
@@ -127,7 +127,7 @@ def _parse(line: bytes, kind: str) -> tuple[str, Object]:
         document = json.loads(line)
         event, obj = document["type"], document["object"]
     except (ValueError, KeyError, TypeError) as e:
-        raise Unavailable(f"watch {kind}: a line that is not an event") from e
+        raise Unavailable(f"watch {kind}: received a line that is not an event") from e
     if event == "ERROR":
         raise from_answer(int(obj.get("code") or 500), obj, doing=f"watch {kind}")
     return event, obj

@@ -97,7 +97,7 @@ def ordinal(name: str) -> int:
     """Return 2 for `orders-2`. Raise ValueError if `name` is not an instance name."""
     match = _ORDINAL.search(name)
     if match is None:
-        raise ValueError(f"{name} is not an instance's name")
+        raise ValueError(f"{name} is not an instance name")
     return int(match[1])
 
 

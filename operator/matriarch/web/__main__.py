@@ -44,7 +44,7 @@ async def run(stop: asyncio.Event, *, name: str, folder: Path | None, port: int)
         if ready.is_set():
             await runner.setup()
             await web.TCPSite(runner, None, port, ssl_context=tls.context).start()
-            log.info("serving at port %s", port)
+            log.info("serving on port %s", port)
             await asyncio.wait({stopping, following}, return_when=asyncio.FIRST_COMPLETED)
         if following.done():
             following.result()
@@ -79,7 +79,7 @@ def main() -> int:
         log.error("%s", error)
         return 1
     except Exception:  # a bug: log the traceback and let the kubelet restart the container
-        log.exception("the API ends")
+        log.exception("the REST API is exiting after an unexpected error")
         return 1
     return 0
 

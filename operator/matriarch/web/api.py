@@ -85,7 +85,7 @@ class Api:
         asked = requests.place_in(request.query, (*requests.WHERE, "action", "limit"))
         action, most = asked.get("action", "list"), _limit(asked.get("limit", "100"))
         if action not in ("list", "health"):
-            raise Refused("action is list or health.", reason="BadRequest")
+            raise Refused("action must be list or health.", reason="BadRequest")
         async with self._as(token) as kube:
             place = await self._place(kube, token, asked)
             schedules = await _schedules(kube, place)
@@ -107,7 +107,7 @@ class Api:
             asked = requests.place_in(request.query, ("namespace",))
             name, namespace = request.match_info["name"], self._namespace(token, asked)
             if not names.NAME.fullmatch(name):
-                raise Refused(f"{name[:80]} is no name of a {kind}.", reason="NotFound")
+                raise Refused(f"{name[:80]} is not a valid {kind} name.", reason="NotFound")
             async with self._as(token) as kube:
                 found = await kube.get(kind, namespace, name)
             if found is None:
@@ -129,7 +129,7 @@ class Api:
     def _namespace(self, token: str, asked: Mapping[str, Any]) -> str:
         found = asked.get("namespace") or home(token) or self.where.namespace
         if not names.NAME.fullmatch(found):  # the token's claims are unverified
-            raise Refused("The token's namespace is none: say which one by namespace.", reason="BadRequest")
+            raise Refused("The token's namespace is invalid: set the namespace parameter.", reason="BadRequest")
         return str(found)
 
     async def _place(self, kube: Kube, token: str, asked: Mapping[str, Any]) -> RequestScope:
@@ -148,8 +148,8 @@ def only(clusters: list[str], namespace: str) -> str:
     if len(clusters) > 1:
         more = f" and {len(clusters) - 20} more" if len(clusters) > 20 else ""
         raise Refused(
-            f"Namespace {namespace} has {len(clusters)} clusters ({', '.join(clusters[:20])}{more}): say which one by"
-            " cluster.",
+            f"Namespace {namespace} has {len(clusters)} clusters ({', '.join(clusters[:20])}{more}): set the "
+            "cluster parameter.",
             reason="ClusterAmbiguous",
         )
     return clusters[0]
@@ -186,8 +186,8 @@ async def _restore(kube: Kube, asked: requests.ResourceRequest, place: RequestSc
         await _cluster(kube, place)
     elif await kube.get("DatabaseCluster", place.namespace, target) is not None:
         raise Refused(
-            f"DatabaseCluster {target} exists: give another name, or leave target out to replace the data of"
-            f" {place.cluster}.",
+            f"DatabaseCluster {target} already exists: choose another name, or omit target to replace the "
+            f"data of {place.cluster}.",
             reason="TargetExists",
         )
     backup = records.named(asked.given["backupId"], await backups_of(kube, place.namespace, place.cluster))
@@ -218,12 +218,12 @@ async def answered(
         allowed = {"Allow": error.headers["Allow"]} if "Allow" in error.headers else {}
         answer = _problem(error.status, error.reason.replace(" ", ""), f"{error.reason}.", allowed)
     except TimeoutError:
-        answer = _problem(504, "Timeout", f"It took more than {WHOLE:.0f} s.{_unknown(request)}")
+        answer = _problem(504, "Timeout", f"The request timed out after {WHOLE:.0f} s.{_unknown(request)}")
     except MatriarchError as error:
         answer = refusal(error, _unknown(request))
     except Exception:  # a bug: send a response, but keep the exception's text from the caller
         log.exception("%s %s failed", request.method, request.path)
-        answer = _problem(500, "InternalError", f"This is a bug: its text is in the log.{_unknown(request)}")
+        answer = _problem(500, "InternalError", f"Internal error: see the server's log for details.{_unknown(request)}")
     if request.path != "/healthz":
         taken = (time.monotonic() - began) * 1000
         log.info("%s %s: %s, %.0f ms", request.method, request.path, answer.status, taken)
@@ -239,7 +239,7 @@ def refusal(error: MatriarchError, unknown: str = "") -> web.Response:
         case Unauthorized():
             return _problem(401, "Unauthorized", str(error), {"WWW-Authenticate": "Bearer"})
         case ApiError(status=401):
-            said = "Kubernetes does not know this token, or it has expired: get a new one."
+            said = "The token is invalid or has expired: get a new one."
             return _problem(401, "Unauthorized", said, {"WWW-Authenticate": 'Bearer error="invalid_token"'})
         case WebhookUnavailable():
             return _problem(502, "Unavailable", error.said)
@@ -248,13 +248,13 @@ def refusal(error: MatriarchError, unknown: str = "") -> web.Response:
         case Refused():
             return _problem(_STATUS.get(error.reason, 400), error.reason, str(error))
         case _:
-            return _problem(502, "Unavailable", f"The API server of Kubernetes does not answer: {error}.{unknown}")
+            return _problem(502, "Unavailable", f"The Kubernetes API server is unavailable: {error}.{unknown}")
 
 
 def _unknown(request: web.Request) -> str:
     if request.method != "POST":
         return ""
-    return " Whether it was carried out is not known: look at the list, or repeat it with the same Idempotency-Key."
+    return " The request may have taken effect: check the list, or retry with the same Idempotency-Key."
 
 
 def _problem(status: int, reason: str, message: str, headers: Mapping[str, str] | None = None) -> web.Response:
@@ -269,14 +269,14 @@ def _token(request: web.Request) -> str:
     found = bearer(request.headers.get("Authorization"))
     if found is None:
         raise Unauthorized(
-            "Send a token that Kubernetes knows: Authorization: Bearer, and what `kubectl create token` says."
+            "Send a Kubernetes token in the header Authorization: Bearer. Get one with `kubectl create token`."
         )
     return found
 
 
 def _limit(text: str) -> int:
     if not re.fullmatch("[0-9]{1,9}", text) or not 1 <= int(text) <= MOST:
-        raise Refused(f"limit is a number from 1 to {MOST}.", reason="BadRequest")
+        raise Refused(f"limit must be a number from 1 to {MOST}.", reason="BadRequest")
     return int(text)
 
 

@@ -89,7 +89,9 @@ def own(kube: Kube, name: str) -> Source:
     async def read() -> pki.Pair:
         secret = await kube.get("Secret", kube.namespace, f"{name}-tls")
         if secret is None:
-            raise Refused(f"There is no Secret {name}-tls to keep it in: apply the installation again.")
+            raise Refused(
+                f"Secret {name}-tls, which stores the certificate, does not exist: apply the installation again."
+            )
         data = {part: pki.text(secret, part) for part in _PARTS}
         if (due := renewed(data, hosts, datetime.now(UTC))) is not None:
             version = secret["metadata"]["resourceVersion"]

@@ -36,43 +36,46 @@ class Field:
 
 
 WHERE: Mapping[str, Field] = {
-    "cluster": Field("The DatabaseCluster; not needed where the namespace has only one."),
-    "namespace": Field("Its namespace; if absent that of the caller's ServiceAccount, else that of this API."),
+    "cluster": Field("The DatabaseCluster. Optional if the namespace has only one."),
+    "namespace": Field(
+        "The cluster's namespace. Defaults to that of the caller's ServiceAccount, or else of this API."
+    ),
 }
 CREATE: Mapping[str, Field] = {
     **WHERE,
-    "method": Field("`logical` (SQL; if absent) or `physical` (files).", words=("logical", "physical")),
-    "store": Field("One of the cluster's stores; the first if absent."),
+    "method": Field("`logical` (SQL, the default) or `physical` (data files).", words=("logical", "physical")),
+    "store": Field("One of the cluster's stores. Defaults to the first."),
     "format": Field(
-        "Of a logical one: `plain` (if absent), or `directory`: by several sessions.", words=("plain", "directory")
+        "For a logical backup: `plain` (the default), or `directory` for a parallel dump.", words=("plain", "directory")
     ),
-    "jobs": Field("How many sessions that are.", int),
-    "incremental": Field("Of a physical one only what changed; `{}` for the defaults.", dict),
-    "maxRate": Field("Bytes a second that are read at most, such as `20Mi`."),
+    "jobs": Field("The number of parallel sessions for the `directory` format.", int),
+    "incremental": Field("For a physical backup: store only what changed. Use `{}` for the defaults.", dict),
+    "maxRate": Field("The maximum read rate in bytes per second, such as `20Mi`."),
 }
 RESTORE: Mapping[str, Field] = {
     **WHERE,
     "backupId": Field(
-        "The backup: its file's name with or without endings, its id, the Backup's name, `latest`, or a day with the"
-        " start of the id or of the time, such as `backup-2024-01-15-123456`, if that names exactly one.",
+        "The backup to restore: its file name with or without extensions, its id, the Backup's name, "
+        "`latest`, or a date followed by the start of the id or of the time, such as "
+        "`backup-2024-01-15-123456`, if that matches exactly one backup.",
         needed=True,
     ),
-    "target": Field("Name of a new cluster. If absent, the data of `cluster` is replaced."),
+    "target": Field("The name of a new cluster. By default, the data of `cluster` is replaced in place."),
     "application": Field(
-        'In place: labels of the workloads that are stopped meanwhile, such as `{"app": "shop"}`.', dict
+        'For an in-place restore: labels of the workloads to stop while it runs, such as `{"app": "shop"}`.', dict
     ),
-    "skipSafetyBackup": Field("In place, of a physical one: replace also what cannot be backed up any more.", bool),
-    "overrides": Field(
-        "With `target`: where the new cluster differs, as in a Restore's `spec.target.overrides`.", dict
+    "skipSafetyBackup": Field(
+        "For a physical in-place restore: replace the data even if it cannot be backed up first.", bool
     ),
+    "overrides": Field("With `target`: settings of the new cluster, as in a Restore's `spec.target.overrides`.", dict),
     "recoveryTarget": Field(
-        "Of a physical one: how far WAL is replayed, as in a Restore's `spec.recoveryTarget`.", dict
+        "For a physical backup: the point-in-time recovery target, as in a Restore's `spec.recoveryTarget`.", dict
     ),
-    "maxRate": Field("Bytes a second that are fetched at most, such as `50Mi`."),
+    "maxRate": Field("The maximum download rate in bytes per second, such as `50Mi`."),
 }
 ACTIONS: Mapping[str, Mapping[str, Field]] = {"create": CREATE, "restore": RESTORE}
 _KINDS = {"create": "Backup", "restore": "Restore"}
-_JSON = {str: "a string", int: "a whole number", bool: "true or false", dict: "an object"}
+_JSON = {str: "a string", int: "an integer", bool: "true or false", dict: "an object"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,17 +106,17 @@ def read_order(body: bytes, query: Mapping[str, str], key: str | None) -> Resour
     try:
         found = json.loads(body)
     except (ValueError, RecursionError):
-        raise Refused("The body is no JSON.", reason="BadRequest") from None
+        raise Refused("The body is not valid JSON.", reason="BadRequest") from None
     if not isinstance(found, dict):
-        raise Refused('The body is no JSON object such as {"action": "create"}.', reason="BadRequest")
+        raise Refused('The body must be a JSON object such as {"action": "create"}.', reason="BadRequest")
     if key is not None and not _KEY.fullmatch(key):
-        raise Refused("Idempotency-Key has 1 to 255 visible ASCII characters.", reason="BadRequest")
+        raise Refused("Idempotency-Key must have 1 to 255 visible ASCII characters.", reason="BadRequest")
     action = found.pop("action", None)
     if not isinstance(action, str) or action not in ACTIONS:
-        raise Refused('"action" is "create" or "restore".', reason="BadRequest")
+        raise Refused('"action" must be "create" or "restore".', reason="BadRequest")
     for name, value in place_in(query, tuple(WHERE)).items():
         if found.setdefault(name, value) != value:
-            raise Refused(f"{name} is {value} in the URL and another one in the body.", reason="BadRequest")
+            raise Refused(f"{name} is {value} in the URL but has a different value in the body.", reason="BadRequest")
     _check(found, ACTIONS[action], action)
     digest = hashlib.sha256(json.dumps([action, found], sort_keys=True).encode()).hexdigest()
     return ResourceRequest(action, found, key, digest)
@@ -122,7 +125,9 @@ def read_order(body: bytes, query: Mapping[str, str], key: str | None) -> Resour
 def place_in(query: Mapping[str, str], known: tuple[str, ...]) -> dict[str, str]:
     """Validate and return a URL's query parameters. Raises Refused for an unknown parameter."""
     if unknown := sorted(set(query) - set(known)):
-        raise Refused(f"There is no parameter {unknown[0]}: {_listed(known)} can be given.", reason="BadRequest")
+        raise Refused(
+            f"Unknown parameter {unknown[0]}: the valid parameters are {_listed(known)}.", reason="BadRequest"
+        )
     given = dict(query)
     _check({name: value for name, value in given.items() if name in WHERE}, WHERE, "a URL")
     return given
@@ -130,7 +135,7 @@ def place_in(query: Mapping[str, str], known: tuple[str, ...]) -> dict[str, str]
 
 def _check(given: Mapping[str, Any], known: Mapping[str, Field], of: str) -> None:
     if unknown := sorted(set(given) - set(known)):
-        raise Refused(f"{of} has no field {unknown[0]}: {_listed(known)} can be given.", reason="BadRequest")
+        raise Refused(f"{of} has no field {unknown[0]}: the valid fields are {_listed(known)}.", reason="BadRequest")
     for name, one in known.items():
         if name not in given:
             if one.needed:
@@ -138,11 +143,11 @@ def _check(given: Mapping[str, Any], known: Mapping[str, Field], of: str) -> Non
             continue
         value = given[name]
         if type(value) is not one.form:
-            raise Refused(f"{name} is {_JSON[one.form]}.", reason="BadRequest")
+            raise Refused(f"{name} must be {_JSON[one.form]}.", reason="BadRequest")
         if one.words and value not in one.words:
-            raise Refused(f"{name} is {' or '.join(one.words)}.", reason="BadRequest")
+            raise Refused(f"{name} must be {' or '.join(one.words)}.", reason="BadRequest")
         if name in ("cluster", "namespace", "target") and not names.NAME.fullmatch(str(value)):
-            raise Refused(f"{name} is no name that Kubernetes knows: a-z, 0-9 and - make one.", reason="BadRequest")
+            raise Refused(f"{name} is not a valid Kubernetes name: use a-z, 0-9 and -.", reason="BadRequest")
 
 
 def _listed(words: Mapping[str, Any] | tuple[str, ...]) -> str:
@@ -166,8 +171,10 @@ def restore_for(order: ResourceRequest, cluster: str, backup: str) -> Object:
     new = given.get("target")
     wrong = ("application", "skipSafetyBackup") if new is not None else ("overrides",)
     if misplaced := [name for name in wrong if name in given]:
-        why = "a new cluster replaces nothing" if new is not None else "an existing cluster is changed by its own spec"
-        raise Refused(f"{misplaced[0]} can't be given here: {why}.", reason="BadRequest")
+        why = (
+            "a new cluster replaces nothing" if new is not None else "an existing cluster is configured in its own spec"
+        )
+        raise Refused(f"{misplaced[0]} is not allowed here: {why}.", reason="BadRequest")
     target: Object = {"cluster": new or cluster}
     spec: Object = {"source": {"backup": {"name": backup}}, "target": target}
     if "overrides" in given:
@@ -197,6 +204,7 @@ def same(found: Object, order: ResourceRequest) -> Object:
     if (found["metadata"].get("annotations") or {}).get(REQUEST) != order.digest:
         name = found["metadata"]["name"]
         raise Refused(
-            f"This Idempotency-Key made {order.kind} {name} by another request: take a new key.", reason="KeyReused"
+            f"This Idempotency-Key was used by a different request, which created {order.kind} {name}: use a new key.",
+            reason="KeyReused",
         )
     return found

@@ -124,9 +124,9 @@ def health(cluster: Object, schedules: Iterable[Object], now: datetime) -> dict[
     wrong = [c.get("message") or c["type"] for c in conditions if c["type"] in NEEDED and c["status"] == "False"]
     backups = _condition(cluster, "BackupHealthy")
     if backups.get("status") not in ("True", "False"):
-        wrong.append("Nothing is known of its backups yet.")
+        wrong.append("The cluster's backup health is not known yet.")
     if upcoming is not None and datetime.fromisoformat(upcoming[0]) + LATE < now:
-        wrong.append(f"The run of {upcoming[1]} at {upcoming[0]} has not begun: the operator does not work.")
+        wrong.append(f"The run of {upcoming[1]} at {upcoming[0]} has not started: check that the operator is running.")
     return {
         "healthy": not wrong,
         "message": " ".join(wrong) or backups.get("message") or "",

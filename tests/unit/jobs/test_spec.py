@@ -64,7 +64,7 @@ def test_a_folder_below_a_store() -> None:
             {"store": {"s3": {"bucket": "b"}, "gcs": {"bucket": "b"}}}, "exactly one of s3, gcs and local", id="two"
         ),
         pytest.param({"server": None}, "needs a server", id="no server"),
-        pytest.param({"backup": None}, "needs the member backup", id="no task member"),
+        pytest.param({"backup": None}, "needs the field backup", id="no task member"),
         pytest.param({"keys": "a"}, r"\$\.keys: must be a list", id="no list"),
         pytest.param({"cluster": None}, r"\$\.cluster: must be an object", id="null where none may be"),
         pytest.param({"server": {"hosts": ["a"], "port": True}}, r"\$\.server\.port: must be int", id="bool is no int"),

@@ -26,23 +26,25 @@ def order(query: dict[str, str] | None = None, key: str | None = None, **body: A
 @pytest.mark.parametrize(
     ("body", "said"),
     [
-        pytest.param(b"", "no JSON", id="nothing"),
-        pytest.param(b"{'action': 'create'}", "no JSON", id="Python's quotes"),
-        pytest.param(b"[" * 60_000, "no JSON", id="deeper than the parser goes"),
-        pytest.param(b"\xff", "no JSON", id="no text"),
-        pytest.param(b'["create"]', "no JSON object", id="a list"),
-        pytest.param(b"{}", '"action" is', id="no action"),
-        pytest.param(b'{"action": "delete"}', '"action" is', id="another action"),
-        pytest.param(b'{"action": {}}', '"action" is', id="an action of another form"),
+        pytest.param(b"", "not valid JSON", id="nothing"),
+        pytest.param(b"{'action': 'create'}", "not valid JSON", id="Python's quotes"),
+        pytest.param(b"[" * 60_000, "not valid JSON", id="deeper than the parser goes"),
+        pytest.param(b"\xff", "not valid JSON", id="no text"),
+        pytest.param(b'["create"]', "must be a JSON object", id="a list"),
+        pytest.param(b"{}", '"action" must be', id="no action"),
+        pytest.param(b'{"action": "delete"}', '"action" must be', id="another action"),
+        pytest.param(b'{"action": {}}', '"action" must be', id="an action of another form"),
         pytest.param(b'{"action": "create", "metod": "physical"}', "create has no field metod", id="misspelt"),
         pytest.param(
             b'{"action": "create", "backupId": "a"}', "create has no field backupId", id="of the other action"
         ),
-        pytest.param(b'{"action": "create", "method": "fast"}', "method is logical or physical", id="no such word"),
-        pytest.param(b'{"action": "create", "jobs": "4"}', "jobs is a whole number", id="text for a number"),
-        pytest.param(b'{"action": "create", "jobs": true}', "jobs is a whole number", id="true is no number"),
-        pytest.param(b'{"action": "create", "cluster": "../x"}', "cluster is no name", id="a path"),
-        pytest.param(b'{"action": "create", "namespace": ""}', "namespace is no name", id="an empty name"),
+        pytest.param(
+            b'{"action": "create", "method": "fast"}', "method must be logical or physical", id="no such word"
+        ),
+        pytest.param(b'{"action": "create", "jobs": "4"}', "jobs must be an integer", id="text for a number"),
+        pytest.param(b'{"action": "create", "jobs": true}', "jobs must be an integer", id="true is no number"),
+        pytest.param(b'{"action": "create", "cluster": "../x"}', "cluster is not a valid", id="a path"),
+        pytest.param(b'{"action": "create", "namespace": ""}', "namespace is not a valid", id="an empty name"),
         pytest.param(b'{"action": "restore"}', "restore needs backupId", id="what to restore"),
     ],
 )
@@ -56,9 +58,9 @@ def test_what_is_wrong_is_said_in_one_sentence(body: bytes, said: str) -> None:
 def test_the_url_says_where_as_well_as_the_body() -> None:
     assert order({"cluster": "orders"}, action="create").given == {"cluster": "orders"}
     assert order({"cluster": "orders"}, action="create", cluster="orders").given == {"cluster": "orders"}
-    with pytest.raises(Refused, match="another one in the body"):
+    with pytest.raises(Refused, match="a different value in the body"):
         order({"cluster": "orders"}, action="restore", backupId="a", cluster="shop")
-    with pytest.raises(Refused, match="no parameter clutser"):
+    with pytest.raises(Refused, match="Unknown parameter clutser"):
         order({"clutser": "orders"}, action="create")
 
 
@@ -114,7 +116,7 @@ def test_a_restore_into_a_new_cluster_replaces_nothing() -> None:
     [{"target": "copy", "application": {"app": "a"}}, {"target": "c", "skipSafetyBackup": True}, {"overrides": {}}],
 )
 def test_what_belongs_to_the_other_way_is_refused(fields: dict[str, Any]) -> None:
-    with pytest.raises(Refused, match="can't be given here"):
+    with pytest.raises(Refused, match="is not allowed here"):
         restore_for(order(action="restore", backupId="x", **fields), "orders", "nightly")
 
 
@@ -125,7 +127,7 @@ def test_a_key_makes_one_resource_and_only_for_one_request() -> None:
     assert order(action="create", key="b").kept_name != first.kept_name
     made = requests.resource(first, "prod", first.kept_name or "", backup_for(first, "orders"))
     assert requests.same(made, again) is made
-    with pytest.raises(Refused, match="take a new key") as error:
+    with pytest.raises(Refused, match="use a new key") as error:
         requests.same(made, other)
     assert error.value.reason == "KeyReused"
     with pytest.raises(Refused, match="Idempotency-Key"):

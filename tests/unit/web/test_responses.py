@@ -107,8 +107,8 @@ WELL = ("BackupHealthy", "True")
     [
         pytest.param(cluster(WELL), True, "BackupHealthy said so", id="well"),
         pytest.param(cluster(("BackupHealthy", "False")), False, "BackupHealthy said so", id="overdue or failed"),
-        pytest.param(cluster(("BackupHealthy", "Unknown")), False, "Nothing is known", id="unknown is not well"),
-        pytest.param({"metadata": {"name": "orders", "namespace": "prod"}}, False, "Nothing is known", id="new"),
+        pytest.param(cluster(("BackupHealthy", "Unknown")), False, "not known yet", id="unknown is not well"),
+        pytest.param({"metadata": {"name": "orders", "namespace": "prod"}}, False, "not known yet", id="new"),
         pytest.param(cluster(WELL, ("ArchivingWal", "False")), False, "ArchivingWal said so", id="WAL stays behind"),
         pytest.param(cluster(WELL, ("StoreIntact", "False")), False, "StoreIntact said so", id="a store lost some"),
         pytest.param(cluster(WELL, ("WalContinuous", "False")), False, "WalContinuous said so", id="WAL is missing"),
@@ -158,8 +158,8 @@ def status_of(code: int, **more: Any) -> Any:
         pytest.param(status_of(404), 404, "Because", "its own words", id="404"),
         pytest.param(status_of(409), 409, "Because", "its own words", id="409"),
         pytest.param(status_of(422), 422, "Because", "its own words", id="422"),
-        pytest.param(status_of(401), 401, "Unauthorized", "does not know this token", id="401"),
-        pytest.param(status_of(503), 502, "Unavailable", "does not answer", id="away is not unhealthy"),
+        pytest.param(status_of(401), 401, "Unauthorized", "token is invalid", id="401"),
+        pytest.param(status_of(503), 502, "Unavailable", "is unavailable", id="away is not unhealthy"),
         pytest.param(status_of(500, message="failed calling webhook"), 502, "Unavailable", "webhook", id="webhook"),
         pytest.param(Unavailable("no answer"), 502, "Unavailable", "no answer", id="no answer"),
         pytest.param(Unauthorized("Send one."), 401, "Unauthorized", "Send one", id="no token"),
@@ -177,7 +177,7 @@ def test_a_refusal_keeps_its_code_and_its_words(error: Any, status: int, reason:
 
 def test_a_cluster_is_chosen_only_where_there_is_no_choice() -> None:
     assert only(["orders"], "prod") == "orders"
-    with pytest.raises(Refused, match=r"2 clusters \(orders, shop\): say which one"):
+    with pytest.raises(Refused, match=r"2 clusters \(orders, shop\): set the cluster parameter"):
         only(["orders", "shop"], "prod")
     with pytest.raises(Refused, match="no DatabaseCluster in namespace prod"):
         only([], "prod")

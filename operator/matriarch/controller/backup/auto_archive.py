@@ -87,7 +87,7 @@ async def note(
     if found is None:
         return None
     if found.works and wal is not None and not await _is_read_here(cluster, defaults, wal, env):
-        why = f"the key of store {wal.name} only writes, and an archive has to compare what is stored."
+        why = f"the key of store {wal.name} is a public key, and archiving must decrypt stored WAL to compare it."
         found = AutoArchiveState(store=wal.name, gave_up=look.now, why=why)
     return _status(found)
 
@@ -109,9 +109,9 @@ async def awaited(
         late = not wants_to_begin(begun, look) or made is None or look.now - made > PODS_WITHIN
     if late or not await _can_begin(cluster, defaults, env):
         return None
-    message = "The WAL archive begins first, so that nothing is missing after this backup."
+    message = "Waiting for WAL archiving to start, so that no WAL is missing after this backup."
     if _outdated(cluster):
-        message += " Pods are being replaced for it, which may take some minutes."
+        message += " Pods are being replaced to enable it, which may take a few minutes."
     return Verdict(Readiness.WORKING, "ArchiveBegins", message)
 
 
@@ -120,7 +120,7 @@ def trouble(cluster: DatabaseCluster) -> str:
     begun, asked = _noted(cluster), wal_archive(cluster.spec)
     if begun is None or begun.works or asked is None or not asked.waits:
         return ""
-    return begun.why or "More was written than stored."
+    return begun.why or "WAL was written faster than it was archived."
 
 
 def _look(

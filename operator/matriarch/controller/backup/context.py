@@ -225,7 +225,7 @@ async def prepare(env: Env, around: BackupContext, place: StoreLocation) -> None
             raise
     except (Forbidden, Invalid) as e:  # a quota or a policy; whatever needs the claim reports it as missing
         if around.cluster_object is not None:
-            told = f"The volume {wanted['metadata']['name']} of a store for backups can't be made: {e}"
+            told = f"Cannot create the backup store volume {wanted['metadata']['name']}: {e}"
             await env.recorder.record(around.cluster_object, "StoreNotMade", told, kind="Warning")
 
 
@@ -241,7 +241,7 @@ async def _grow(env: Env, around: BackupContext, there: Object, wanted: Object) 
         await env.kube.patch("PersistentVolumeClaim", around.namespace, name, merge)
     except (Forbidden, Invalid) as e:  # the storage class cannot expand; backups continue with the current size
         if around.cluster_object is not None:
-            told = f"The volume {name} of a store for backups can't grow to {size}: {e}"
+            told = f"Cannot expand the backup store volume {name} to {size}: {e}"
             await env.recorder.record(around.cluster_object, "StoreNotGrown", told, kind="Warning")
 
 

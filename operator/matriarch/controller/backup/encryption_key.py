@@ -101,7 +101,7 @@ async def ensure(kube: Kube, namespace: str, cluster: str, place: StoreLocation,
         )
     except Conflict:
         return  # another controller replica created the key first
-    log.info("made encryption key %s for the backups of %s/%s", key.id, namespace, cluster)
+    log.info("generated encryption key %s for the backups of %s/%s", key.id, namespace, cluster)
 
 
 async def keep(kube: Kube, there: Object, ours: Mapping[str, str]) -> ApiError | None:
@@ -131,9 +131,9 @@ def say_lost(
     if holder is None:
         return needs
     lost = (
-        f"Secret {place.key.name} is gone, and backups such as Backup {holder} can be read with its key alone. Put "
-        "your copy of it back. If there is none, those backups are lost: delete their Backup resources, and a new key "
-        "is made."
+        f"Secret {place.key.name} is missing, and backups such as Backup {holder} cannot be decrypted without "
+        "its key. Restore the Secret from your copy. Without a copy, those backups are lost: delete their "
+        "Backup resources, and a new key is generated."
     )
     return tuple(
         replace(need, found=frozenset(need.keys), problem=lost, reason="KeyLost")

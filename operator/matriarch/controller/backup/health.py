@@ -166,7 +166,7 @@ def _restoring(around: BackupContext) -> list[Condition]:
     if around.restoring is None:
         return []
     name = around.restoring["metadata"]["name"]
-    message = f"Restore {name} is at work on this cluster's data: do not use it before that is complete."
+    message = f"Restore {name} is restoring this cluster's data: do not use the cluster until it is complete."
     return [Condition("Restoring", "True", "RestoreInProgress", message)]
 
 
@@ -219,7 +219,7 @@ def _due(around: BackupContext) -> tuple[dict[str, datetime | None], dict[str, s
             continue
         fires, refusal = cron.read(spec["cron"], spec.get("timeZone"), around.now - OVERDUE_AFTER)
         if fires.next is None:
-            broken[schedule["metadata"]["name"]] = refusal or "The cron line never fires: no date matches it."
+            broken[schedule["metadata"]["name"]] = refusal or "The cron expression never fires: no date matches it."
             continue
         last = fires.last
         since = cron.counts_from(BackupSchedule.model_validate(schedule), around.now)

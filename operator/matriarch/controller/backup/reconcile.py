@@ -178,12 +178,12 @@ def _no_place(backup: Object, around: BackupContext) -> Verdict:
     wanted = backup["spec"].get("store")
     if not stores:
         message = (
-            f"DatabaseCluster {around.name} has no backup store: set its spec.backup.stores, then make a new Backup."
+            f"DatabaseCluster {around.name} has no backup store: set its spec.backup.stores, then create a new Backup."
         )
         return Verdict(Readiness.STALLED, "NoStore", message)
     known = ", ".join(store.name for store in stores)
     message = (
-        f"DatabaseCluster {around.name} has no store {wanted!r}, only {known}. Make a new Backup with one of them."
+        f"DatabaseCluster {around.name} has no store {wanted!r}, only {known}. Create a new Backup with one of them."
     )
     return Verdict(Readiness.STALLED, "UnknownStore", message)
 
@@ -252,7 +252,7 @@ async def _write(env: Env, backup: Object, status: Mapping[str, Any], *, exclusi
 async def _tell(env: Env, backup: Object, plan: BackupPlan) -> None:
     """Record an Event when the backup starts, completes, fails or is blocked."""
     if plan.begin:
-        await env.recorder.record(backup, "BackupStarted", "The backup has begun.", kind="Normal")
+        await env.recorder.record(backup, "BackupStarted", "The backup has started.", kind="Normal")
     elif plan.phase is Phase.COMPLETE:
         await env.recorder.record(backup, "BackupComplete", plan.verdict.message, kind="Normal")
     elif plan.phase is Phase.FAILED or (

@@ -146,8 +146,8 @@ def lock_advice(store: BackupStore, days: int, what: str) -> str:
     if lock is None or lock.days >= days:
         return ""
     return (
-        f"The object lock of store {store.name} ends after {lock.days} days, and {what} after {days}: in between, what "
-        "is to be kept can be deleted. Raise objectLock.days."
+        f"The object lock of store {store.name} ends after {lock.days} days, but {what} ends after {days}: in "
+        "between, data that is still needed can be deleted. Raise objectLock.days."
     )
 
 
@@ -178,7 +178,9 @@ async def needs(kube: Kube, namespace: str, place: StoreLocation, *, deleting: b
         what = "CA" if "ca.crt" in files.files.values() else "credentials"
         need = _secret(files.secret, f"the {what} of store {name}", tuple(files.files), there)
         if what == "credentials" and _is_a_clusters(there):
-            need = replace(need, problem=f"Secret {files.secret} is a cluster's own: name one with {need.holds} alone.")
+            need = replace(
+                need, problem=f"Secret {files.secret} belongs to a cluster: use a Secret that holds only {need.holds}."
+            )
         found.append(need)
     if place.store.local is not None:
         wanted = claim_name(place)
@@ -194,7 +196,7 @@ async def needs(kube: Kube, namespace: str, place: StoreLocation, *, deleting: b
     if place.key is not None:
         secret = await kube.get("Secret", namespace, place.key.name)
         entry = place.key.key or KEY
-        need = _secret(place.key.name, "the key that backups are encrypted with", (entry,), secret)
+        need = _secret(place.key.name, "the backup encryption key", (entry,), secret)
         found.append(_with_key_problem(need, entry, secret))
     return tuple(found)
 

@@ -170,7 +170,7 @@ async def _start(
         name = _name(around, store.name, run)
         await create_job(env, job_template(env, around, keyed, task, name=name, owner=around.cluster_object))
     except REFUSALS as e:
-        return store_status.failed(entry, f"The Job could not be made: {e}", around.now)
+        return store_status.failed(entry, f"Cannot create the Job: {e}", around.now)
     return entry
 
 

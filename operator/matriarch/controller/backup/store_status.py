@@ -25,12 +25,12 @@ def heard(entry: dict[str, Any], looked: JobStatus, now: datetime) -> dict[str, 
     """Return the store's status entry, updated with the state of its maintenance Job."""
     found = looked.job
     if found is None:
-        return failed(entry, "The Job vanished before its word was heard.", now)
+        return failed(entry, "The Job was deleted before its result was read.", now)
     report = looked.report
     if found.state is JobState.ACTIVE:
         return entry | {"error": found.waiting[:1024]} if found.waiting else entry
     if report is None or not report.ok or report.tend is None:
-        said = report.message if report is not None else f"Job {found.name} ended without a word ({found.reason})."
+        said = report.message if report is not None else f"Job {found.name} ended without a result ({found.reason})."
         return failed(entry, said, now)
     return _succeeded(entry, report.tend, now)
 
@@ -137,11 +137,11 @@ def _holes(wal: Mapping[str, Any]) -> list[WalGap] | str | None:
 
 
 def _outcome(wal: Mapping[str, Any]) -> str:
-    kept = f"{wal.get('keptFiles', 0)} files stay, of which the oldest is needed by {wal.get('keptFor') or 'nothing'}."
+    kept = f"{wal.get('keptFiles', 0)} files are kept; the oldest is needed by {wal.get('keptFor') or 'nothing'}."
     if not wal.get("goingFiles"):
         return kept
-    when = f" and go after {wal['nextAt']}" if wal.get("nextAt") else ""
-    return f"{wal['goingFiles']} files ({size(wal.get('goingBytes') or 0)}) are needed by nothing{when}; {kept}"
+    when = f" and will be deleted after {wal['nextAt']}" if wal.get("nextAt") else ""
+    return f"{wal['goingFiles']} files ({size(wal.get('goingBytes') or 0)}) are no longer needed{when}; {kept}"
 
 
 def _intact(cluster: str, stores: list[dict[str, Any]]) -> Condition:
@@ -149,16 +149,16 @@ def _intact(cluster: str, stores: list[dict[str, Any]]) -> Condition:
         if entry.get("lost"):
             more = f" And {len(entry['lost']) - 1} more." if len(entry["lost"]) > 1 else ""
             message = (
-                f"Store {entry['name']} lacks what it had: {entry['lost'][0]}{more} It was emptied, set back or "
-                "tampered with; nothing is deleted from it now. docs/runbooks/MatriarchBackupStoreLost.md says what to "
-                f"do. When it was looked at: kubectl annotate dbc {cluster} --overwrite "
-                f"{ACCEPT}={entry['name']}@{entry['lostSince']}"
+                f"Store {entry['name']} has lost data: {entry['lost'][0]}{more} It was emptied, rolled back "
+                "or tampered with, so deletion from it is suspended. See "
+                "docs/runbooks/MatriarchBackupStoreLost.md. To acknowledge the loss after investigating: "
+                f"kubectl annotate dbc {cluster} --overwrite {ACCEPT}={entry['name']}@{entry['lostSince']}"
             )
             return Condition("StoreIntact", "False", "BackupsLost", message[:4096])
     for entry in stores:
         if entry.get("failures"):
-            message = f"Store {entry['name']} could not be looked at: {entry.get('error', '')}"
+            message = f"Store {entry['name']} could not be checked: {entry.get('error', '')}"
             return Condition("StoreIntact", "Unknown", "NotChecked", message[:4096])
     if not all(entry.get("lookedAt") for entry in stores):
-        return Condition("StoreIntact", "Unknown", "FirstLook", "Stores are being looked at for the first time.")
-    return Condition("StoreIntact", "True", "Intact", "Every store has all that was seen in it.")
+        return Condition("StoreIntact", "Unknown", "FirstLook", "The stores are being checked for the first time.")
+    return Condition("StoreIntact", "True", "Intact", "No store has lost a backup or WAL.")

@@ -129,7 +129,9 @@ async def step(action: Action, view: ClusterView, env: Env, memory: SavedState) 
                     await env.upgrades.recall(env.kube, env.settings.watch_namespace)
                 if not await _begins(view, env, upgrade=upgrade):
                     if upgrade:  # other clusters took the slots; the retry sees that this one waits and reports Ready
-                        raise Unavailable(f"others are updated first: Pod {instance} stays until it is its turn")
+                        raise Unavailable(
+                            f"other clusters are being updated first: the replacement of Pod {instance} must wait"
+                        )
                     return memory
                 if upgrade:
                     memory = replace(memory, updating_since=memory.updating_since or view.now)
@@ -290,7 +292,7 @@ async def _delete_claim(instance: str, uid: str, view: ClusterView, env: Env) ->
     state = lease_codec.from_manifest(lease).state if lease is not None else None
     kept = replace(view.facts, lease=state).short_of_copies
     if state is None or state.names_instance(instance) or instance not in state.leaving or kept:
-        raise Unavailable(f"the Lease {cluster} changed: the volume of {instance} stays for now")
+        raise Unavailable(f"the Lease {cluster} changed: the volume of {instance} is kept for now")
     with suppress(Conflict):
         await delete_claim(namespace, cluster, instance, uid, env)
     message = f"Volume {instance} deleted: the instance was removed and the cluster does not need its copy."
@@ -307,7 +309,7 @@ async def _own(instance: str, view: ClusterView, env: Env) -> None:
     try:
         await env.kube.patch("Pod", view.blueprint.namespace, instance, merge)
     except ApiError as e:
-        log.warning("%s/%s has no owner: %s", view.blueprint.namespace, instance, e)
+        log.warning("cannot set the owner of Pod %s/%s: %s", view.blueprint.namespace, instance, e)
 
 
 async def _restart(instance: str, view: ClusterView, env: Env, *, in_place: bool) -> None:
@@ -320,7 +322,7 @@ async def _restart(instance: str, view: ClusterView, env: Env, *, in_place: bool
         message = f"{instance} did not restart: {e}"
         await env.recorder.record(view.resource, "RestartRefused", message, kind="Warning")
         return
-    await env.recorder.record(view.resource, "Restarting", f"{instance} restarts PostgreSQL.", kind="Normal")
+    await env.recorder.record(view.resource, "Restarting", f"Restarting PostgreSQL on {instance}.", kind="Normal")
 
 
 async def _switchover(action: BeginSwitchover, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
@@ -338,7 +340,7 @@ async def _switchover(action: BeginSwitchover, view: ClusterView, env: Env, memo
         message = f"Switching over from {action.holder} to {action.to} ({action.why})."
         await env.recorder.record(view.resource, "SwitchingOver", message, kind="Normal")
         return memory
-    text = f"Switchover to {action.to} ({action.why}) was not begun: {problem}"
+    text = f"Switchover to {action.to} ({action.why}) did not start: {problem}"
     await env.recorder.record(view.resource, "SwitchoverRefused", text, kind="Warning")
     return _aborted(memory, problem, view)
 
@@ -358,11 +360,11 @@ async def _take_over(action: TakeOver, view: ClusterView, env: Env, memory: Save
     except AgentTimeout:  # the takeover may have happened; later reconciles see it in the Lease
         return memory
     except (Refused, Unavailable) as e:
-        text = f"Forced takeover by {action.to}: {e}"
+        text = f"Forced takeover by {action.to} failed: {e}"
         await env.recorder.record(view.resource, "TakeoverRefused", text, kind="Warning")
         return _aborted(memory, e, view)
     lost = "its former volume" if action.to == view.facts.holder else view.facts.holder
-    text = f"{action.to} took over from {lost} by force. PossibleLoss says what may be lost."
+    text = f"{action.to} took over from {lost} by force. See the PossibleLoss condition for what may be lost."
     await env.recorder.record(view.resource, "TakenOver", text, kind="Warning")
     return memory
 

@@ -41,7 +41,7 @@ async def sweep(key: Key, env: Env) -> float | None:
     erase = _is_to_be_erased(claims, lease)
     for pod in pods:
         if "deletionTimestamp" not in pod["metadata"]:
-            log.info("%s is gone: stopping Pod %s", key, pod["metadata"]["name"])
+            log.info("%s was deleted: stopping Pod %s", key, pod["metadata"]["name"])
             await env.kube.delete("Pod", key.namespace, pod["metadata"]["name"], uid=pod["metadata"]["uid"])
     for claim in claims if not erase and _never_began(lease) else ():
         if _never_was(claim):
@@ -50,7 +50,9 @@ async def sweep(key: Key, env: Env) -> float | None:
             )
     if not erase:
         if claims and _policies(claims) == {"Delete"}:
-            log.warning("%s is gone and its volumes stay: nothing proves that its deletion meant them", key)
+            log.warning(
+                "%s was deleted, but its volumes are kept: the Lease does not confirm the deletion policy Delete", key
+            )
         return _AGAIN if pods else None
     return await _erase(key, env, pods, claims, lease)
 
@@ -106,7 +108,7 @@ async def _erase(key: Key, env: Env, pods: list[Object], claims: list[Object], l
     for claim in claims:
         if "deletionTimestamp" not in claim["metadata"]:
             name, uid = claim["metadata"]["name"], claim["metadata"]["uid"]
-            log.warning("%s is gone and asked for it: deleting volume %s", key, name)
+            log.warning("%s was deleted with the deletion policy Delete: deleting volume %s", key, name)
             await delete_claim(key.namespace, key.name, name, uid, env)
     if pods or claims:
         return _AGAIN

@@ -62,11 +62,11 @@ async def ask_for_election(key: Key, env: Env) -> float | None:
 def _gone(pod: Pod | None) -> str | None:
     """Return the sign of failure that Kubernetes shows for the primary's Pod, or None if the Pod is ready."""
     if pod is None:
-        return "its Pod is gone"
+        return "its Pod no longer exists"
     if pod.finished:
-        return "its Pod ended"
+        return "its Pod has terminated"
     if not pod.running:
-        return f"its container does not run ({pod.waiting})" if pod.waiting else "its container does not run"
+        return f"its container is not running ({pod.waiting})" if pod.waiting else "its container is not running"
     if not pod.ready:
         return "its Pod is not ready"
     return None

@@ -65,7 +65,7 @@ async def resource_of(key: Key, env: Env) -> Object | None:
     try:
         others = await env.kube.list("DatabaseCluster", key.namespace)
     except NotFound as e:
-        raise Unavailable("the API server does not serve DatabaseClusters now; is the definition installed?") from e
+        raise Unavailable("the API server does not serve DatabaseClusters; check that the CRD is installed") from e
     return next((o for o in others if o["metadata"]["name"] == key.name), None)
 
 

@@ -84,4 +84,4 @@ def _failure(error: MatriarchError) -> Verdict:
         reason = "ObjectRefused"
     else:
         reason = getattr(error, "reason", "") or "StepFailed"
-    return Verdict(Readiness.WORKING, reason, f"{error}. It is tried again; correct what the message names.")
+    return Verdict(Readiness.WORKING, reason, f"{error}. The operator will retry; fix the cause if the error persists.")

@@ -30,7 +30,7 @@ def parse(resource: Object) -> DatabaseCluster:
         return DatabaseCluster.model_validate(resource)
     except ValidationError as e:
         said = "; ".join(f"{'.'.join(map(str, d['loc']))}: {d['msg']}" for d in e.errors()[:5])
-        raise Unreadable(f"the resource cannot be read ({said}); correct it") from e
+        raise Unreadable(f"the resource is invalid ({said}); correct it") from e
 
 
 class Unreadable(MatriarchError):  # noqa: N818 - named after the outcome
@@ -91,8 +91,8 @@ def against_source(b: Blueprint) -> list[str]:
     own = backup_store.folder(b.namespace, b.name, system[1])
     followed = _address(archive.store, archive.folder)
     return [
-        f"spec.backup.stores: {store.name} leads to {archive.folder}, where the source writes, because this cluster has"
-        " the source's name and namespace; give the store another prefix"
+        f"spec.backup.stores: {store.name} resolves to {archive.folder}, where the source writes, because "
+        "this cluster has the source's name and namespace; give the store another prefix"
         for store in (b.cluster.spec.backup.stores if b.cluster.spec.backup else ())
         if store.local is None and _address(store, own) == followed
     ]
@@ -114,16 +114,14 @@ def _buffers(defaults: ClusterDefaults) -> Decimal:
 def _advice(b: Blueprint) -> list[str]:
     found = []
     if len(b.instances) == 2 and b.defaults.sync.durability == "required":
-        found.append("With two instances and durability required, writes wait whenever either instance is away.")
+        found.append("With two instances and durability required, writes wait whenever either instance is unavailable.")
     if b.cluster.spec.resources is not None and "cpu" in (b.cluster.spec.resources.limits or {}):
-        found.append(
-            "A CPU limit stops an instance in the middle of its heartbeats and can cause failovers; remove it."
-        )
+        found.append("A CPU limit throttles an instance's heartbeats and can cause failovers; remove it.")
     limits = (b.cluster.spec.resources.limits if b.cluster.spec.resources is not None else None) or {}
     if "memory" in limits and _buffers(b.defaults) >= quantity(limits["memory"]) * 3 / 4:
         found.append(
-            f"shared_buffers takes most of the memory limit of {limits['memory']}, or more than that: the kernel ends"
-            " PostgreSQL when they fill. A quarter is usual."
+            f"shared_buffers takes most or all of the memory limit of {limits['memory']}: PostgreSQL is "
+            "OOM-killed when the buffers fill. A quarter of the limit is usual."
         )
     if (archive := b.defaults.wal_archive) is not None and not archive.waits:
         found.append(backup_store.lock_advice(archive.store, archive.window_days, "the recovery window"))
@@ -133,11 +131,11 @@ def _advice(b: Blueprint) -> list[str]:
         limit = b.defaults.parameters.get("max_connections", str(SHARED_DEFAULTS["max_connections"]))
         if limit.isdigit() and most > int(limit) - _RESERVED:
             found.append(
-                f"{d.instances} poolers may open {most} connections for each user of each database, and max_connections"
-                f" is {limit}: lower maxConnections or raise it."
+                f"{d.instances} poolers may open {most} connections for each user of each database, but "
+                f"max_connections is {limit}: lower maxConnections or raise max_connections."
             )
         if d.pool_mode == "session":
-            found.append("With poolMode session a switchover ends the clients' connections.")
+            found.append("With poolMode session, a switchover closes client connections.")
     return found
 
 
@@ -153,9 +151,9 @@ def _apart(b: Blueprint, archive: str) -> str:
     if first.local is not None or first.name == archive:
         return ""
     return (
-        f"WAL is archived in store {archive} and backups go to {first.name} unless they name another one, but a restore"
-        f" to a moment reads one store. Set spec.backup.walArchive.store to {first.name} and make a physical Backup, or"
-        f" set it to {archive} and name {archive} in the BackupSchedules of physical backups."
+        f"WAL is archived in store {archive} and backups go to {first.name} by default, but point-in-time "
+        f"recovery reads only one store. Set spec.backup.walArchive.store to {first.name} and take a physical "
+        f"Backup, or set it to {archive} and name {archive} in the BackupSchedules of physical backups."
     )
 
 
@@ -169,8 +167,8 @@ def larger_volumes(b: Blueprint, instances: tuple[Instance, ...]) -> str:
     if not larger:
         return ""
     return (
-        f"The volumes of {', '.join(larger)} are larger than spec.storage.size, {b.cluster.spec.storage.size}, and stay"
-        " so, because no volume can shrink: write their size there."
+        f"The volumes of {', '.join(larger)} are larger than spec.storage.size "
+        f"({b.cluster.spec.storage.size}) and cannot shrink: set spec.storage.size to their size."
     )
 
 

@@ -78,7 +78,7 @@ async def delete_stuck_pods(env: Env, namespace: str, pods: Iterable[Object]) ->
     """
     for pod in pods:
         metadata = pod["metadata"]
-        log.warning("pod %s/%s was never ended by its node: deleting its record", namespace, metadata["name"])
+        log.warning("pod %s/%s was never stopped by its node: force-deleting it", namespace, metadata["name"])
         await env.kube.delete("Pod", namespace, metadata["name"], uid=metadata["uid"], grace=0)
 
 

@@ -24,8 +24,9 @@ def again(found: Object) -> Verdict | None:
     if before != metadata["name"] or earlier == metadata["uid"]:
         return None
     message = (
-        f"This {found['kind']} was made before, and came back without its status, as with a copy of the namespace: it "
-        f"is not done a second time. If that is wanted, make one of another name, or without the annotation {BEGUN}."
+        f"This {found['kind']} has already run and was recreated without its status, for example from a copy "
+        "of the namespace, so it does not run again. To repeat it, create one with another name or without "
+        f"the annotation {BEGUN}."
     )
     return Verdict(Readiness.STALLED, "Recreated", message)
 

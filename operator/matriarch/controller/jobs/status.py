@@ -122,7 +122,7 @@ def _unborn(job: Object, since: timedelta) -> str:
     name = job["metadata"]["name"]
     if since < UNBORN_AFTER:
         return ""
-    return f"Job {name} has no Pod now; `kubectl describe job {name}` says why."
+    return f"Job {name} has no Pod; run `kubectl describe job {name}` for the cause."
 
 
 def is_stuck(pod: Object, now: datetime) -> bool:
@@ -160,10 +160,12 @@ def _waiting(pod: Object, now: datetime) -> str:
         reason = waits.get("reason")
         if reason and reason not in _EVERY_START:
             said = f": {waits['message']}" if waits.get("message") else ""
-            return f"Pod {name} does not start ({reason}{said[:300]})."
+            return f"Pod {name} cannot start ({reason}{said[:300]})."
         if reason and _pending(pod, now) > _STARTS_WITHIN:  # the kubelet reports the cause only in Events
-            return f"Pod {name} does not start ({reason}); `kubectl describe pod {name}` says why."
+            return f"Pod {name} cannot start ({reason}); run `kubectl describe pod {name}` for the cause."
     for condition in status.get("conditions") or ():
         if condition.get("type") == "PodScheduled" and condition.get("status") == "False":
-            return f"Pod {name} has no node ({(condition.get('message') or condition.get('reason') or '')[:300]})."
+            return (
+                f"Pod {name} cannot be scheduled ({(condition.get('message') or condition.get('reason') or '')[:300]})."
+            )
     return ""

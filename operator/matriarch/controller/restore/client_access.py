@@ -37,7 +37,7 @@ async def settle(namespace: str, cluster: str, env: Env) -> tuple[str, str]:
     uid, name = await _wanted(namespace, cluster, env)
     if not uid and before and (pod := await _still_writes(namespace, cluster, env)):
         # The Restore is gone but its Pod still runs. Clients would write to data that is about to be replaced.
-        uid, name = before, f"Pod {pod} of a Restore that is gone"
+        uid, name = before, f"Pod {pod} of a deleted Restore"
     if document and uid != before:
         assert found is not None
         await _tell(namespace, found, document, uid, env)
@@ -102,4 +102,4 @@ async def _start_application(namespace: str, env: Env) -> None:
     try:
         await application.start_again(env, namespace)
     except MatriarchError as e:
-        log.warning("%s: the application is not started again: %s", namespace, e)
+        log.warning("%s: cannot restart the application: %s", namespace, e)

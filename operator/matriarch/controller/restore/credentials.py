@@ -33,15 +33,15 @@ async def grant(env: Env, restore: Object, cluster: str, now: datetime) -> None:
             return
         if not labels(cluster, "restore").items() <= (there["metadata"].get("labels") or {}).items():
             raise Refused(
-                f"Secret {secret_name(cluster)} is not the operator's, so it stays, and nothing is restored: the "
-                "restore needs this name for its certificate. Give yours another name.",
+                f"Secret {secret_name(cluster)} does not belong to the operator, and the restore needs this "
+                "name for its certificate. Nothing was restored. Give your Secret another name.",
                 reason="NameTaken",
             )
         await env.kube.delete("Secret", namespace, secret_name(cluster), uid=there["metadata"]["uid"])
     authority = await env.kube.get("Secret", namespace, names.authority(cluster))
     certificate, key = pki.text(authority, "tls.crt"), pki.text(authority, "tls.key")
     if not certificate or not key:
-        raise Unavailable(f"cluster {cluster} has no certificate authority yet")
+        raise Unavailable(f"cluster {cluster} has no CA yet")
     life = timedelta(seconds=SLOW_DEADLINE) + BEYOND
     pair = pki.issue(pki.Pair(certificate, key), "postgres", (), now, life, server=False)
     data = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": pki.text(authority, "ca.crt")}

@@ -141,8 +141,8 @@ def _not_in_place(around: BackupContext, *, safety: bool) -> Verdict | None:
     cluster, replica = around.cluster, around.defaults.replica if around.defaults is not None else None
     if replica is not None and replica.enabled:
         message = (
-            f"DatabaseCluster {around.name} is a replica cluster, and its data is that of {replica.source}: restore the"
-            " source, or promote this cluster first."
+            f"DatabaseCluster {around.name} is a replica cluster and gets its data from {replica.source}: "
+            "restore the source, or promote this cluster first."
         )
         return Verdict(Readiness.STALLED, "ReplicaCluster", message)
     if not safety or cluster is None or (cluster.spec.backup is not None and cluster.spec.backup.stores):
@@ -249,6 +249,6 @@ def _safety(backup: Object | None) -> SafetyFacts | None:
         phase=phase,
         reason=error.get("reason") or "",
         message=error.get("message") or "",
-        waiting=(ready.get("message") or "It is not begun.") if idle else "",
+        waiting=(ready.get("message") or "It has not started.") if idle else "",
         suspect=is_suspect(backup),
     )

@@ -25,14 +25,14 @@ async def hold(view: ClusterView, env: Env) -> str:
     found = await env.kube.get("Restore", b.namespace, wish.restore_name) if wish.restore_name else None
     uid = lease.state.filling.restore if lease is not None and lease.state.filling is not None else wish.restore
     if found is None or found["metadata"]["uid"] != uid:
-        return f"Restore {wish.restore_name or uid}, which was to bring the data, is gone."
+        return f"Restore {wish.restore_name or uid}, which was to provide the data, no longer exists."
     phase = (found.get("status") or {}).get("phase")
     if phase == "Failed":
-        return f"Restore {wish.restore_name}, which was to bring the data, failed."
+        return f"Restore {wish.restore_name}, which was to provide the data, failed."
     if phase == "Complete":  # the annotation was copied from the manifest of an earlier cluster
         return (
-            f"Restore {wish.restore_name} is over and brings no data a second time: leave out the annotation "
-            f"{names.FILLED_BY}, which is another cluster's."
+            f"Restore {wish.restore_name} has already completed and does not run again: remove the annotation "
+            f"{names.FILLED_BY}, which was copied from another cluster."
         )
     return ""
 
@@ -55,7 +55,7 @@ async def _suspension(view: ClusterView, env: Env) -> str:
     restores = await env.kube.list("Restore", view.blueprint.namespace)
     found = next((r for r in restores if r["metadata"]["uid"] == uid), None)
     if found is None or found["metadata"].get("deletionTimestamp"):
-        return f"The Restore of uid {uid} is gone."
+        return f"The Restore with UID {uid} was deleted."
     name = view.restore_name = str(found["metadata"]["name"])
     phase = (found.get("status") or {}).get("phase")
-    return f"Restore {name} is over ({phase})." if phase in ("Failed", "Complete") else ""
+    return f"Restore {name} has ended ({phase})." if phase in ("Failed", "Complete") else ""

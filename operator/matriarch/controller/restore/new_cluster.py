@@ -63,8 +63,9 @@ def _has_room(spec: dict[str, Any], checked: CheckedBackup) -> None:
     size, files = str(spec["storage"]["size"]), checked.size_bytes or 0
     if quantity(size) < files:
         raise Refused(
-            f"The backup's files take {-(-files // 1024**2)} MiB and the volumes of {spec['storage']['size']} are "
-            "smaller: set target.overrides.storage.size to at least that, with room for WAL.",
+            f"The backup's files take {-(-files // 1024**2)} MiB and do not fit on volumes of "
+            f"{spec['storage']['size']}: set target.overrides.storage.size to at least that, plus space for "
+            "WAL.",
             reason="TargetTooSmall",
         )
 
@@ -75,7 +76,7 @@ def _base(source: DatabaseCluster | None, checked: CheckedBackup) -> dict[str, A
         return {key: value for key, value in spec.items() if key not in _OWN}
     version = major(checked.postgres_version)
     if version is None:
-        raise Refused("The backup does not say which version of PostgreSQL it is of.", reason="UnknownVersion")
+        raise Refused("The backup does not record its PostgreSQL version.", reason="UnknownVersion")
     spec = {
         "version": version,
         "instances": 1,
@@ -112,13 +113,13 @@ def unnamed(restore: Restore, checked: CheckedBackup) -> str:
     missing = [field for field in known if field not in named]
     if not missing:
         return ""
-    why = [f"spec.bootstrap takes no {field} called {known[field]!r}" for field in missing if known[field]]
+    why = [f"spec.bootstrap does not allow the {field} {known[field]!r}" for field in missing if known[field]]
     if unknown := [field for field in missing if not known[field]]:
         why.append(f"the backup does not name the application's {' and '.join(unknown)}")
     return (
-        f"The backed-up DatabaseCluster is gone, and {' and '.join(why)}: the Secret {restore.spec.target.cluster}-app "
-        f"has the {' and the '.join(missing)} app. If the application's data is not there, make a new Restore with "
-        "target.overrides.bootstrap."
+        f"The source DatabaseCluster no longer exists, and {' and '.join(why)}: the Secret "
+        f"{restore.spec.target.cluster}-app uses the {' and the '.join(missing)} app. If the application's "
+        "data is not there, create a new Restore with target.overrides.bootstrap."
     )
 
 

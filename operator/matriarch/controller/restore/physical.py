@@ -57,11 +57,14 @@ def wrong_moment(restore: Restore) -> Verdict | None:
         if wanted.kind != "backup":
             Target(wanted.kind, wanted.value)
     except ValueError as error:
-        return Verdict(Readiness.STALLED, "InvalidTarget", f"recoveryTarget: {error}. Make a new Restore with another.")
+        return Verdict(
+            Readiness.STALLED, "InvalidTarget", f"recoveryTarget: {error}. Create a new Restore with a valid target."
+        )
     if wanted.kind == "name" and restore.spec.in_place is not None and _guesses(restore):
         message = (
-            "Which backup ended before a restore point nobody knows, and an older one of the same name could be meant: "
-            "in place, name the Backup (source.backup, or source.store.backupId) in a new Restore. Nothing was changed."
+            "Cannot choose a base backup for a named restore point, and an older restore point may have the "
+            "same name. To restore in place, name the Backup (source.backup, or source.store.backupId) in a "
+            "new Restore. Nothing was changed."
         )
         return Verdict(Readiness.STALLED, "InvalidTarget", message)
     return None
@@ -130,7 +133,7 @@ async def suspend(env: Env, around: BackupContext, restore: Restore, instance: s
     Raises Conflict if the Lease changed concurrently, and Refused if the cluster cannot be suspended for a restore.
     """
     if around.cluster is not None and around.cluster.spec.replica is not None and around.cluster.spec.replica.enabled:
-        raise Refused("It has become a replica cluster, with its source's data.", reason="ReplicaCluster")
+        raise Refused("The cluster has become a replica cluster and holds its source's data.", reason="ReplicaCluster")
     found = await env.kube.get("Lease", around.namespace, around.name)
     if found is None:
         return
@@ -230,10 +233,10 @@ async def recover_job(
     assert source.identity is not None
     status, cluster = restore.status, around.cluster
     if cluster is None:
-        raise Refused(f"DatabaseCluster {around.name} is gone.", reason="TargetDeleted")
+        raise Refused(f"DatabaseCluster {around.name} no longer exists.", reason="TargetDeleted")
     lease = await env.kube.get("Lease", around.namespace, around.name)
     if lease is None:
-        raise Refused(f"The Lease {around.name} is gone.", reason="TargetDeleted")
+        raise Refused(f"The Lease {around.name} no longer exists.", reason="TargetDeleted")
     checked = status.checked or CheckedBackup()
     task = job_spec.RecoverTask(
         backup=status.backup_name or source.backup,

@@ -230,4 +230,4 @@ async def _tell(env: Env, restore: Object, plan: RestorePlan, step: Step | None)
     elif plan.phase is Phase.COMPLETE:
         await env.recorder.record(restore, "RestoreComplete", plan.verdict.message, kind="Normal")
     elif plan.step is not step and plan.step is not None:
-        await env.recorder.record(restore, "StepBegins", f"Step {plan.step} begins.", kind="Normal")
+        await env.recorder.record(restore, "StepBegins", f"Step {plan.step} has started.", kind="Normal")

@@ -99,14 +99,14 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
         schedule = await env.kube.get("BackupSchedule", namespace, name)
         if schedule is None and not found:
             message = (
-                f"There is no BackupSchedule {name} in this namespace, and no good Backup of it. Create it, or make a "
-                "new Restore with another source."
+                f"There is no BackupSchedule {name} in this namespace, and no good Backup from it. Create it, "
+                "or create a new Restore with another source."
             )
             return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message), physical=True)
         clusters = {b["spec"]["cluster"] for b in found}
         if schedule is None and len(clusters) > 1:
             message = (
-                f"BackupSchedule {name} is gone, and its Backups are of several clusters "
+                f"BackupSchedule {name} no longer exists, and its Backups belong to several clusters "
                 f"({', '.join(sorted(clusters))}): name a Backup in a new Restore."
             )
             return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message), physical=True)
@@ -115,8 +115,8 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
     good = [b for b in found if (wanted is None and begun is None) or _is_physical(b) == (begun is not False)]
     if found and not good and begun is None:
         message = (
-            f"BackupSchedule {name} makes logical Backups, and WAL is replayed onto physical ones only: leave "
-            "recoveryTarget out, in a new Restore."
+            f"BackupSchedule {name} takes logical Backups, and point-in-time recovery needs a physical one: "
+            "create a new Restore without recoveryTarget."
         )
         return RestoreSourceState(verdict=Verdict(Readiness.STALLED, "LogicalBackup", message), physical=True)
     fit = known if chosen is not None else [b for b in good if _ended_before(b, wanted)]
@@ -127,9 +127,7 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
     by_store = not fit and wanted is not None
     able = good if by_store else fit
     if not able:
-        message = (
-            f"BackupSchedule {name} has no good Backup of its cluster here. Name a Backup or a store in a new Restore."
-        )
+        message = f"BackupSchedule {name} has no good Backup of its cluster. Name a Backup or a store in a new Restore."
         return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message), physical=True)
     newest = max(able, key=lambda b: (b["status"]["finishedAt"], b["metadata"]["name"]))
     source = await _from_backup(restore, newest["metadata"]["name"], env)
@@ -155,9 +153,9 @@ def _replaced_since(backup: Object, cluster: DatabaseCluster | None) -> Verdict 
     if made is not None and ended is not None and ended < made:
         return None  # the cluster was recreated, so this is the newest backup of the lost data
     message = (
-        f"DatabaseCluster {cluster.metadata.name} has other data since Backup {name}, the newest of this schedule that "
-        "fits, and this would bring back what was replaced. Name a physical Backup that was made since in a new "
-        f"Restore, or {name} if that data is wanted."
+        f"The data of DatabaseCluster {cluster.metadata.name} was replaced after Backup {name}, the "
+        "schedule's newest suitable one, so this Restore would bring back the old data. In a new Restore, "
+        f"name a later physical Backup, or name {name} if you want the old data."
     )
     return Verdict(Readiness.STALLED, "DataReplaced", message)
 
@@ -211,9 +209,7 @@ async def expiring(source: RestoreSourceState, namespace: str, env: Env) -> Verd
     job = await env.kube.get("Job", namespace, job_name(schedule["spec"]["cluster"], "retain", at_work["after"], 1))
     if not ((job or {}).get("status") or {}).get("ready"):
         return None  # a Job that has not started is replaced by one that knows of this Restore
-    message = (
-        f"Waits until the retention of BackupSchedule {name} is through, which could delete this backup meanwhile."
-    )
+    message = f"Waiting for the retention Job of BackupSchedule {name} to finish, because it could delete this backup."
     return Verdict(Readiness.WORKING, "RetentionInProgress", message)
 
 
@@ -230,12 +226,14 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
     namespace = restore.metadata.namespace
     found = await env.kube.get("Backup", namespace, name)
     if found is None:
-        message = f"There is no Backup {name} in this namespace. Create it, or make a new Restore with another source."
+        message = (
+            f"There is no Backup {name} in this namespace. Create it, or create a new Restore with another source."
+        )
         return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message))
     backup = Backup.model_validate(found)
     status = backup.status
     if status.phase == Phase.FAILED:
-        message = f"Backup {name} failed and holds nothing to restore. Make a new Restore with another source."
+        message = f"Backup {name} failed and cannot be restored. Create a new Restore with another source."
         return RestoreSourceState(verdict=Verdict(Readiness.STALLED, "BackupFailed", message))
     if status.phase != Phase.COMPLETE or status.store is None or not status.backup_name:
         message = f"Backup {name} is not complete yet."
@@ -269,18 +267,18 @@ def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *,
     if not physical:
         if wanted is None:
             return None
-        message = f"Backup {name} is logical, and WAL is replayed onto physical ones only: leave recoveryTarget out."
+        message = f"Backup {name} is logical, and point-in-time recovery needs a physical one: remove recoveryTarget."
         return Verdict(Readiness.STALLED, "LogicalBackup", message)
     if is_suspect(backup):
-        message = f"Pages of Backup {name} failed their checksum. Make a new Restore from another Backup."
+        message = f"Pages of Backup {name} failed their checksum. Create a new Restore from another Backup."
         return Verdict(Readiness.STALLED, "Suspect", message)
     place, archive = place_of(Backup.model_validate(backup)), _archive(cluster)
     to_latest = wanted is not None and wanted.to == "latest"  # other targets may predate the archive's move
     if to_latest and place is not None and archive is not None and _differ(archive, place):
         message = (
-            f"Backup {name} is in store {place.store.name} and the WAL archive in {archive.name}, and a recovery reads "
-            f"one store. Make a new Restore from a Backup in {archive.name}, or to a `time` from before the archive "
-            "was moved there."
+            f"Backup {name} is in store {place.store.name} and the WAL archive is in {archive.name}, but "
+            f"recovery reads only one store. Create a new Restore from a Backup in {archive.name}, or to a "
+            "`time` before the archive was moved there."
         )
         return Verdict(Readiness.STALLED, "ArchiveElsewhere", message)
     return None

@@ -53,8 +53,8 @@ def fires(line: str, zone: str, now: datetime) -> Fires:
         if "day-of-month" in str(error) and _readable_in_some_month(expression, now):
             return NEVER
         raise Refused(
-            f"The cron line {line!r} cannot be read ({str(error)[0].lower()}{str(error)[1:]}). "
-            "Use five fields: minute, hour, day of month, month, day of week, for example `0 2 * * *`.",
+            f"The cron expression {line!r} is invalid ({str(error)[0].lower()}{str(error)[1:]}). Use five "
+            "fields: minute, hour, day of month, month, day of week, for example `0 2 * * *`.",
             reason="InvalidSchedule",
         ) from error
 
@@ -76,15 +76,15 @@ def _expression(line: str) -> str:
     if text.startswith("@"):
         if text.lower() not in MACROS:
             raise Refused(
-                f"The cron line {line!r} is not known. Use five fields or one of {', '.join(MACROS)}.",
+                f"The cron expression {line!r} is not a known macro. Use five fields or one of {', '.join(MACROS)}.",
                 reason="InvalidSchedule",
             )
         return MACROS[text.lower()]
     if len(text.split(" ")) != 5:
-        hint = " Leave out the seconds." if len(text.split(" ")) == 6 else ""
+        hint = " Remove the seconds field." if len(text.split(" ")) == 6 else ""
         raise Refused(
-            f"The cron line {line!r} has {len(text.split())} fields instead of five (minute, hour, day of month, "
-            f"month, day of week), for example `0 2 * * *`.{hint}",
+            f"The cron expression {line!r} has {len(text.split())} fields instead of five (minute, hour, day "
+            f"of month, month, day of week), for example `0 2 * * *`.{hint}",
             reason="InvalidSchedule",
         )
     return text
@@ -95,7 +95,7 @@ def _zone(name: str) -> ZoneInfo:
         return ZoneInfo(name)
     except (KeyError, OSError, ValueError) as error:  # an unknown name, a directory of zones, or a path
         raise Refused(
-            f"The time zone {name!r} is not known. Use a name of the IANA list, for example `UTC` or `Europe/Berlin`.",
+            f"The time zone {name!r} is unknown. Use an IANA name, for example `UTC` or `Europe/Berlin`.",
             reason="InvalidTimeZone",
         ) from error
 

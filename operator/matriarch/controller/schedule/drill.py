@@ -140,11 +140,11 @@ def _good(backup: Object | None) -> DrillCandidate | None:
 async def _blocked(env: Env, schedule: BackupSchedule, around: BackupContext, backup: Object) -> Verdict | None:
     """Return why a drill Job could not restore this Backup. This is checked before the Job is created."""
     if around.cluster is None:
-        message = f"DatabaseCluster {schedule.spec.cluster} is not there, whose image and settings a drill uses."
+        message = f"DatabaseCluster {schedule.spec.cluster} does not exist, and a drill needs its image and settings."
         return Verdict(Readiness.STALLED, "MissingCluster", message)
     place = store.place_of(Backup.model_validate(backup))
     if place is None:
-        message = f"Backup {backup['metadata']['name']} does not say in which store it lies."
+        message = f"Backup {backup['metadata']['name']} does not record which store holds it."
         return Verdict(Readiness.STALLED, "UnknownStore", message)
     for need in await store.needs(env.kube, around.namespace, place):
         if (verdict := lacking(need)) is not None:
@@ -161,7 +161,7 @@ async def act(env: Env, found: Object, schedule: BackupSchedule, around: BackupC
     plan, active = seen.plan, schedule.status.drill.active if schedule.status.drill else None
     await clean_up(env, seen.job)
     if plan.begin is not None:
-        message = f"A drill of Backup {plan.begin.backup} begins."
+        message = f"A drill of Backup {plan.begin.backup} has started."
         await env.recorder.record(found, "DrillStarted", message, kind="Normal")
     if plan.make_job and active is not None:
         await _make(env, found, schedule, around, seen, active.job)
@@ -181,8 +181,8 @@ async def _make(
     place = store.place_of(Backup.model_validate(seen.backup)) if seen.backup is not None else None
     try:
         if seen.backup is None or place is None:
-            raise Refused("The Backup that was to be drilled is gone.", reason="MissingBackup")
+            raise Refused("The Backup chosen for the drill no longer exists.", reason="MissingBackup")
         wish, drill = schedule_drill_job.wish(env, schedule, around, seen.backup, place, name, found)
         await create_job(env, wish, partial(drill_job, drill=drill))
     except REFUSALS as e:  # reported, and retried for a while
-        await env.recorder.record(found, "JobRefused", f"The drill's Job cannot be made: {e}", kind="Warning")
+        await env.recorder.record(found, "JobRefused", f"Cannot create the drill's Job: {e}", kind="Warning")

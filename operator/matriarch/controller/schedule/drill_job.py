@@ -55,8 +55,8 @@ def wish(
     made = job_template(env, around, place, task, name=name, owner=owner, max_rate=drill.max_rate)
     if len(made.task) > TASK_LIMIT:
         raise Refused(
-            f"spec.drill.queries make a task of {len(made.task)} bytes, more than {TASK_LIMIT}: shorten them, or put "
-            "them into views of the database.",
+            f"spec.drill.queries make the Job's payload {len(made.task)} bytes long, and the limit is "
+            f"{TASK_LIMIT}: shorten them, or move them into database views.",
             reason="QueriesTooLong",
         )
     asked = drill.resources

@@ -157,7 +157,9 @@ def _run(backup: Object) -> Run:
         finished=parse_time(status.get("finishedAt")),
         backup_id=status.get("id") or "",
         pinned=is_pinned(backup),
-        message="pages fail their checksum (Suspect)." if suspect else (status.get("error") or {}).get("message") or "",
+        message="pages failed their checksum (Suspect)."
+        if suspect
+        else (status.get("error") or {}).get("message") or "",
     )
 
 
@@ -204,7 +206,7 @@ async def _create(env: Env, owner: Object, schedule: BackupSchedule, scheduled: 
         if not e.exists:
             raise
         return
-    await env.recorder.record(owner, "BackupCreated", f"Made Backup {name}.", kind="Normal")
+    await env.recorder.record(owner, "BackupCreated", f"Created Backup {name}.", kind="Normal")
 
 
 async def _report(
@@ -222,7 +224,7 @@ async def _report(
     suspended = bool(schedule.spec.suspend)
     was_suspended = any(c.get("type") == "Suspended" for c in previous.get("conditions") or ())
     if suspended or was_suspended:
-        message = "No backups are made." if suspended else "Backups are made again."
+        message = "Scheduled backups are suspended." if suspended else "Scheduled backups have resumed."
         wanted.append(
             Condition("Suspended", "True" if suspended else "False", "BySpec" if suspended else "Resumed", message)
         )

@@ -124,12 +124,12 @@ async def start(
     if place is None or around.cluster is None:
         return ""
     if around.choosing:
-        return f"Waits until Restore {around.choosing} has checked its backup, which may be any."
+        return f"Waiting for Restore {around.choosing} to check its backup, because it may choose any of them."
     rules, name = _rules(schedule, around, place, doubt), _job_name(schedule, after)
     try:
         await create_job(env, job_template(env, around, place, rules, name=name, owner=owner))
     except REFUSALS as e:
-        return f"The Job could not be made: {e}"
+        return f"Cannot create the Job: {e}"
     return ""
 
 

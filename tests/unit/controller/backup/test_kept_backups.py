@@ -149,7 +149,7 @@ async def test_a_lock_that_ends_before_retention_does_is_said(
     await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), there.env())
     conditions = there.found["BackupSchedule", "nightly"]["status"]["conditions"]
     said = "".join(c["message"] for c in conditions if c["type"] == "Advice")
-    assert f"ends after {lock} days, and retention after {kept}:" in said if kept else said == ""
+    assert f"ends after {lock} days, but retention ends after {kept}:" in said if kept else said == ""
 
 
 async def test_a_full_backup_is_needed_for_longer_than_the_increments_on_it() -> None:
@@ -158,7 +158,7 @@ async def test_a_full_backup_is_needed_for_longer_than_the_increments_on_it() ->
     there = Namespace(of_it, schedule(method="physical", incremental={"maxIncrements": 13}, retention={"days": 30}))
     await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), there.env())
     conditions = there.found["BackupSchedule", "nightly"]["status"]["conditions"]
-    assert "ends after 30 days, and retention after 43:" in str(conditions)
+    assert "ends after 30 days, but retention ends after 43:" in str(conditions)
 
 
 async def test_a_retention_that_cannot_start_is_said_and_tried_again_and_stops_nothing_else() -> None:

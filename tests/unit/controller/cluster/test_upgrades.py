@@ -91,5 +91,5 @@ def test_how_many_is_a_setting() -> None:
     images = {"MATRIARCH_POSTGRES_IMAGES": '{"17": "image"}'}
     assert from_environment(images).updates_at_once == 5
     assert from_environment({**images, "MATRIARCH_UPDATES_AT_ONCE": "2"}).updates_at_once == 2
-    with pytest.raises(Refused, match="whole number from 1"):
+    with pytest.raises(Refused, match="positive integer"):
         from_environment({**images, "MATRIARCH_UPDATES_AT_ONCE": "0"})

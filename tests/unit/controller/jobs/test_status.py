@@ -109,8 +109,8 @@ def test_what_a_restore_in_place_needs_at_least() -> None:
 @pytest.mark.parametrize(
     ("waits", "unplaced", "says"),
     [
-        ({"reason": "ImagePullBackOff", "message": "not found"}, "", "does not start (ImagePullBackOff: not found)"),
-        (None, "0/3 nodes are available", "has no node (0/3 nodes are available)"),
+        ({"reason": "ImagePullBackOff", "message": "not found"}, "", "cannot start (ImagePullBackOff: not found)"),
+        (None, "0/3 nodes are available", "cannot be scheduled (0/3 nodes are available)"),
     ],
 )
 def test_why_a_pod_does_not_run(waits: Any, unplaced: str, says: str) -> None:

@@ -50,11 +50,11 @@ def env(*found: dict[str, Any]) -> Any:
     ("found", "says"),
     [
         ((restore(),), ""),
-        ((), "is gone"),
-        ((restore("r2"),), "is gone"),
-        ((restore(deletionTimestamp="now"),), "is gone"),
-        ((restore(phase="Failed"),), "Restore back is over (Failed)"),
-        ((restore(phase="Complete"),), "Restore back is over (Complete)"),
+        ((), "was deleted"),
+        ((restore("r2"),), "was deleted"),
+        ((restore(deletionTimestamp="now"),), "was deleted"),
+        ((restore(phase="Failed"),), "Restore back has ended (Failed)"),
+        ((restore(phase="Complete"),), "Restore back has ended (Complete)"),
     ],
 )
 async def test_a_restore_in_place(found: tuple[dict[str, Any], ...], says: str) -> None:
@@ -68,10 +68,10 @@ async def test_a_restore_in_place(found: tuple[dict[str, Any], ...], says: str) 
     ("found", "says"),
     [
         ((restore(),), ""),
-        ((), "is gone"),
-        ((restore("r2"),), "is gone"),
-        ((restore(phase="Failed"),), "which was to bring the data, failed"),
-        ((restore(phase="Complete"),), "brings no data a second time"),
+        ((), "no longer exists"),
+        ((restore("r2"),), "no longer exists"),
+        ((restore(phase="Failed"),), "which was to provide the data, failed"),
+        ((restore(phase="Complete"),), "does not run again"),
     ],
 )
 @pytest.mark.parametrize("lease", [HELD, None], ids=["held by the Lease", "before there is a Lease"])

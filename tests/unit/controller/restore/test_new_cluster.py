@@ -98,9 +98,9 @@ def test_the_application_s_database_can_be_named() -> None:
     ("database", "owner", "left", "says"),
     [
         ("shop", "keeper", {"database": "shop", "owner": "keeper"}, ""),
-        ("orders 2024", "keeper", {"owner": "keeper"}, "no database called 'orders 2024': the Secret again-app has"),
-        ("shop", "müller", {"database": "shop"}, "no owner called 'müller': the Secret again-app has the owner app."),
-        ("shop", "postgres", {"database": "shop"}, "no owner called 'postgres'"),
+        ("orders 2024", "keeper", {"owner": "keeper"}, "the database 'orders 2024': the Secret again-app uses"),
+        ("shop", "müller", {"database": "shop"}, "the owner 'müller': the Secret again-app uses the owner app."),
+        ("shop", "postgres", {"database": "shop"}, "does not allow the owner 'postgres'"),
         (None, None, None, "the backup does not name the application's database and owner: the Secret"),
     ],
 )
@@ -121,7 +121,7 @@ def test_a_source_from_before_its_names_were_refused() -> None:
 
 
 def test_a_backup_that_does_not_say_its_version_is_refused() -> None:
-    with pytest.raises(Refused, match="which version"):
+    with pytest.raises(Refused, match="does not record its PostgreSQL version"):
         wanted_cluster(restore(), None, CheckedBackup())
 
 

@@ -62,17 +62,17 @@ def test_a_date_that_never_comes(line: str) -> None:
 @pytest.mark.parametrize(
     ("line", "zone", "says"),
     [
-        ("0 0 2 * * *", "UTC", "has 6 fields instead of five .* Leave out the seconds"),
+        ("0 0 2 * * *", "UTC", "has 6 fields instead of five .* Remove the seconds"),
         ("nonsense", "UTC", "has 1 fields instead of five"),
         ("61 * * * *", "UTC", "bad minute"),
         ("0 0 32 * *", "UTC", "bad day-of-month"),
         ("0 0 32 2 *", "UTC", "bad day-of-month"),
         ("0 0 30 FOO *", "UTC", "bad month"),
-        ("@often", "UTC", "is not known"),
-        ("0 2 * * *", "Mars/Base", "time zone 'Mars/Base' is not known"),
-        ("0 2 * * *", "Europe", "is not known"),
-        ("0 2 * * *", "../../etc/passwd", "is not known"),
-        ("0 2 * * *", "", "is not known"),
+        ("@often", "UTC", "is not a known macro"),
+        ("0 2 * * *", "Mars/Base", "time zone 'Mars/Base' is unknown"),
+        ("0 2 * * *", "Europe", "is unknown"),
+        ("0 2 * * *", "../../etc/passwd", "is unknown"),
+        ("0 2 * * *", "", "is unknown"),
     ],
 )
 def test_what_cannot_be_read_is_said(line: str, zone: str, says: str) -> None:
