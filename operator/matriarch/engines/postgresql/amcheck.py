@@ -31,4 +31,4 @@ async def amcheck(options: Sequence[str], environment: Mapping[str, str], what: 
         await asyncio.to_thread(child.kill)
     if code != 0:
         text = " ".join(said.decode(errors="replace").split())[:400] or child.complaint
-        raise Corrupt(f"pg_amcheck found fault with {what}: {text}", reason=Reason.VERIFICATION_FAILED)
+        raise Corrupt(f"pg_amcheck failed on {what}: {text}", reason=Reason.VERIFICATION_FAILED)

@@ -57,8 +57,8 @@ async def application_databases(session: Session, wanted: tuple[str, ...] = ()) 
     """
     if "postgres" in wanted:
         raise Refused(
-            "The database postgres is in no logical backup, for none could be restored: every restore is led from "
-            "there. Move your tables to another one, by pg_dump.",
+            "Logical backups cannot include the database postgres: restores run from it, so it cannot be "
+            "restored. Move your tables to another database with pg_dump.",
             reason=Reason.BAD_SPEC,
         )
     rows = await _databases(session)
@@ -122,8 +122,9 @@ def _loadable(database: DatabaseInfo) -> DatabaseInfo:
     """
     if "\n" in database.name or "\r" in database.name:
         raise Refused(
-            f"The name of database {database.name!r} has a line break, after which psql would take it for commands "
-            "when the backup is loaded by hand. Rename it (ALTER DATABASE … RENAME TO …), or name those to back up.",
+            f"The name of database {database.name!r} has a line break, so psql would run the rest as commands "
+            "if the backup were loaded by hand. Rename it (ALTER DATABASE … RENAME TO …), or list the "
+            "databases to back up.",
             reason=Reason.BAD_SPEC,
         )
     return database
@@ -156,8 +157,8 @@ async def refuse_unsaved(session: Session, names: Sequence[str]) -> None:
             for name in closed
         )
         raise Refused(
-            f"The safety backup lacks {_some(closed)}, which nobody could read, so nothing is replaced: before a new "
-            f"Restore run {opens}.",
+            f"The safety backup could not read {_some(closed)}, so nothing was replaced. Before you create a "
+            f"new Restore, run {opens}.",
             reason=Reason.DATABASE_CLOSED,
         )
 
@@ -169,8 +170,7 @@ async def left_out(server: Server, session: Session) -> list[str]:
         said.append(f"Databases that allow no connections are not in the backup: {_some(closed)}.")
     if tables := await _maintenance_tables(server):
         said.append(
-            f"Tables of the database postgres are not in the backup: {_some(tables)}. Keep them in a database of their "
-            "own."
+            f"Tables in the database postgres are not in the backup: {_some(tables)}. Move them to another database."
         )
     return said
 
@@ -187,8 +187,8 @@ async def unreadable(server: Server, names: Iterable[str]) -> list[str]:
             return []
         if lacks:
             said.append(
-                f"Of {name} the backup lacks {' and '.join(lacks)}: pg_dump gives them to superusers only. Make them "
-                "again after a restore."
+                f"The backup of {name} omits {' and '.join(lacks)}: pg_dump dumps them only for superusers. "
+                "Recreate them after a restore."
             )
     return said
 
@@ -260,29 +260,29 @@ async def _analyze_each(session: Session, database: str, names: Sequence[str]) -
     if not failed:
         return None
     return (
-        f"ANALYZE of {database} failed for {_some(failed)}: {why}. If an index calls a function that needs a search "
-        "path, give it one (ALTER FUNCTION … SET search_path), or autovacuum fails there too."
+        f"ANALYZE of {database} failed for {_some(failed)}: {why}. If an index calls a function that needs a "
+        "search path, set one (ALTER FUNCTION … SET search_path), or autovacuum will fail too."
     )
 
 
 def without_rows(database: str, views: Sequence[str]) -> str:
     return (
-        f"Materialized views of {database} that read foreign tables come back without rows: {_some(list(views))}. Fill "
-        "them after a restore by REFRESH MATERIALIZED VIEW."
+        f"Materialized views in {database} that read foreign tables will be restored without rows: "
+        f"{_some(list(views))}. Run REFRESH MATERIALIZED VIEW after a restore."
     )
 
 
 def not_compared(database: str, columns: Sequence[str]) -> str:
     return (
-        f"Columns of {database} of type regclass or the like hold numbers of what was dropped, which may be something "
-        f"else after a restore, so it does not compare them: {_some(list(columns))}."
+        f"Columns in {database} of type regclass or similar contain OIDs of dropped objects. A restore may "
+        f"reuse those OIDs, so it does not compare them: {_some(list(columns))}."
     )
 
 
 def shortened(database: str, columns: Sequence[str]) -> str:
     return (
-        f"Columns of {database} with xml that begins with a blank line lose it in a restore, which does not compare "
-        f"them: {_some(list(columns))}."
+        f"Columns in {database} contain xml values with a leading blank line. A restore loses that line and "
+        f"does not compare these columns: {_some(list(columns))}."
     )
 
 

@@ -49,7 +49,7 @@ async def run_backup(job: Job, task: BackupTask) -> Result:
     except MatriarchError as error:
         result = replace(result, warnings=(*result.warnings, f"Old backups could not be removed: {error}"))
     except asyncio.CancelledError:
-        log.info("told to stop: the next Job does the housekeeping")
+        log.info("stop requested; leaving the cleanup to the next Job")
     return result
 
 
@@ -76,7 +76,7 @@ async def _back_up(job: Job, task: BackupTask) -> Result:
         ok=True,
         task="backup",
         reason=Reason.COMPLETED,
-        message=f"{opened.body.name} holds {holds}.",
+        message=f"{opened.body.name} contains {holds}.",
         backup=describe(store, opened),
         warnings=warnings,
     )
@@ -84,7 +84,7 @@ async def _back_up(job: Job, task: BackupTask) -> Result:
 
 async def _sweep(job: Job, task: BackupTask) -> None:
     if task.sweep and (swept := await asyncio.to_thread(catalog.sweep, job.store, None)):
-        log.info("removed what dead backups left: %s", ", ".join(swept))
+        log.info("removed the leftovers of interrupted backups: %s", ", ".join(swept))
 
 
 async def _back_up_files(job: Job, task: BackupTask) -> OpenedManifest:
@@ -98,7 +98,7 @@ async def _back_up_files(job: Job, task: BackupTask) -> OpenedManifest:
     assert spec.server is not None
     chosen = names.parse(task.name) if task.name is not None else None
     if task.name is not None and chosen is None:
-        raise Refused(f"{task.name!r} is no name of a backup.", reason=Reason.BAD_SPEC)
+        raise Refused(f"{task.name!r} is not a valid backup name.", reason=Reason.BAD_SPEC)
     return await physical.backup(
         PhysicalBackupRequest(
             store=store,
@@ -134,7 +134,7 @@ async def run_restore(job: Job, task: RestoreTask) -> Result:
         behind_door=spec.report is not None and task.mode == "in-place",
     )
     done = await restore.restore(request)
-    message = f"{done.backup_name} is restored: {done.tables} tables with {done.rows} rows are equal to the backup's."
+    message = f"{done.backup_name} was restored: {done.tables} tables with {done.rows} rows match the backup."
     return Result(
         ok=True,
         task="restore",
@@ -161,7 +161,7 @@ def verify_backup(job: Job, task: VerifyTask) -> Result:
 
         below = unpacking.verify(store, opened, job.tracker, job.stop, keys=job.keys)
         what += f" and of the {len(below)} backups that it builds on" if below else ""
-    message = f"Every byte of {what} is as it was written."
+    message = f"Every byte of {what} was verified."
     backup = replace(describe(store, opened), folder=folder)
     return Result(ok=True, task="verify", reason=Reason.COMPLETED, message=message, backup=backup)
 
@@ -172,7 +172,7 @@ def apply_retention(job: Job, rules: Retention) -> Result:
     store.check()
     if store.get(OWNER) is None:
         return Result(
-            ok=True, task="retain", reason=Reason.COMPLETED, message="The store holds no backup yet.", backups=0
+            ok=True, task="retain", reason=Reason.COMPLETED, message="The store has no backups yet.", backups=0
         )
     catalog.sweep(store, integrity.lacking(store, rules.expected))
     cluster = job.spec.cluster
@@ -185,7 +185,7 @@ def apply_retention(job: Job, rules: Retention) -> Result:
             raise
         # A retry of this Job could not report these deletions. The next retention run deletes the rest.
         return replace(failure(job.spec, error), deleted=tuple(deleted), retryable=False)
-    message = done.frozen or f"{len(done.deleted)} backups are deleted, {done.kept} stay."
+    message = done.frozen or f"Deleted {len(done.deleted)} backups and kept {done.kept}."
     soonest = sorted(done.waiting.items(), key=lambda named: (named[1], named[0]))
     return Result(
         ok=True,

@@ -15,7 +15,8 @@ def require_system(cluster: ClusterIdentity | None, facts: ServerFacts) -> None:
     wanted = cluster.system_identifier if cluster else None
     if wanted is not None and wanted != facts.system_identifier:
         raise Refused(
-            f"The server is system {facts.system_identifier}, the cluster is system {wanted}: check the connection.",
+            f"The server has system identifier {facts.system_identifier}, but the cluster has {wanted}; check "
+            "the connection.",
             reason=Reason.BAD_SPEC,
         )
 

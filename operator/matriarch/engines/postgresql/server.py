@@ -140,7 +140,7 @@ class Server:
             parts = urlsplit(f"{scheme}://{rest[len(userinfo) + len(at) :]}")
             settings = dict(parse_qsl(parts.query, keep_blank_values=True, strict_parsing=bool(parts.query)))
         except ValueError as error:
-            raise Refused(f"The URL of the database is not usable: {error}.", reason=Reason.BAD_SPEC) from None
+            raise Refused(f"The database URL is invalid: {error}.", reason=Reason.BAD_SPEC) from None
         places = parts.netloc
         user, _, password = userinfo.partition(":")
         secret = settings.pop("password", None) or unquote(password) or None
@@ -302,7 +302,7 @@ class NoDatabase(Refused):
 def _explain_connect(error: Exception, where: str, database: str | None) -> MatriarchError:
     text = safe_error_text(error)
     if isinstance(error, asyncpg.InvalidAuthorizationSpecificationError | asyncpg.InvalidPasswordError):
-        return Refused(f"PostgreSQL at {where} refuses the login: {text}", reason=Reason.CREDENTIALS_REFUSED)
+        return Refused(f"PostgreSQL at {where} refused the login: {text}", reason=Reason.CREDENTIALS_REFUSED)
     if isinstance(error, asyncpg.InvalidCatalogNameError):
         return NoDatabase(f"There is no database {database} at {where}.", reason=Reason.BAD_SPEC)
     if isinstance(error, ssl.SSLCertVerificationError):
@@ -310,10 +310,8 @@ def _explain_connect(error: Exception, where: str, database: str | None) -> Matr
             f"The certificate of PostgreSQL at {where} is not trusted: {text}", reason=Reason.CREDENTIALS_REFUSED
         )
     if isinstance(error, ValueError | asyncpg.ClientConfigurationError):
-        return Refused(f"The connection settings are not usable: {text}", reason=Reason.BAD_SPEC)
-    return Unavailable(
-        f"PostgreSQL at {where} does not accept the connection: {text}", reason=Reason.SOURCE_UNAVAILABLE
-    )
+        return Refused(f"The connection settings are invalid: {text}", reason=Reason.BAD_SPEC)
+    return Unavailable(f"Cannot connect to PostgreSQL at {where}: {text}", reason=Reason.SOURCE_UNAVAILABLE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -366,8 +364,8 @@ MAX_REPLAY_DELAY = 60.0  # Seconds. A backup from a standby with more lag would 
 def not_the_primary(address: str) -> Unavailable:
     """Build the error for a backup that needs every acknowledged commit but has reached a standby."""
     return Unavailable(
-        f"{address} is a standby, which may not have replayed all that was acknowledged; this backup reads the primary "
-        "alone and is tried again.",
+        f"{address} is a standby and may not have replayed all acknowledged commits; this backup must read "
+        "from the primary and will be retried.",
         reason=Reason.SOURCE_CHANGED,
     )
 

@@ -72,7 +72,7 @@ class Subprocess:
             )
         except OSError as error:
             raise Refused(
-                f"{self.tool} can't be started ({error.strerror}); install PostgreSQL's client tools.",
+                f"Cannot start {self.tool} ({error.strerror}); install PostgreSQL's client tools.",
                 reason=Reason.VERSION_UNSUPPORTED,
             ) from None
         self._lines: deque[str] = deque(maxlen=50)
@@ -164,7 +164,7 @@ class Subprocess:
         """Return the tool's error message: the first error lines on stderr, or else the last line."""
         lines = list(self._lines)
         errors = [line for line in lines if re.search(r"\b(error|fatal|ERROR|FATAL)\b", line)]
-        return " ".join(errors[:3] or lines[-1:])[:600] or "it said nothing"
+        return " ".join(errors[:3] or lines[-1:])[:600] or "no output"
 
     def _wait(self, fd: int, look: Callable[[], None], event: int, *, limit: float | None) -> None:
         began = time.monotonic()
@@ -174,7 +174,7 @@ class Subprocess:
             look()
             if limit is not None and time.monotonic() - began > limit:
                 raise Unavailable(
-                    f"{self.tool} made no progress for {limit:.0f} s; look at locks and at the server.",
+                    f"{self.tool} made no progress for {limit:.0f} s; check the server and its locks.",
                     reason=Reason.SOURCE_CHANGED,
                 )
         look()
@@ -235,10 +235,10 @@ def tool_version(tool: str) -> tuple[int, int]:
         ).stdout
     except (OSError, subprocess.SubprocessError):
         raise Refused(
-            f"{tool} is not there or does not run; install PostgreSQL's client tools.",
+            f"{tool} is missing or does not run; install PostgreSQL's client tools.",
             reason=Reason.VERSION_UNSUPPORTED,
         ) from None
     match = re.search(r"\(PostgreSQL\) (\d+)(?:\.(\d+))?", text)
     if match is None:
-        raise Refused(f"{tool} tells no version: {text.strip()[:100]}", reason=Reason.VERSION_UNSUPPORTED)
+        raise Refused(f"Cannot parse the version of {tool}: {text.strip()[:100]}", reason=Reason.VERSION_UNSUPPORTED)
     return int(match[1]), int(match[2] or 0)

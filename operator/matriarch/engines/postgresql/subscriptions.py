@@ -93,17 +93,19 @@ def warnings(names: str, *, own: bool, left: str = "") -> tuple[str, ...]:
     replaced databases were kept.
     """
     copied = (
-        f"Subscriptions were disabled and name no slot any more, for the source may still read it: {names}. Where the "
-        "source is gone for good: ALTER SUBSCRIPTION … SET (slot_name = …), then ENABLE."
+        f"Subscriptions were disabled and detached from their slots, which the source may still use: {names}. "
+        "If the source is permanently gone, run ALTER SUBSCRIPTION … SET (slot_name = …), then ENABLE."
     )
     replaced = (
-        f"Subscriptions were disabled: {names}. Changes that the replaced data had received are not sent again: where "
-        "there were any, make the subscription anew with a copy of its tables; else ALTER SUBSCRIPTION … ENABLE."
+        f"Subscriptions were disabled: {names}. Changes that the replaced data had received are not sent "
+        "again. If there were any, recreate the subscription and copy its tables; otherwise run ALTER "
+        "SUBSCRIPTION … ENABLE."
     )
     kept = (
-        f"The restored data lacks subscriptions that the replaced had: {left}. They are disabled, their databases are "
-        "kept, and their slots hold back WAL at the publisher. Note their subconninfo in pg_subscription; DROP "
-        "SUBSCRIPTION there drops the slot; make them anew with a copy of their tables, and drop the kept database."
+        f"The restored data lacks subscriptions that the replaced data had: {left}. They are disabled, their "
+        "databases are kept, and their slots retain WAL on the publisher. Note their subconninfo in "
+        "pg_subscription, run DROP SUBSCRIPTION in the kept database to drop the slot, recreate them and "
+        "copy their tables, then drop the kept database."
     )
     return (*((replaced if own else copied,) if names else ()), *((kept,) if left else ()))
 

@@ -29,7 +29,7 @@ from matriarch.repository.stores.base import Store
 UNOPENED = {
     Reason.KEY_MISSING: "encrypted, and no key was given",
     Reason.WRONG_KEY: "encrypted with a key that was not given",
-    Reason.UNENCRYPTED: "not encrypted although a key was given, so that nothing proves who wrote it",
+    Reason.UNENCRYPTED: "not encrypted although a key was given, so it cannot be authenticated",
 }
 """Reasons why a backup cannot be opened, so that it is not known to be either intact or damaged."""
 _AT_ONCE = 8  # Number of small objects read concurrently.
@@ -111,7 +111,7 @@ def not_given(store: Store, error: Unavailable) -> str:
         store.check()
     except MatriarchError:
         raise error from None
-    return f"It cannot be read, and the store answers otherwise: {error}"
+    return f"It cannot be read, although the store is reachable: {error}"
 
 
 def _compare_sealed(store: Store, manifest: Manifest, tracker: ProgressTracker, stop: StopFlag) -> None:
@@ -124,9 +124,11 @@ def _compare_sealed(store: Store, manifest: Manifest, tracker: ProgressTracker, 
             digest.update(piece)
             tracker.add(len(piece))
     if digest.hexdigest() != wanted.stored_sha256:
-        raise Corrupt(f"The object {wanted.path} is not what was stored (SHA-256).", reason=Reason.OBJECT_CORRUPT)
+        raise Corrupt(
+            f"The SHA-256 of the object {wanted.path} does not match the manifest.", reason=Reason.OBJECT_CORRUPT
+        )
     if not catalog.is_complete(store, manifest):
-        raise Corrupt("An object of it is gone or has another size.", reason=Reason.OBJECT_MISSING)
+        raise Corrupt("One of its objects is missing or has the wrong size.", reason=Reason.OBJECT_MISSING)
 
 
 def system_of(store: Store, known: Catalog) -> tuple[int | None, str | None]:
@@ -140,11 +142,11 @@ def system_of(store: Store, known: Catalog) -> tuple[int | None, str | None]:
         marked = json.loads(raw or b"")
         own = str(int(marked["system_identifier"]))
         whole = canonical(marked) == raw and marked.get("sha256") in (None, ownership.digest(marked))
-        fault = None if whole else "it is not as it was written"
+        fault = None if whole else "it was altered"
     except (ValueError, KeyError, TypeError, RecursionError):
-        own, fault = None, "it is gone" if raw is None else "it cannot be read"
+        own, fault = None, "it is missing" if raw is None else "it cannot be read"
     if named and own not in named:
-        fault = fault or f"it names system {own}, and the backups are of another one"
+        fault = fault or f"it names database system {own}, but the backups belong to a different one"
         own = named.most_common(1)[0][0]
     return (int(own) if own is not None and own.isdecimal() else None), fault
 
@@ -160,7 +162,7 @@ def read_small(store: Store, keys: tuple[Kek, ...], stop: StopFlag) -> dict[str,
         _, dek, name = key.split("/")
         value = json.loads(raw)
         if canonical(value) != raw or f"{value['kek']}.json" != name:
-            raise Corrupt("it is not as it was written")
+            raise Corrupt("it was altered")
         if value["kek"] in given:
             given[value["kek"]].unwrap(dek, value)
 

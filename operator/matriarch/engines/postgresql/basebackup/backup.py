@@ -74,7 +74,7 @@ async def backup(request: PhysicalBackupRequest) -> OpenedManifest:
             return await _backup(request, name)
         except OSError as error:
             raise Unavailable(
-                f"The server's files could not be read: {error.strerror} ({error.filename or request.pgdata}).",
+                f"Cannot read the server's files: {error.strerror} ({error.filename or request.pgdata}).",
                 reason=Reason.SOURCE_UNAVAILABLE,
             ) from error
     except BaseException:
@@ -101,7 +101,7 @@ def _finished(request: PhysicalBackupRequest) -> OpenedManifest | None:
 async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedManifest:
     if request.encryption and request.key is None:
         raise Refused(
-            "The backup is to be encrypted and no key was given; set BACKUP_ENCRYPTION_KEY or give a key file.",
+            "Cannot encrypt the backup because no key was given; set BACKUP_ENCRYPTION_KEY or give a key file.",
             reason=Reason.KEY_MISSING,
         )
     request.tracker.step("Connecting")
@@ -140,7 +140,9 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
             logs = await in_thread(lambda: crew.read(packs([*history, *segments])))
             last = await in_thread(lambda: crew.write({CONTROL: control, "backup_label": ended.label.encode()}))
             if sum(p.piece.size for p in logs.parts) != sum(f.size for f in (*history, *segments)):
-                raise Unavailable("WAL of the backup went away while it was read.", reason=Reason.SOURCE_CHANGED)
+                raise Unavailable(
+                    "WAL that the backup needs was removed while it was being read.", reason=Reason.SOURCE_CHANGED
+                )
             contents = _contents(name, tree, plan, (data, pages, logs, last), ended.stop_lsn)
             if of_it is not None:
                 of_it = replace(of_it, whole_size=contents.whole_size)
@@ -174,7 +176,7 @@ async def _base(
     if request.max_increments is None:
         return None, None
     request.tracker.step("Connecting")
-    request.tracker.note = "waits for WAL summaries"
+    request.tracker.note = "waiting for WAL summaries"
     found = await find_base(
         session,
         begun,
@@ -245,7 +247,7 @@ def _contents(name: BackupName, tree: Tree, plan: _Plan, rounds: Iterable[Packed
     bad = [page for f in findings for page in f.bad]
     # Only pages written during the backup are exempt from the checksum. An LSN after its end means corruption.
     bad += [
-        f"near {f.newest_in}: a page claims {format_lsn(f.newest)}, after the backup's end"
+        f"near {f.newest_in}: a page has LSN {format_lsn(f.newest)}, which is after the end of the backup"
         for f in findings
         if f.newest > stop_lsn
     ]
@@ -316,14 +318,14 @@ def _body(
 
 def _warned(body: Body, warnings: list[str], contents: FileMap) -> Body:
     if body.encryption is None:
-        warnings.append("This backup is not encrypted: whoever reads the store reads the data.")
+        warnings.append("This backup is not encrypted: anyone with read access to the store can read the data.")
     if body.physical is not None and body.physical.pages == "off":
-        warnings.append("The server has no data checksums: nothing tells whether its pages are sound.")
+        warnings.append("Data checksums are disabled on the server, so its pages were not checked for corruption.")
     if contents.bad_pages:
         some = "; ".join(contents.bad_pages[:_SHOWN])
         warnings.append(
-            f"Suspect: {len(contents.bad_pages)} pages fail their checksum ({some}). The backup is kept and does not "
-            "count as good; look at the server's disk."
+            f"Suspect: {len(contents.bad_pages)} pages failed checksum verification ({some}). The backup is "
+            "kept but does not count as a good backup; check the server's disk."
         )
     return replace(body, warnings=tuple(warnings))
 

@@ -76,7 +76,7 @@ def unpack(runs: str, count: int) -> npt.NDArray[np.int64]:
     # Check the bounds before allocating arrays, because the input may contain arbitrarily large numbers.
     fits = len(gaps) == len(lengths) and sum(lengths) == count and max(gaps) < 1 << 32
     if not fits or gaps[0] != 0 or min(gaps[1:], default=1) < 1 or min(lengths) < 1:
-        raise ValueError("its pages do not follow each other")
+        raise ValueError("its page ranges are inconsistent")
     begins = np.cumsum(np.array(gaps) + np.array([0, *lengths[:-1]]))
     return np.repeat(begins - np.cumsum([0, *lengths[:-1]]), lengths) + np.arange(count)
 
@@ -145,43 +145,45 @@ class FileMap:
             found = decode(cls, json.loads(text))
             found.check(backup)
         except ValueError as error:
-            raise Corrupt(f"The map of backup {backup} can't be: {error}.", reason=Reason.MANIFEST_CORRUPT) from None
+            raise Corrupt(
+                f"The file map of backup {backup} is invalid: {error}.", reason=Reason.MANIFEST_CORRUPT
+            ) from None
         return found
 
     def check(self, backup: str) -> None:
         """Raise ValueError if the map is inconsistent. A restore trusts it, so no path may escape the directory."""
         if self.version not in (VERSION, INCREMENTAL) or self.backup != backup:
-            raise ValueError(f"it is version {self.version} of backup {self.backup}")
+            raise ValueError(f"it has version {self.version} and belongs to backup {self.backup}")
         folders = {d.path for d in self.directories}
         seen: set[str] = set()
         for path in (*(d.path for d in self.directories), *(f.path for f in self.files)):
             parts = path.split("/")
             if path in seen or any(p in ("", ".", "..") or "\0" in p for p in parts):
-                raise ValueError(f"{path!r} is no path, or is there twice")
+                raise ValueError(f"{path!r} is an invalid or duplicate path")
             if len(parts) > 1 and "/".join(parts[:-1]) not in folders:
-                raise ValueError(f"{path!r} lies in a folder that is not there")
+                raise ValueError(f"the parent directory of {path!r} is missing")
             seen.add(path)
         for file in self.files:
             end = 0
             for piece in file.pieces:
                 if piece.offset < end or piece.size <= 0 or (piece.runs is not None and piece.offset % PAGE):
-                    raise ValueError(f"the pieces of {file.path} do not follow each other")
+                    raise ValueError(f"the pieces of {file.path} overlap or are malformed")
                 end = piece.end
             if end > file.size:
-                raise ValueError(f"the pieces of {file.path} are longer than it is")
+                raise ValueError(f"the pieces of {file.path} exceed its size")
             if not 0 <= file.inherits <= file.size or (file.inherits and self.version == VERSION):
-                raise ValueError(f"{file.path} inherits what it can't")
+                raise ValueError(f"{file.path} has an invalid inherited size")
         by_pack = self.by_pack()
         for number, pack in enumerate(self.packs):
             at = 0
             for _, piece in by_pack.get(number, ()):
                 if piece.at != at:
-                    raise ValueError(f"the pieces in {pack.path} do not follow each other")
+                    raise ValueError(f"the pieces in {pack.path} are not contiguous")
                 at += piece.size
             if at != pack.size:
-                raise ValueError(f"{pack.path} has {pack.size} bytes, its pieces have {at}")
+                raise ValueError(f"{pack.path} has {pack.size} bytes, but its pieces total {at}")
         if by_pack.keys() - set(range(len(self.packs))):
-            raise ValueError("a piece lies in a pack that is not there")
+            raise ValueError("a piece refers to a missing pack")
         if {CONTROL, "backup_label", "PG_VERSION"} - {f.path for f in self.files}:
             raise ValueError("pg_control, PG_VERSION or backup_label is missing")
 

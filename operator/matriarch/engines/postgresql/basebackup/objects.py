@@ -139,7 +139,7 @@ class _Source:
             yield opener.finish()
             assert opener.header is not None
             if opener.header.object_id != wanted.object_id:
-                raise damaged(wanted.path, "it is another object than the one the backup names")
+                raise damaged(wanted.path, "its object ID does not match the backup")
 
     def read(self, size: int = -1) -> bytes:
         while self._at >= len(self._held):
@@ -168,7 +168,7 @@ def read_object(store: Store, wanted: Pack, sealing: Sealing, role: str) -> Iter
         while count := reader.readinto(buffer):
             size += count
             if size > wanted.size:
-                raise damaged(wanted.path, f"it holds more than {wanted.size} bytes")
+                raise damaged(wanted.path, f"its content exceeds the expected {wanted.size} bytes")
             yield buffer[:count]
     except (Corrupt, Refused, zstandard.ZstdError) as error:
         reason = getattr(error, "reason", None)
@@ -179,11 +179,11 @@ def read_object(store: Store, wanted: Pack, sealing: Sealing, role: str) -> Iter
         # The map is authentic and has the right key and version, so an object that contradicts it was altered.
         raise damaged(wanted.path, str(error)) from error
     if source.size != wanted.stored_size:
-        raise damaged(wanted.path, f"it has {source.size} bytes in place of {wanted.stored_size}")
+        raise damaged(wanted.path, f"it has {source.size} bytes instead of {wanted.stored_size}")
     if source.digest.hexdigest() != wanted.stored_sha256:
-        raise damaged(wanted.path, "its SHA-256 is not the one the backup names")
+        raise damaged(wanted.path, "its SHA-256 does not match the backup")
     if size != wanted.size:
-        raise damaged(wanted.path, f"it holds {size} bytes in place of {wanted.size}")
+        raise damaged(wanted.path, f"its content has {size} bytes instead of {wanted.size}")
 
 
 class DamagedObject(Corrupt):

@@ -105,7 +105,9 @@ class PackWorkers:
     def _progress(self, count: int) -> None:
         self._request.stop.check()
         if self._gone():  # Backup mode and the slot end with the session, and the volume may be needed on another node.
-            raise Unavailable("The server ended the session while its files were read.", reason=Reason.SOURCE_CHANGED)
+            raise Unavailable(
+                "The server closed the backup session while its files were being read.", reason=Reason.SOURCE_CHANGED
+            )
         self._request.tracker.add(count)
 
 
@@ -128,6 +130,6 @@ def finished(writer: ObjectWriter) -> Pack:
         return writer.finish()
     except ObjectExists as error:
         raise Unavailable(
-            f"{error} is in the store already: another backup took its name; try again.",
+            f"{error} already exists in the store because another backup used the same name; try again.",
             reason=Reason.STORE_UNAVAILABLE,
         ) from None

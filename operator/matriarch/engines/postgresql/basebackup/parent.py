@@ -72,7 +72,7 @@ async def find_base(
 ) -> ParentBackup | FullBackup:
     """Return the parent backup, or the reason for a full backup. Raises Unavailable if the store fails."""
     if begun.facts.version_number < _SINCE:
-        return FullBackup(f"PostgreSQL {begun.facts.version} has no WAL summaries; they came with 17.")
+        return FullBackup(f"PostgreSQL {begun.facts.version} has no WAL summaries; they require version 17.")
     with explained():
         reached = begun.start_lsn
         if begun.facts.role == "standby":
@@ -102,7 +102,7 @@ async def find_base(
     own = await asyncio.to_thread(wal_summaries.newest, pgdata, parent.timeline, parent.start)
     if (other := parted(_covered(manifest.summaries), _covered(own))) is not None:
         return FullBackup(
-            f"This server was set back: its WAL from {other} is not what it was when {parent.id} was made."
+            f"This server was rolled back: its WAL from {other} has changed since backup {parent.id} was made."
         )
     try:
         changes = await in_thread(partial(wal_summaries.read, files))
@@ -116,7 +116,7 @@ def _base(store: Store, manifest: Manifest, key: Kek | None, changes: Changes) -
         opened = manifest_reader.open_manifest(store, manifest, [key] if key else [])
         _, contents = read_map(store, opened)
     except (Corrupt, Refused) as error:
-        return FullBackup(f"{manifest.body.id} can't be built on: {error}")
+        return FullBackup(f"{manifest.body.id} cannot be used as the parent backup: {error}")
     physical = manifest.body.physical
     assert physical is not None
     own = physical.lineage
@@ -146,7 +146,7 @@ def _candidate(manifest: Manifest, looks: lineage.ChainInspector) -> ParentCandi
         start, stop = parse_lsn(body.physical.start_lsn), parse_lsn(body.physical.stop_lsn)
         fault = looks.fault(body.id, strict=True)
     except ValueError:
-        start, stop, fault = 0, 0, "it does not say where it begins"
+        start, stop, fault = 0, 0, "its start or stop LSN is invalid"
     return ParentCandidate(
         id=body.id,
         system=body.origin.system_identifier,
@@ -166,7 +166,7 @@ def _line(pgdata: Path, timeline: int) -> tuple[Switch, ...] | FullBackup:
     try:
         return parse_history(timeline, (pgdata / "pg_wal" / history_file(timeline)).read_text())
     except (OSError, ValueError) as error:
-        return FullBackup(f"The history of timeline {timeline} can't be read: {error}.")
+        return FullBackup(f"Cannot read the history of timeline {timeline}: {error}.")
 
 
 async def _summaries(
@@ -184,20 +184,21 @@ async def _summaries(
                 # example from a volume snapshot, and has since written different WAL. The backup would inherit pages
                 # from the abandoned history.
                 return FullBackup(
-                    f"This server has no checkpoint at {format_lsn(wanted[0].start)}, where the parent began."
+                    f"This server has no checkpoint at {format_lsn(wanted[0].start)}, where the parent backup started."
                 )
             return [there[s] for s in found]
         if await patient(lambda: session.fetchval("SELECT current_setting('summarize_wal')")) != "on":
-            return FullBackup(f"summarize_wal is off and no WAL summary holds {found}.")
+            return FullBackup(f"summarize_wal is off and no WAL summary covers {found}.")
         if any(s.timeline >= found.timeline and s.start > found.start for s in there):
             return FullBackup(
-                f"No WAL summary holds {found}: summarize_wal was off then, or wal_summary_keep_time is over."
+                f"No WAL summary covers {found}: summarize_wal was off at the time, or wal_summary_keep_time "
+                "has expired."
             )
         now = f"{len(there)} {await _progress(session)}"
         if now != last:
             last, patience = now, time.monotonic() + _PATIENCE
         if time.monotonic() > min(patience, ends):
-            return FullBackup(f"The server has not summarized {found} yet; its log may say why.")
+            return FullBackup(f"The server has not summarized {found} yet; check its log.")
         await asyncio.sleep(_EVERY)
 
 

@@ -32,5 +32,5 @@ def open_inside(root: Path, path: str) -> int:
             return os.open(name, _FILE, dir_fd=here)
         except OSError as error:
             if error.errno in _LINKS:
-                raise FileNotFoundError(errno.ENOENT, "a link is in its place", str(root / path)) from error
+                raise FileNotFoundError(errno.ENOENT, "the path contains a symbolic link", str(root / path)) from error
             raise

@@ -82,7 +82,7 @@ async def begin(session: Session, pgdata: Path, label: str, waits: Callable[[], 
         facts = await patient(lambda: look(session))
         if facts.version_number < _OLDEST:
             raise Refused(
-                f"Physical backups need PostgreSQL 15 or later, the server is {facts.version}.",
+                f"Physical backups need PostgreSQL 15 or later, but the server runs {facts.version}.",
                 reason=Reason.VERSION_UNSUPPORTED,
             )
         await asyncio.to_thread(_is_its_directory, pgdata, facts.system_identifier, await _identity(session))
@@ -93,7 +93,9 @@ async def begin(session: Session, pgdata: Path, label: str, waits: Callable[[], 
             )
         )
         if init["page"] != PAGE:
-            raise Refused(f"The server's pages have {init['page']} bytes, not {PAGE}.", reason=Reason.BAD_SPEC)
+            raise Refused(
+                f"The server's page size is {init['page']} bytes; only {PAGE} is supported.", reason=Reason.BAD_SPEC
+            )
         await session.execute("SET idle_session_timeout = 0")
         if facts.version_number >= 170000:
             await session.execute("SET transaction_timeout = 0")  # The checkpoint can take arbitrarily long.
@@ -133,8 +135,8 @@ async def _of_its_timeline(session: Session, pgdata: Path, segment_size: int, wa
             return
         if time.monotonic() > until:
             raise Unavailable(
-                f"The standby follows timeline {follows} and has a checkpoint of timeline {of} only: a backup would "
-                "lack what came since. Try again after the primary's next checkpoint.",
+                f"The standby follows timeline {follows}, but its last checkpoint is on timeline {of}, so a "
+                "backup would miss later commits. Try again after the primary's next checkpoint.",
                 reason=Reason.SOURCE_CHANGED,
             )
         waits()
@@ -172,25 +174,28 @@ async def end(session: Session, begun: BackupStart, pgdata: Path) -> BackupStop:
         )
     if follows is not None and follows != begun.facts.timeline:
         raise Unavailable(
-            f"The standby went from timeline {begun.facts.timeline} to {follows} while it was read: a backup across "
-            "that is not completed. Try again.",
+            f"The standby switched from timeline {begun.facts.timeline} to {follows} during the backup, so "
+            "the backup was aborted. Try again.",
             reason=Reason.SOURCE_CHANGED,
         )
     first = int(_field(row["labelfile"], "START TIMELINE"))
     if facts.role != begun.facts.role or {facts.timeline, first} != {begun.facts.timeline}:
         raise Unavailable(
-            f"The server went from {begun.facts.role} on timeline {begun.facts.timeline} to {facts.role} on timeline "
-            f"{facts.timeline} while it was read: a backup across that is not completed. Try again.",
+            f"The server changed from {begun.facts.role} on timeline {begun.facts.timeline} to {facts.role} "
+            f"on timeline {facts.timeline} during the backup, so the backup was aborted. Try again.",
             reason=Reason.SOURCE_CHANGED,
         )
     if kept not in _KEPT:
         raise Unavailable(
-            f"The server did not keep the WAL of the backup (slot: {kept}); raise max_slot_wal_keep_size or try again.",
+            f"The server did not retain the WAL that the backup needs (slot: {kept}); raise "
+            "max_slot_wal_keep_size or try again.",
             reason=Reason.SOURCE_CHANGED,
         )
     # The tablespace map dates from the start of the backup, so check the directory too.
     if (row["spcmapfile"] or "").strip() or await asyncio.to_thread(lambda: any((pgdata / "pg_tblspc").iterdir())):
-        raise Refused("A tablespace was made during the backup; they are not supported.", reason=Reason.BAD_SPEC)
+        raise Refused(
+            "A tablespace was created during the backup; tablespaces are not supported.", reason=Reason.BAD_SPEC
+        )
     return BackupStop(stop_lsn, row["labelfile"], next_xid)
 
 
@@ -222,13 +227,13 @@ def _is_its_directory(pgdata: Path, system: str, lock_file: str) -> None:
         control = read_control(pgdata)
     except OSError as error:
         raise Refused(
-            f"{pgdata} can't be read as the data directory of a running server ({error.strerror}); run where the "
-            "server's files are, as a user that may read them.",
+            f"Cannot read {pgdata} as the data directory of a running server ({error.strerror}); run the "
+            "backup on the server's host, as a user that can read its files.",
             reason=Reason.BAD_SPEC,
         ) from error
     if system_identifier(control) != system or mine.splitlines()[:3] != lock_file.splitlines()[:3]:
         raise Refused(
-            f"{pgdata} is not the data directory of the server that the connection reaches; give the right one.",
+            f"{pgdata} is not the data directory of the connected server; check the path and the connection.",
             reason=Reason.BAD_SPEC,
         )
 
@@ -239,7 +244,9 @@ def read_control(pgdata: Path) -> bytes:
         data = (pgdata / CONTROL).read_bytes()
         if len(data) == SIZE and is_whole(data):
             return data
-    raise Unavailable("pg_control fails its checksum at every look; is the disk well?", reason=Reason.SOURCE_CHANGED)
+    raise Unavailable(
+        "pg_control failed checksum verification on every read; check the server's disk.", reason=Reason.SOURCE_CHANGED
+    )
 
 
 @contextmanager
@@ -249,7 +256,7 @@ def explained() -> Iterator[None]:
         yield
     except asyncpg.InsufficientPrivilegeError as error:
         raise Refused(
-            f"A physical backup needs a superuser of the server, or the rights of matriarch_backup: "
+            "A physical backup needs a superuser, or a role with the privileges of matriarch_backup: "
             f"{safe_error_text(error)}",
             reason=Reason.PERMISSION_DENIED,
         ) from error
@@ -261,5 +268,5 @@ def explained() -> Iterator[None]:
         ) from error
     except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
         raise Unavailable(
-            f"The server ended the backup: {safe_error_text(error)}", reason=Reason.SOURCE_CHANGED
+            f"The server interrupted the backup: {safe_error_text(error)}", reason=Reason.SOURCE_CHANGED
         ) from error

@@ -32,19 +32,19 @@ def timeline_of(pgdata: Path, lsn: int, segment_size: int) -> int | None:
 def fault(head: bytes, name: str, size: int, system_identifier: str, segment_size: int) -> str | None:
     """Return what is wrong with a segment that starts with the bytes `head`, or None if it is valid. Pure."""
     if size != segment_size:
-        return f"it has {size} bytes in place of {segment_size}"
+        return f"it has {size} bytes instead of {segment_size}"
     if len(head) < _HEADER.size:
         return "it has no header"
     magic, info, timeline, address, _, system, length, _ = _HEADER.unpack_from(head)
     if magic >> 8 != 0xD1 or not info & _LONG:
-        return "it does not begin as WAL does"
+        return "it does not begin with a WAL header"
     # The first segment of a timeline starts as a copy of the parent's, so its header has the parent's timeline.
     if not 1 <= timeline <= int(name[:8], 16):
-        return f"it is of timeline {timeline}"
+        return f"it belongs to timeline {timeline}"
     if address != segment_start(name, segment_size):
-        return "it holds another stretch of WAL"
+        return "it contains a different WAL range"
     if str(system) != system_identifier or length != segment_size:
-        return f"it is of system {system}"
+        return f"it belongs to database system {system}"
     return None
 
 
@@ -79,6 +79,6 @@ def history(pgdata: Path, timeline: int) -> list[DataFile]:
 
 def _gone(name: str, why: str) -> Unavailable:
     return Unavailable(
-        f"The backup needs the WAL file {name}, and {why}; it is not completed. Try again.",
+        f"The backup was aborted because it cannot use the WAL file {name}: {why}. Try again.",
         reason=Reason.SOURCE_CHANGED,
     )

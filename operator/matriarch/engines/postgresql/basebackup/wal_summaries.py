@@ -137,26 +137,26 @@ class Changes:
     def add(self, data: bytes) -> None:
         """Add the content of one summary file. Raises ValueError if it is damaged."""
         if len(data) < 4 + _ENTRY.size + 4 or int.from_bytes(data[:4], "little") != _MAGIC:
-            raise ValueError("it does not begin as a WAL summary does")
+            raise ValueError("it does not begin with a WAL summary header")
         if google_crc32c.value(data[:-4]) != int.from_bytes(data[-4:], "little"):
             raise ValueError("its checksum is wrong")
         at, end = 4, len(data) - 4
         while True:
             if at + _ENTRY.size > end:
-                raise ValueError("it ends too early")
+                raise ValueError("it is truncated")
             tablespace, database, node, fork, limit, chunks = _ENTRY.unpack_from(data, at)
             at += _ENTRY.size
             if not (tablespace or database or node or fork or limit or chunks):
                 break
             at = self._entry(data, at, end, (tablespace, database, node, fork), limit, chunks)
         if at != end:
-            raise ValueError("something follows its end")
+            raise ValueError("it has trailing data")
 
     def _entry(self, data: bytes, at: int, end: int, name: tuple[int, int, int, int], limit: int, chunks: int) -> int:
         """Parse one relation's entry and return the offset of the next."""
         tablespace, database, node, fork = name
         if at + 2 * chunks > end:
-            raise ValueError("it ends too early")
+            raise ValueError("it is truncated")
         sizes = np.frombuffer(data, "<u2", chunks, at)
         at += 2 * chunks
         ours = tablespace in (_SHARED, _DEFAULT) and fork == _MAIN
@@ -168,7 +168,7 @@ class Changes:
             held.limit = min(held.limit, limit)
         for chunk, size in enumerate(sizes.tolist()):
             if at + 2 * size > end or size > _BITMAP:
-                raise ValueError("it ends too early")
+                raise ValueError("it is truncated")
             if held is not None and size:
                 held.mark(chunk, np.frombuffer(data, "<u2", size, at))
             at += 2 * size
@@ -186,7 +186,7 @@ def read(files: list[Path]) -> Changes:
         try:
             changes.add(path.read_bytes())
         except OSError as error:
-            raise Unavailable(f"the WAL summary {path.name} can't be read ({error.strerror})") from error
+            raise Unavailable(f"the WAL summary {path.name} cannot be read ({error.strerror})") from error
         except ValueError as error:
             raise Unavailable(f"the WAL summary {path.name} is damaged: {error}") from None
     return changes

@@ -57,8 +57,8 @@ def walk(root: Path, check: Callable[[], None] = lambda: None) -> Tree:
                 continue
             if here == "pg_tblspc":
                 raise Refused(
-                    f"The server has a tablespace ({path}); physical backups do not hold tablespaces yet: make logical "
-                    "backups, or move its tables into the default tablespace and drop it.",
+                    f"The server has a tablespace ({path}), which physical backups do not support yet. Use "
+                    "logical backups, or move its tables into the default tablespace and drop it.",
                     reason=Reason.BAD_SPEC,
                 )
             mode = stat.S_IMODE(facts.st_mode)
@@ -71,7 +71,7 @@ def walk(root: Path, check: Callable[[], None] = lambda: None) -> Tree:
             elif left_out(path, lambda other: other.rpartition("/")[2] in entries):  # noqa: B023 - used at once
                 continue
             elif not stat.S_ISREG(facts.st_mode):
-                skipped.append(f"{path} is no regular file and is not in the backup.")
+                skipped.append(f"{path} is not a regular file and is not in the backup.")
             else:
                 files.append(DataFile(path, facts.st_size, int(facts.st_mtime), mode))
     folders += [DataSubdirectory(path, 0o700) for path in WAL_FOLDERS]

@@ -57,8 +57,8 @@ async def holds(place: TemporaryServer) -> ContentSummary:
             await session.close(timeout=5)
     if tables == 0:
         raise Corrupt(
-            "The restored server holds no table of yours: an empty server was backed up, or what was in it was lost "
-            "before. Look at the cluster, and at the backups before this one.",
+            "The restored server has no user tables: the server was empty or had already lost its data when "
+            "it was backed up. Check the cluster and its earlier backups.",
             reason=Reason.EMPTY_BACKUP,
         )
     return ContentSummary(len(names), tables)
@@ -67,7 +67,7 @@ async def holds(place: TemporaryServer) -> ContentSummary:
 async def amcheck(place: TemporaryServer, how: Amcheck, stop: StopFlag) -> None:
     """Run pg_amcheck on every table and B-tree index of every database. Raises Corrupt (VerificationFailed)."""
     options = ["--all", "--install-missing=pg_catalog", *(["--heapallindexed"] if how == "heapallindexed" else [])]
-    await pg_amcheck.amcheck(options, place.server.environment(name="matriarch drill"), "what was restored", stop)
+    await pg_amcheck.amcheck(options, place.server.environment(name="matriarch drill"), "the restored data", stop)
 
 
 async def ask(place: TemporaryServer, queries: Sequence[DrillQuery]) -> None:
@@ -112,7 +112,7 @@ async def _one(place: TemporaryServer, role: str, query: DrillQuery) -> None:
                 await made.execute(f"SET LOCAL statement_timeout = {limit}")
                 why = await (_compare(made, query) if query.expect is not None else _true(made, query))
     except TimeoutError:
-        raise _failed(query, f"it did not end within {query.timeout:g} s") from None
+        raise _failed(query, f"it did not finish within {query.timeout:g} s") from None
     except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
         raise _failed(query, safe_error_text(error)) from error
     finally:
@@ -129,7 +129,7 @@ async def _compare(session: Session, query: DrillQuery) -> str | None:
     if found == query.expect:
         return None
     shown = "nothing" if found is None else f"{found[:_SHOWN]!r}"
-    return f"it gave {shown} in place of {(query.expect or '')[:_SHOWN]!r}"
+    return f"it returned {shown} instead of {(query.expect or '')[:_SHOWN]!r}"
 
 
 async def _true(session: Session, query: DrillQuery) -> str | None:
@@ -143,9 +143,9 @@ async def _true(session: Session, query: DrillQuery) -> str | None:
     async for row in statement.cursor(prefetch=_AHEAD):
         rows += 1
         if boolean and row[0] is not True:
-            return f"it gave {'nothing' if row[0] is None else 'false'} in place of true"
-    return "it gave no row in place of true" if boolean and rows == 0 else None
+            return f"it returned {'nothing' if row[0] is None else 'false'} instead of true"
+    return "it returned no row instead of true" if boolean and rows == 0 else None
 
 
 def _failed(query: DrillQuery, why: str) -> Refused:
-    return Refused(f"Query {query.name} failed on what was restored: {why}.", reason=Reason.QUERY_FAILED)
+    return Refused(f"Query {query.name} failed on the restored data: {why}.", reason=Reason.QUERY_FAILED)

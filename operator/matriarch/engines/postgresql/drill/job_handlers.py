@@ -20,7 +20,7 @@ async def run_drill(job: Job, task: DrillTask) -> Result:
 def sentence(done: DrillResult, method: str) -> str:
     what = "replay" if method == "physical" else "load"
     return (
-        f"{done.backup_name} came back in {duration(done.recovery)} ({duration(done.download)} to fetch and "
-        f"{duration(done.replay)} to {what} it). {done.tables} tables: pg_amcheck and {done.queries} queries found no "
-        f"fault. The newest transaction is of {done.newest_transaction}."
+        f"{done.backup_name} was restored in {duration(done.recovery)} ({duration(done.download)} to download "
+        f"and {duration(done.replay)} to {what} it). It has {done.tables} tables; pg_amcheck and "
+        f"{done.queries} queries found no fault. Newest transaction: {done.newest_transaction}."
     )

@@ -83,8 +83,8 @@ def _too_short(found: Route, archived_to: str | None) -> str | None:
         return None
     missing = segment_name(found.timeline, found.end // SEGMENT_SIZE * SEGMENT_SIZE)
     return (
-        f"The archive ends at {format_lsn(found.end)} on timeline {found.timeline}, and the cluster says to have "
-        f"stored WAL up to {archived_to}: {missing} is missing, and what follows it."
+        f"The archive ends at {format_lsn(found.end)} on timeline {found.timeline}, but the cluster reports "
+        f"WAL archived up to {archived_to}: {missing} is missing, as is all later WAL."
     )
 
 
@@ -147,8 +147,8 @@ async def replay(
     found = await _look(place)
     if way is not None and way.goes_on_after(found.end):
         raise Corrupt(
-            f"Replay ended at {format_lsn(found.end)} although the archive reaches {format_lsn(way.end)} on timeline "
-            f"{way.timeline}: the WAL in between is damaged. PostgreSQL says: {place.complaint()}",
+            f"Replay ended at {format_lsn(found.end)} although the archive reaches {format_lsn(way.end)} on "
+            f"timeline {way.timeline}: the WAL in between is damaged. PostgreSQL log: {place.complaint()}",
             reason=Reason.OBJECT_CORRUPT,
         )
     return found
@@ -214,7 +214,7 @@ async def _look(place: TemporaryServer) -> Replayed:
         )
     except (asyncpg.PostgresError, OSError) as error:
         raise Corrupt(
-            f"The throwaway instance cannot be asked: {safe_error_text(error)}", reason=Reason.RESTORE_FAILED
+            f"Cannot query the temporary server: {safe_error_text(error)}", reason=Reason.RESTORE_FAILED
         ) from error
     finally:
         await session.close(timeout=5)

@@ -83,8 +83,8 @@ async def drill(
         if time.monotonic() < end:
             raise
         raise Refused(
-            f"The drill was not done after {task.timeout:g} s, in its step {clock.current}: a restore takes longer. "
-            "Raise the drill's timeoutSeconds, give it more resources, or back up physically.",
+            f"The drill timed out after {task.timeout:g} s in step {clock.current}; a restore takes longer "
+            "than that. Raise the drill's timeoutSeconds, give it more resources, or use physical backups.",
             reason=Reason.TIMED_OUT,
         ) from error
     finally:
@@ -167,18 +167,19 @@ async def _drill(
 def _check_manifest(opened: OpenedManifest, task: DrillTask) -> None:
     if task.manifest_sha256 is not None and opened.manifest.sha256 != task.manifest_sha256:
         raise Corrupt(
-            f"The manifest of {opened.body.name} is not the one that was written when the backup was made; the store "
-            "was altered or rolled back.",
+            f"The manifest of {opened.body.name} has changed since the backup was made; the store was altered "
+            "or rolled back.",
             reason=Reason.MANIFEST_CORRUPT,
         )
     if opened.body.suspect:
         raise Refused(
-            f"{opened.body.name} is Suspect: pages failed their checksum when it was made.", reason=Reason.SUSPECT
+            f"{opened.body.name} is Suspect: pages failed checksum verification during the backup.",
+            reason=Reason.SUSPECT,
         )
     if task.method == "logical" and opened.details.tables == 0:
         raise Corrupt(
-            f"{opened.body.name} holds no table: an empty server was backed up, or what was in it was lost before. "
-            "Look at the cluster, and at the backups before this one.",
+            f"{opened.body.name} contains no tables: the server was empty or had already lost its data when "
+            "it was backed up. Check the cluster and its earlier backups.",
             reason=Reason.EMPTY_BACKUP,
         )
 

@@ -93,7 +93,7 @@ class TemporaryServer:
         while not await self._answers():
             if self._process.poll() is not None:
                 raise Corrupt(
-                    f"PostgreSQL does not come up on what was restored: {self.complaint()}",
+                    f"PostgreSQL failed to start on the restored data: {self.complaint()}",
                     reason=Reason.RESTORE_FAILED,
                 )
             await asyncio.sleep(LOOK_EVERY)
@@ -118,7 +118,7 @@ class TemporaryServer:
                 file.seek(max(0, file.seek(0, os.SEEK_END) - _LOG_END))
                 return last_word(file.read().decode(errors="replace"))
         except OSError:
-            return "it left no log"
+            return "no log available"
 
     def stop(self) -> None:
         """Stop the server and any running tool, and prevent later starts. Blocks until they have exited.
@@ -158,20 +158,20 @@ class TemporaryServer:
                     start_new_session=True,  # initdb starts child processes.
                 )
         except OSError as error:
-            raise Refused(f"{name} can't be started ({error.strerror}).", reason=Reason.VERSION_UNSUPPORTED) from None
+            raise Refused(f"Cannot start {name} ({error.strerror}).", reason=Reason.VERSION_UNSUPPORTED) from None
         try:
             said, complaint = process.communicate(timeout=_TOOL_WITHIN)
         except subprocess.TimeoutExpired:
             _end_group(process)
             process.communicate()
             raise Unavailable(
-                f"{name} did not end within {_TOOL_WITHIN:.0f} s.", reason=Reason.TARGET_UNAVAILABLE
+                f"{name} did not finish within {_TOOL_WITHIN:.0f} s.", reason=Reason.TARGET_UNAVAILABLE
             ) from None
         finally:
             self._working = None
         if process.returncode != 0:
             text = " ".join((complaint or said).split())[-300:]
-            raise Unavailable(f"{name} failed in the throwaway instance: {text}", reason=Reason.TARGET_UNAVAILABLE)
+            raise Unavailable(f"{name} failed on the temporary server: {text}", reason=Reason.TARGET_UNAVAILABLE)
         return said
 
 

@@ -69,4 +69,4 @@ def last_word(log: str) -> str:
     lines = [line.strip() for line in log.splitlines() if line.strip()]
     ends = [line for line in lines if line.startswith(("FATAL:", "PANIC:")) and "not yet accepting" not in line]
     ends = [line for line in ends if "not accepting connections" not in line and "starting up" not in line]
-    return " ".join(ends[-2:] or lines[-1:])[:400] or "it said nothing"
+    return " ".join(ends[-2:] or lines[-1:])[:400] or "no output"

@@ -59,7 +59,7 @@ async def backup(request: BackupRequest) -> tuple[OpenedManifest, tuple[str, ...
     task, store = request.task, request.store
     if task.encryption and request.key is None:
         raise Refused(
-            "The backup is to be encrypted and no key was given; set BACKUP_ENCRYPTION_KEY or give a key file.",
+            "Cannot encrypt the backup because no key was given; set BACKUP_ENCRYPTION_KEY or give a key file.",
             reason=Reason.KEY_MISSING,
         )
     request.tracker.step("Connecting")
@@ -74,7 +74,7 @@ async def backup(request: BackupRequest) -> tuple[OpenedManifest, tuple[str, ...
         # A standby cancels queries that conflict with recovery, so retry on the primary.
         if error.reason != Reason.SOURCE_CHANGED or request.prefer != "standby":
             raise
-        request.tracker.note = "the standby interrupted the dump; again from the primary"
+        request.tracker.note = "the standby interrupted the dump; retrying on the primary"
         opened = await _try(request, name, version, "primary")
     return opened, opened.body.warnings
 
@@ -84,7 +84,7 @@ def _name(task: BackupTask) -> BackupName:
         return BackupName(datetime.now(UTC), names.new_id())
     name = names.parse(task.name)
     if name is None:
-        raise Refused(f"{task.name!r} is no name of a backup.", reason=Reason.BAD_SPEC)
+        raise Refused(f"{task.name!r} is not a valid backup name.", reason=Reason.BAD_SPEC)
     return name
 
 
@@ -155,22 +155,23 @@ async def _attempt(
         await session.close(timeout=5)
     if version[0] < facts.version_number // 10000:
         raise Refused(
-            f"pg_dump is version {version[0]}, the server {facts.version}: install client tools of that version.",
+            f"pg_dump is version {version[0]}, but the server runs {facts.version}; install client tools of "
+            "the server's version.",
             reason=Reason.VERSION_UNSUPPORTED,
         )
     warnings = lacks + await asyncio.to_thread(clock_warnings, store)
     begun = names.timestamp(datetime.now(UTC))
     await asyncio.to_thread(ownership.claim, store, request.cluster, facts.system_identifier, begun)
     if not roles.passwords:
-        warnings.append("Roles are saved without passwords: this login may not read pg_authid.")
+        warnings.append("Roles were saved without passwords because the backup's role cannot read pg_authid.")
     if not task.encryption:
-        warnings.append("This backup is not encrypted: whoever reads the store reads the data.")
+        warnings.append("This backup is not encrypted: anyone with read access to the store can read the data.")
     if prefer == "standby" and facts.role == "primary":
-        warnings.append("No standby was usable; the primary was read.")
+        warnings.append("No standby was usable, so the backup was taken from the primary.")
     if facts.replay_delay > MAX_REPLAY_DELAY:
         warnings.append(
-            f"The data is {facts.replay_delay / 60:.0f} minutes old: no other server answered than a standby that"
-            " replays late."
+            f"The data is {facts.replay_delay / 60:.0f} minutes old because only a standby with delayed "
+            "replay was reachable."
         )
 
     origin = origin_of(request.cluster, facts, f"pg_dump {version[0]}.{version[1]}")
@@ -227,13 +228,15 @@ async def _attempt(
                     except NoDatabase:
                         if task.databases:
                             raise
-                        warnings.append(f"Database {d.name} was dropped while others were read, and is not saved.")
+                        warnings.append(
+                            f"Database {d.name} was dropped while other databases were being dumped, and was skipped."
+                        )
                 tracker.step("Completing")
                 request.stop.check()
                 data = await in_thread(packer.finish)
         except ObjectExists:
             raise Unavailable(
-                f"Another attempt wrote {path} at the same time; the next one starts over.",
+                f"Another attempt wrote {path} at the same time; the next attempt starts over.",
                 reason=Reason.STORE_UNAVAILABLE,
             ) from None
         details = Details(
@@ -291,7 +294,7 @@ def _preamble(name: BackupName, facts: ServerFacts, roles: str) -> str:
 
 def _warnings(details: Details, known: list[DatabaseInfo]) -> list[str]:
     warnings = [
-        f"Rows of unlogged tables in {d.name} are not in the backup (it was read on a standby): "
+        f"Rows of unlogged tables in {d.name} are not in the backup (it was taken from a standby): "
         f"{', '.join(d.unlogged_skipped[:5])}."
         for d in details.databases
         if d.unlogged_skipped
@@ -299,12 +302,15 @@ def _warnings(details: Details, known: list[DatabaseInfo]) -> list[str]:
     if details.parts:
         spread = {part.database for part in details.parts if part.kind == "rows"}
         warnings += [
-            f"All rows of {d.name} were read by one session; docs/backup.md, Large databases, says when that is so."
+            f"All rows of {d.name} were read by one session; for the possible causes, see Large databases in "
+            "docs/backup.md."
             for d in details.databases
             if d.size >= directory_objects.LARGE and d.name not in spread
         ]
     if not known:
         warnings.append("The server has no application database; only roles are in the backup.")
     if any(not d.restricted for d in details.databases):
-        warnings.append("This pg_dump is too old to restrict psql's commands; update to 17.6, 16.10, 15.14 or later.")
+        warnings.append(
+            "This pg_dump is too old to restrict psql meta-commands; update to 17.6, 16.10, 15.14 or later."
+        )
     return warnings

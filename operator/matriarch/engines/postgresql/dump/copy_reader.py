@@ -124,7 +124,7 @@ async def copy(
         look()
         if time.monotonic() - reader.heard > STALL:
             raise Unavailable(
-                f"The server sent no row for {STALL:.0f} s; look at locks and at the server.",
+                f"The server sent no rows for {STALL:.0f} s; check the server and its locks.",
                 reason=Reason.SOURCE_CHANGED,
             )
 
@@ -135,7 +135,7 @@ async def copy(
     transport.set_protocol(own)
     if tag != f"COPY {rows.rows}":
         raise Unavailable(
-            f"Of a table {rows.rows} rows came, and the server says {tag!r}; the backup is made again.",
+            f"Received {rows.rows} rows of a table, but the server reported {tag!r}; the backup will be retried.",
             reason=Reason.DUMP_FAILED,
         )
     return reader.size
@@ -198,7 +198,7 @@ class _Reader(asyncio.BufferedProtocol):
                 break
             kind, size = bytes(self._view[at : at + 1]), int.from_bytes(self._view[at + 1 : at + 5], "big") + 1
             if size < _ENVELOPE or (kind != b"d" and size > _BUFFER - _ENOUGH):
-                raise ConnectionError(f"a message of kind {kind!r} and {size} bytes came during COPY")
+                raise ConnectionError(f"unexpected message of type {kind!r} and {size} bytes during COPY")
             if kind == b"d" and size > _LARGE:
                 self._left = size - _ENVELOPE
                 self.size += self._left
@@ -207,7 +207,7 @@ class _Reader(asyncio.BufferedProtocol):
             elif self._held - at < size:
                 break
             elif kind == b"d":
-                raise ConnectionError("a row that is no line came during COPY")
+                raise ConnectionError("received a row without a final newline during COPY")
             else:
                 content = bytes(self._view[at + _ENVELOPE : at + size])
                 self._hand_on()
@@ -236,7 +236,7 @@ class _Reader(asyncio.BufferedProtocol):
         self._left -= len(piece)
         self._drop(len(piece))
         if not self._left and not self._rows.at_line_start:
-            raise ConnectionError("a row that is no line came during COPY")
+            raise ConnectionError("received a row without a final newline during COPY")
 
     def _hand_on(self) -> None:
         if size := self._ready:

@@ -75,8 +75,8 @@ async def dump_database(
             after = await look(session)
         if (after.role, after.timeline) != (before.role, before.timeline):
             raise Unavailable(
-                f"{server.address} went from {before.role} on timeline {before.timeline} to {after.role} on "
-                f"{after.timeline} during the dump; it is taken again.",
+                f"{server.address} changed from {before.role} on timeline {before.timeline} to {after.role} "
+                f"on {after.timeline} during the dump; the backup will be retried.",
                 reason=Reason.SOURCE_CHANGED,
             )
         return database
@@ -175,7 +175,8 @@ async def _dump(
             await asyncio.to_thread(aside.end)
     if (packed := packer.text_size - start) != text.size:
         raise Unavailable(
-            f"Of {text.size} bytes of SQL that {name} has {packed} came to be stored; the backup is made again.",
+            f"The dump of {name} has {text.size} bytes of SQL, but {packed} were passed to the store; the "
+            "backup will be retried.",
             reason=Reason.DUMP_FAILED,
         )
     packer.end_section("database", name)
@@ -267,7 +268,8 @@ async def _same_server(session: Session, text: SqlDump) -> None:
         waited += 0.02
     if not text.sessions <= seen:
         raise Unavailable(
-            "pg_dump reached another server than the snapshot is on; name one server in place of a balancer.",
+            "pg_dump connected to a server that does not have the snapshot; connect to a single server "
+            "instead of a load balancer.",
             reason=Reason.SOURCE_CHANGED,
         )
 
@@ -279,8 +281,8 @@ def explained() -> Iterator[None]:
         yield
     except asyncpg.InsufficientPrivilegeError as error:
         raise Refused(
-            f"The role may not read all of the database: {safe_error_text(error)}. "
-            "It needs pg_read_all_data and BYPASSRLS.",
+            f"The role cannot read the whole database: {safe_error_text(error)}. It needs pg_read_all_data "
+            "and BYPASSRLS.",
             reason=Reason.PERMISSION_DENIED,
         ) from error
     except asyncpg.DataCorruptedError as error:
@@ -289,5 +291,5 @@ def explained() -> Iterator[None]:
         ) from error
     except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
         raise Unavailable(
-            f"The server broke off what was read: {safe_error_text(error)}", reason=Reason.SOURCE_CHANGED
+            f"The server interrupted the read: {safe_error_text(error)}", reason=Reason.SOURCE_CHANGED
         ) from error

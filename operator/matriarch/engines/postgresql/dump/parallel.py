@@ -133,8 +133,8 @@ class ParallelDump(SqlDump):
             size = await copy(session, stretch.statement, rows, take, self._look)
             if packer.text_size != size:
                 raise Unavailable(
-                    f"Of {size} bytes of rows of {table.schema}.{table.name} {packer.text_size} came to be stored; the "
-                    "backup is made again.",
+                    f"Read {size} bytes of rows from {table.schema}.{table.name}, but {packer.text_size} were "
+                    "passed to the store; the backup will be retried.",
                     reason=Reason.DUMP_FAILED,
                 )
             part = Part(

@@ -218,13 +218,13 @@ def _pg_dump(source: DumpSource, label: str, share: Sequence[str]) -> Subprocess
 def _explain(text: str) -> MatriarchError:
     if "permission denied for large object" in text:
         return Refused(
-            f"The role may not read large objects: {text}. A superuser can allow it by "
-            "ALTER ROLE … SET lo_compat_privileges = on.",
+            f"The role cannot read large objects: {text}. A superuser can allow it with ALTER ROLE … SET "
+            "lo_compat_privileges = on.",
             reason=Reason.PERMISSION_DENIED,
         )
     if re.search(r"permission denied|row-level security|must be (owner|superuser)", text):
         return Refused(
-            f"The role may not read all of the database: {text}. It needs pg_read_all_data and BYPASSRLS.",
+            f"The role cannot read the whole database: {text}. It needs pg_read_all_data and BYPASSRLS.",
             reason=Reason.PERMISSION_DENIED,
         )
     if "server version" in text and "mismatch" in text:

@@ -72,7 +72,8 @@ async def _stopped(session: Session) -> bool:
 
 def _no_room() -> Refused:
     return Refused(
-        "Writes are stopped on the target (default_transaction_read_only), as when its volume is full: the backup "
-        "needs room beside the present data. Make the volume larger, or restore into a new cluster.",
+        "Writes are stopped on the target (default_transaction_read_only), possibly because its volume is "
+        "full. A restore needs free space for the backup in addition to the current data. Expand the volume, "
+        "or restore into a new cluster.",
         reason=Reason.NO_ROOM,
     )

@@ -169,7 +169,7 @@ async def _feed(
     if code != 0:
         text = child.complaint
         if code == _CONNECTION_LOST:
-            raise Unavailable(f"The connection to the target ended: {text}", reason=Reason.TARGET_UNAVAILABLE)
+            raise Unavailable(f"The connection to the target was lost: {text}", reason=Reason.TARGET_UNAVAILABLE)
         raise Corrupt(f"psql could not load into {database}: {text}", reason=Reason.RESTORE_FAILED)
 
 
@@ -183,14 +183,16 @@ class _Splitter:
 
     def pieces(self, section: Section) -> Iterator[memoryview]:
         if section.offset != self._offset:
-            raise Corrupt("The manifest's sections do not follow each other.", reason=Reason.MANIFEST_CORRUPT)
+            raise Corrupt("The sections in the manifest are not contiguous.", reason=Reason.MANIFEST_CORRUPT)
         left = section.size
         self._offset += section.size
         while left:
             if not self._held:
                 piece = next(self._text, None)
                 if piece is None:
-                    raise Corrupt("The text is shorter than its sections.", reason=Reason.OBJECT_CORRUPT)
+                    raise Corrupt(
+                        "The dump is shorter than the sections in its manifest.", reason=Reason.OBJECT_CORRUPT
+                    )
                 self._held = memoryview(piece)
             part, self._held = self._held[:left], self._held[left:]
             left -= len(part)
@@ -208,4 +210,4 @@ class _Splitter:
     def finish(self) -> None:
         """Read to the end of the stream, which triggers the digest check."""
         if self._held or any(True for _ in self._text):
-            raise Corrupt("The text is longer than its sections.", reason=Reason.OBJECT_CORRUPT)
+            raise Corrupt("The dump is longer than the sections in its manifest.", reason=Reason.OBJECT_CORRUPT)

@@ -37,8 +37,8 @@ def check_tool(opened: OpenedManifest) -> None:
     major, _ = tool_version("pg_restore")
     if made is not None and major < int(made[1]):
         raise Refused(
-            f"pg_restore is version {major}, and pg_dump {made[1]} wrote this backup: install client tools of that "
-            "version.",
+            f"pg_restore is version {major}, but pg_dump {made[1]} wrote this backup; install client tools of "
+            "that version.",
             reason=Reason.VERSION_UNSUPPORTED,
         )
 
@@ -163,5 +163,5 @@ def _in_memory(text: Iterable[bytes]) -> Iterator[int]:
 
 def _explained(text: str, database: str) -> Corrupt | Unavailable:
     if re.search(r"server closed|terminating connection|connection to server|shutting down|recovery mode", text):
-        return Unavailable(f"The connection to the target ended: {text}", reason=Reason.TARGET_UNAVAILABLE)
-    return Corrupt(f"pg_restore could not complete {database}: {text}", reason=Reason.RESTORE_FAILED)
+        return Unavailable(f"The connection to the target was lost: {text}", reason=Reason.TARGET_UNAVAILABLE)
+    return Corrupt(f"pg_restore failed on {database}: {text}", reason=Reason.RESTORE_FAILED)

@@ -69,8 +69,8 @@ async def restore(request: RestoreRequest) -> RestoreResult:
     opened = await asyncio.to_thread(find_trusted, request.store, task.backup, request.keys, task.allow_unencrypted)
     if task.manifest_sha256 is not None and opened.manifest.sha256 != task.manifest_sha256:
         raise Corrupt(
-            f"The manifest of {opened.body.name} is not the one that was written when the backup was made; the store "
-            "was altered or rolled back.",
+            f"The manifest of {opened.body.name} has changed since the backup was made; the store was altered "
+            "or rolled back.",
             reason=Reason.MANIFEST_CORRUPT,
         )
     wanted = _wanted(opened, task)
@@ -118,14 +118,14 @@ def _explain(error: Exception) -> MatriarchError:
     state = getattr(error, "sqlstate", None)
     if state is None or state[:2] in _PASSING:
         return Unavailable(f"The target failed during the restore: {text}", reason=Reason.TARGET_UNAVAILABLE)
-    return Corrupt(f"The target refused a step of the restore: {text}", reason=Reason.RESTORE_FAILED)
+    return Corrupt(f"The target rejected a step of the restore: {text}", reason=Reason.RESTORE_FAILED)
 
 
 def _wanted(opened: OpenedManifest, task: RestoreTask) -> list[Database]:
     found = {d.name: d for d in opened.details.databases}
     if missing := [name for name in task.databases if name not in found]:
         raise Refused(
-            f"{opened.body.name} holds no database {missing[0]}; it holds {', '.join(found) or 'none'}.",
+            f"{opened.body.name} has no database {missing[0]}; its databases are: {', '.join(found) or 'none'}.",
             reason=Reason.BAD_SPEC,
         )
     return [found[name] for name in task.databases] if task.databases else list(found.values())
@@ -143,8 +143,9 @@ def _check_tools(wanted: list[Database], task: RestoreTask) -> None:
         )
     if not task.trust_source and (loose := [d.name for d in wanted if not d.restricted]):
         raise Refused(
-            f"The dump of {loose[0]} was made by a pg_dump that does not restrict psql's commands: a superuser of its "
-            "source could run programs here. Say that the source is trusted, if it is.",
+            f"The dump of {loose[0]} was made by a pg_dump that does not restrict psql meta-commands, so a "
+            "superuser of the source could run programs on this machine. If you trust the source, use "
+            "--trust-source.",
             reason=Reason.VERSION_UNSUPPORTED,
         )
 
@@ -160,12 +161,12 @@ async def _check_target(facts: ServerFacts, opened: OpenedManifest) -> None:
     if facts.role != "primary":
         raise Refused("The target is a replica; restore into the primary.", reason=Reason.TARGET_IS_REPLICA)
     if not facts.superuser:
-        raise Refused("A restore needs a superuser of the target.", reason=Reason.PERMISSION_DENIED)
+        raise Refused("A restore needs a superuser on the target.", reason=Reason.PERMISSION_DENIED)
     source = int(opened.body.origin.server_version.split(".")[0])
     if facts.version_number // 10000 < source:
         raise Refused(
-            f"The target is PostgreSQL {facts.version} and the backup is of {opened.body.origin.server_version}; "
-            "restore into the same or a later version.",
+            f"The target runs PostgreSQL {facts.version}, but the backup is from "
+            f"{opened.body.origin.server_version}; restore into the same or a later version.",
             reason=Reason.VERSION_UNSUPPORTED,
         )
 
@@ -175,14 +176,15 @@ async def _check_libraries(session: Session, wanted: list[Database]) -> None:
     for database in wanted:
         if lacking := [name for name in AT_START if name in database.extensions and name not in loaded]:
             raise Refused(
-                f"{database.name} has the extension {lacking[0]}, which PostgreSQL can only load at its start: name it "
-                "in shared_preload_libraries of the target, and restore again.",
+                f"{database.name} has the extension {lacking[0]}, which must be loaded at server start. Add "
+                "it to the target's shared_preload_libraries and restore again.",
                 reason=Reason.BAD_SPEC,
             )
         if extensions.BY_NAME in database.extensions:
             raise Refused(
-                f"{database.name} has the extension {extensions.BY_NAME}, which can't be made in a database that a "
-                "restore fills. Restore a physical backup, or load this one by hand (docs/recovery).",
+                f"{database.name} has the extension {extensions.BY_NAME}, which cannot be created in the "
+                "restore's temporary database. Restore a physical backup, or load this one by hand "
+                "(docs/recovery/README.md).",
                 reason=Reason.BAD_SPEC,
             )
 
@@ -192,7 +194,8 @@ async def _places(session: Session, task: RestoreTask, wanted: list[Database]) -
     places = []
     if "postgres" in (d.name for d in wanted):  # Only a backup from an older release can contain it.
         raise Refused(
-            "The database postgres can't be restored: every restore is led from there. Name the others by --database.",
+            "The database postgres cannot be restored because restores run from it. Select the other "
+            "databases with --database.",
             reason=Reason.BAD_SPEC,
         )
     for index, database in enumerate(wanted):

@@ -63,7 +63,7 @@ async def lock(session: Session) -> None:
     waited = 0.0
     while not await session.fetchval("SELECT pg_catalog.pg_try_advisory_lock($1)", _LOCK):
         if waited >= _LOCK_WAIT:
-            raise Unavailable("Another restore is at work on this server.", reason=Reason.TARGET_UNAVAILABLE)
+            raise Unavailable("Another restore is running on this server.", reason=Reason.TARGET_UNAVAILABLE)
         await asyncio.sleep(2)
         waited += 2
 
@@ -154,8 +154,8 @@ async def switch(
             waited += 5  # PostgreSQL waits 5 s before it reports this error.
             if waited >= _SWITCH_WAIT:
                 raise Unavailable(
-                    f"The database stays in use, so that it can't be replaced: {error}. Its prepared transactions and "
-                    "sessions have to end first.",
+                    f"Cannot replace the database because it is still in use: {error}. End its prepared "
+                    "transactions and sessions first.",
                     reason=Reason.TARGET_UNAVAILABLE,
                 ) from error
 
@@ -208,11 +208,11 @@ async def _refuse_open_door(session: Session) -> None:
     """
     door = await session.fetchval("SELECT pg_catalog.pg_read_file($1, 0, 64, true)", CLOSED)
     if door is not None and door != "closed":  # Closed only temporarily, for example after a clock jump.
-        raise Unavailable("The server has just begun to lead.", reason=Reason.TARGET_UNAVAILABLE)
+        raise Unavailable("The server has only just become the primary.", reason=Reason.TARGET_UNAVAILABLE)
     if door is None:
         raise Refused(
-            "The server lets clients in again, so this restore was given up meanwhile, and what they wrote stays. Make "
-            "a new Restore.",
+            "The server accepts client connections again, so this restore was abandoned and the clients' "
+            "writes are kept. Create a new Restore.",
             reason=Reason.TARGET_OPEN,
         )
 
@@ -265,7 +265,7 @@ async def drop_roles(session: Session, names: set[str]) -> None:
 
 def refuse_filled(name: str, thing: str) -> Refused:
     return Refused(
-        f"Database {name} of the target is not empty (it holds {thing}); restore into a new cluster, or in place.",
+        f"Database {name} on the target is not empty (it contains {thing}); restore into a new cluster, or in place.",
         reason=Reason.TARGET_NOT_EMPTY,
     )
 

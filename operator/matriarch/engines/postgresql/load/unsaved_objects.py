@@ -30,7 +30,7 @@ async def find(session: Session, server: Server, names: Sequence[str]) -> dict[s
             async with server.session(name, name="matriarch restore") as inside:
                 lacks = await _lacks(inside)
         except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, MatriarchError, OSError):
-            lacks = ["nobody could look into it"]  # Assume that it has unsaved data.
+            lacks = ["could not be inspected"]  # Assume that it has unsaved data.
         if lacks:
             found[name] = ", ".join(lacks)
     return found
@@ -58,8 +58,8 @@ def warnings(names: str) -> tuple[str, ...]:
     if not names:
         return ()
     kept = (
-        f"Replaced databases are kept, for no logical backup has all of them: {names}. Take from there as a superuser "
-        "what is missing, then DROP DATABASE: they take room on every volume."
+        f"Replaced databases were kept because a logical backup does not include all their content: {names}. "
+        "Copy what is missing as a superuser, then run DROP DATABASE: they use space on every volume."
     )
     return (kept,)
 

@@ -19,7 +19,8 @@ HINDERING = ("timescaledb", BY_NAME)
 def hindering(database: str, installed: Collection[str]) -> list[str]:
     """Return a warning for each installed extension that may make the backup impossible to restore."""
     return [
-        f"{database} has the extension {name}, with which a logical backup may not be restorable: take physical ones."
+        f"{database} has the extension {name}, which may make a logical backup impossible to restore; use "
+        "physical backups."
         for name in HINDERING
         if name in installed
     ]
@@ -46,6 +47,7 @@ async def lacking(session: Session, database: str) -> str | None:
         return None
     more = f" and {len(tables) - 5} more" if len(tables) > 5 else ""
     return (
-        f"Tables of {database} that belong to extensions are not in the backup: {', '.join(tables[:5])}"
-        f"{more}. After a restore they are as CREATE EXTENSION makes them; physical backups have their rows."
+        f"Tables in {database} that belong to extensions are not in the backup: "
+        f"{', '.join(tables[:5])}{more}. A restore leaves them as CREATE EXTENSION creates them; physical "
+        "backups include their rows."
     )

@@ -303,7 +303,7 @@ async def _hash_large_objects(session: Session, piece: int | None) -> str:
 async def _compare_large_objects(session: Session, wanted: LargeObjects) -> list[Difference]:
     count = await session.fetchval("SELECT count(*) FROM pg_catalog.pg_largeobject_metadata")
     if count != wanted.count:
-        return [Difference("large objects", f"are {count}, in the backup {wanted.count}")]
+        return [Difference("large objects", f"found {count}, but the backup has {wanted.count}")]
     if count == 0 or wanted.hash is None:
         return []
     try:
@@ -315,7 +315,7 @@ async def _compare_large_objects(session: Session, wanted: LargeObjects) -> list
         if isinstance(error, asyncpg.InternalServerError) and "invalid memory alloc request" not in str(error):
             raise
         found = ""  # An object is too big to read whole, and the backup had none of that size.
-    return [] if found == wanted.hash else [Difference("large objects", "have other content than in the backup")]
+    return [] if found == wanted.hash else [Difference("large objects", "their content differs from the backup")]
 
 
 async def compare(
@@ -370,9 +370,9 @@ def _both(one: Table, other: Table) -> Table:
 
 def _compare_rows(label: str, wanted: Table, actual: Table) -> list[Difference]:
     if actual.rows != wanted.rows:
-        return [Difference(label, f"has {actual.rows} rows, the backup {wanted.rows}")]
+        return [Difference(label, f"has {actual.rows} rows, but the backup has {wanted.rows}")]
     if actual.hash != wanted.hash:
-        return [Difference(label, f"has other content in its {wanted.rows} rows than the backup")]
+        return [Difference(label, f"the content of its {wanted.rows} rows differs from the backup")]
     return []
 
 
@@ -393,6 +393,8 @@ def _compare_sequences(
             continue
         if not first <= (sign * value, called) <= last:
             differences.append(
-                Difference(label, f"stands at {value}, in the backup between {sequence.first} and {sequence.last}")
+                Difference(
+                    label, f"is at {value}, but the backup has a value between {sequence.first} and {sequence.last}"
+                )
             )
     return differences

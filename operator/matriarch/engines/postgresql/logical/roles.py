@@ -108,8 +108,8 @@ def came_late(names: Sequence[str]) -> str:
     """Return a warning about roles that were created while the backup ran."""
     more = f" and {len(names) - 5} more" if len(names) > 5 else ""
     return (
-        f"Roles that came while the backup ran are restored by their names alone, without login: {', '.join(names[:5])}"
-        f"{more}. The next backup has all of them."
+        "Roles created during the backup will be restored by name only, without login: "
+        f"{', '.join(names[:5])}{more}. The next backup will include them in full."
     )
 
 

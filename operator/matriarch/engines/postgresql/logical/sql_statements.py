@@ -107,7 +107,7 @@ class Statements:
                 at_line_start = data.startswith(b"\n", cut - 1)
             piece = next(self._pieces, None)
             if piece is None:
-                raise Corrupt("The dump ends among a table's rows.", reason=Reason.RESTORE_FAILED)
+                raise Corrupt("The dump ends in the middle of a table's rows.", reason=Reason.RESTORE_FAILED)
             data = data[cut:] + piece
 
     def rest(self) -> Iterator[bytes]:
@@ -144,4 +144,4 @@ def _opened(outline: list[bytes], bodies: int) -> int:
 
 def _not_understood(text: bytes) -> Corrupt:
     some = text[:60].decode(errors="replace")
-    return Corrupt(f"The dump holds SQL that pg_dump does not write: {some!r}.", reason=Reason.RESTORE_FAILED)
+    return Corrupt(f"The dump contains SQL that pg_dump does not generate: {some!r}.", reason=Reason.RESTORE_FAILED)

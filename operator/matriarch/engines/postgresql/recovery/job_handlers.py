@@ -44,8 +44,8 @@ def check_recovery(job: Job, task: VerifyTask) -> Result:
     store, folder = job.find_cluster()
     if task.written is not None:
         job.tracker.step("Waiting")
-        until = task.moment.value if task.moment.kind == "time" else "the restore's beginning"
-        job.tracker.note = f"Waits until what was written up to {until} is archived."
+        until = task.moment.value if task.moment.kind == "time" else "the start of the restore"
+        job.tracker.note = f"Waiting for the WAL written up to {until} to be archived."
         # After a timeout, the check reports what is missing.
         await_archived(store, job.keys, task.written, job.stop.sleep)
         job.tracker.step("Checking")
@@ -59,9 +59,9 @@ def check_recovery(job: Job, task: VerifyTask) -> Result:
         written=task.written,
         pause=job.stop.sleep,
     )
-    message = f"{way.opened.body.name} and all of its objects are there"
+    message = f"{way.opened.body.name} and all of its objects are present"
     if way.route is not None:
-        message += f", and WAL leads on to {format_lsn(way.route.end)} on timeline {way.route.timeline}"
+        message += f", and the archived WAL reaches {format_lsn(way.route.end)} on timeline {way.route.timeline}"
     # Volumes are sized from this value, so for an incremental backup it includes all inherited data.
     backup = replace(describe(store, way.opened), size=way.opened.body.restored_size, folder=folder)
     return Result(

@@ -116,7 +116,7 @@ class Merge:
         for path, state in self._open.items():
             file = files.get(path)
             if file is None:
-                raise ValueError(f"it has no {path}, of which a later backup holds only what changed")
+                raise ValueError(f"it lacks {path}, which a later incremental backup depends on")
             for piece in file.pieces:
                 if (place := state.take(piece)) is not None:
                     places.setdefault(piece.pack, {})[piece.at] = place

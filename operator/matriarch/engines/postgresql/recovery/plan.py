@@ -95,13 +95,14 @@ def find_way(
     opened = physical_restore.find(store, name, keys, allow_unencrypted)
     if manifest_sha256 is not None and opened.manifest.sha256 != manifest_sha256:
         raise Corrupt(
-            f"The manifest of {opened.body.name} is not the one that was written when the backup was made; the store "
-            "was altered or rolled back.",
+            f"The manifest of {opened.body.name} has changed since the backup was made; the store was altered "
+            "or rolled back.",
             reason=Reason.MANIFEST_CORRUPT,
         )
     if opened.body.suspect:
         raise Refused(
-            f"{opened.body.name} is Suspect: pages failed their checksum when it was made; choose another backup.",
+            f"{opened.body.name} is Suspect: pages failed checksum verification during the backup; choose "
+            "another backup.",
             reason=Reason.SUSPECT,
         )
     _same_version(opened)
@@ -119,8 +120,9 @@ def find_way(
     way = look_for(archive, opened.body, target, known, torn=known is None or holds)
     if moment.kind == "latest" and known is not None and _is_behind(way, known, archive):
         raise Refused(
-            f"The source has written up to {format_lsn(known.lsn)}, and its archive ends at {format_lsn(way.end)}: "
-            "wait until that has caught up and make a new Restore, or name a time.",
+            f"The source has written WAL up to {format_lsn(known.lsn)}, but its archive ends at "
+            f"{format_lsn(way.end)}. Create a new Restore once archiving has caught up, or specify a target "
+            "time.",
             reason=Reason.WAL_MISSING,
         )
     if moment.kind == "latest" and not holds:
@@ -157,13 +159,13 @@ def ends_early(found: Route, made: BaseBackup) -> str:
     """Return a message for the user if recovery cannot reach the end of the written WAL, or else an empty string."""
     if found.lacks:
         return (
-            f"{found.lacks} is not in the archive, although later WAL is, which nothing can follow: the newest that "
-            f"can be restored is {format_lsn(found.end)}, stored at {found.until.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}."
+            f"{found.lacks} is not in the archive, so later WAL cannot be replayed: the latest restorable "
+            f"point is {format_lsn(found.end)}, archived at {found.until.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}."
         )
     if found.end > made.stop:
         return ""
     return (
-        "No archived WAL follows this backup, so the newest that can be restored is its own end, "
+        "No archived WAL follows this backup, so the latest restorable point is the end of the backup, "
         f"{made.finished.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}."
     )
 
@@ -189,14 +191,14 @@ def _same_version(opened: OpenedManifest) -> None:
     physical = opened.body.physical
     if physical is not None and physical.wal_segment_size != SEGMENT_SIZE:
         raise Refused(
-            f"{opened.body.name} has WAL segments of {physical.wal_segment_size >> 20} MiB, and clusters here have 16 "
-            "MiB: restore it by the command line, into a directory.",
+            f"{opened.body.name} has WAL segments of {physical.wal_segment_size >> 20} MiB, but Matriarch "
+            "clusters use 16 MiB; restore it into a directory with the CLI.",
             reason=Reason.VERSION_UNSUPPORTED,
         )
     made, here = int(opened.body.origin.server_version.split(".")[0]), tool_version("postgres")[0]
     if made != here:
         raise Refused(
-            f"{opened.body.name} is of PostgreSQL {made}, and a physical backup is read by that major version only; "
-            f"this image has {here}. Name an image of {made}, or restore a logical backup.",
+            f"{opened.body.name} is from PostgreSQL {made}, but this image has {here}, and a physical backup "
+            f"needs the same major version. Use an image with PostgreSQL {made}, or restore a logical backup.",
             reason=Reason.VERSION_UNSUPPORTED,
         )

@@ -75,8 +75,8 @@ class NotReached(Refused):
 
     def __init__(self, last_commit: str) -> None:
         super().__init__(
-            "All WAL that leads on from the backup was replayed, and the target did not come: its last transaction was "
-            f"committed at {last_commit or 'a time before the backup'}. Take an earlier target, or `latest`.",
+            "Recovery replayed all available WAL without reaching the target. The last transaction was "
+            f"committed at {last_commit or 'a time before the backup'}. Choose an earlier target, or `latest`.",
             reason=Reason.TARGET_NOT_REACHED,
         )
 
@@ -99,7 +99,7 @@ async def serving_wal(config: ArchiveConfig) -> AsyncIterator[None]:
                 break
             await asyncio.sleep(_LOOK)
         if not socket.exists():  # noqa: ASYNC240 - the path is in memory
-            raise Unavailable("The archive's reader did not start; see the Job's log.", reason=Reason.INTERNAL)
+            raise Unavailable("The WAL fetcher did not start; see the Job's log.", reason=Reason.INTERNAL)
         yield
     finally:
         with contextlib.suppress(ProcessLookupError):
@@ -260,7 +260,7 @@ async def _look_and_disable(run: Path, own: bool) -> tuple[datetime | None, str]
                 await session.close(timeout=5)
     except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, TimeoutError) as error:
         raise Unavailable(
-            f"The recovered copy does not answer: {safe_error_text(error)}", reason=Reason.TARGET_UNAVAILABLE
+            f"Cannot query the recovered server: {safe_error_text(error)}", reason=Reason.TARGET_UNAVAILABLE
         ) from None
     assert found is None or isinstance(found, datetime)
     return found, disabled
@@ -275,7 +275,7 @@ def _end(pgdata: Path, last: datetime | None) -> Replayed:
             if line := parse_history(number, path.read_text()):
                 found[number] = line
     if not found:
-        raise Corrupt("The recovered copy began no timeline of its own.", reason=Reason.RESTORE_FAILED)
+        raise Corrupt("The recovered server did not start a new timeline.", reason=Reason.RESTORE_FAILED)
     timeline = max(found)
     return Replayed(timeline, found[timeline][-1].lsn, last, found[timeline])
 
@@ -288,18 +288,18 @@ def _why(said: deque[str]) -> MatriarchError:
     # Prefer the WAL fetcher's error. PostgreSQL knows only that restore_command failed.
     for why, reason in reversed(_NOT_GIVEN.findall(text)):
         if reason in _DAMAGED:
-            told = f"The WAL archive could not be replayed: {why} Take an earlier target."
+            told = f"The WAL archive could not be replayed: {why} Choose an earlier target."
             return Corrupt(told, reason=Reason.OBJECT_CORRUPT)
         if reason in _UNREADABLE:
             return Refused(f"The WAL archive could not be replayed: {why}", reason=reason)
     if _WITHIN_BACKUP in text:
         return Refused(
-            "The target lies within the time in which this backup was made, so it can't be reached from it: name an"
-            " earlier backup, or a later target.",
+            "The recovery target is before the end of this backup, so it cannot be reached; choose an "
+            "earlier backup or a later target.",
             reason=Reason.TARGET_NOT_REACHED,
         )
     wrong = [line for line in said if "FATAL:" in line or "PANIC:" in line]
-    word = " ".join((wrong or list(said) or ["it said nothing"])[-1].split())[:300]
+    word = " ".join((wrong or list(said) or ["no output"])[-1].split())[:300]
     if "PANIC:" in text or "incorrect resource manager" in text or "is not a child of" in text:
         return Corrupt(f"PostgreSQL could not replay the WAL: {word}", reason=Reason.RESTORE_FAILED)
-    return Unavailable(f"PostgreSQL ended before it was there: {word}", reason=Reason.TARGET_UNAVAILABLE)
+    return Unavailable(f"PostgreSQL exited before recovery completed: {word}", reason=Reason.TARGET_UNAVAILABLE)

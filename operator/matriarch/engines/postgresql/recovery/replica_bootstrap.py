@@ -39,12 +39,12 @@ def copy(config: ArchiveConfig, system: str, directory: Path, tracker: ProgressT
     keys = tuple(Kek.read(Path(config.key_folder) / name) for name in config.keys)
     store.check()
     if store.size(OWNER) is None:
-        raise Refused(f"{store.address} is no cluster's folder: correct replica.source.archive")
+        raise Refused(f"{store.address} is not a cluster's folder: correct replica.source.archive")
     found = str(system_of(store))
     if system not in ("", found):
         raise Refused(
-            f"{store.address} is of database system {found}, and this cluster is a copy of {system}: correct"
-            " replica.source.archive"
+            f"{store.address} belongs to database system {found}, but this cluster is a copy of {system}: "
+            "correct replica.source.archive"
         )
     way = find_way(store, "latest", keys, RecoveryTarget(kind="latest"), allow_unencrypted=not keys, pause=stop.sleep)
     physical_restore.restore(
@@ -81,4 +81,4 @@ def main() -> None:
     except MatriarchError as error:
         print(f"error: {error}", file=sys.stderr, flush=True)
         sys.exit(1)
-    print(f"{name} is laid down", file=sys.stderr, flush=True)
+    print(f"{name} was restored", file=sys.stderr, flush=True)

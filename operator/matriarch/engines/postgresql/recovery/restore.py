@@ -77,8 +77,8 @@ def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
     opened = find(request.store, request.backup, request.keys, request.allow_unencrypted)
     if opened.body.suspect and not request.accept_suspect:
         raise Refused(
-            f"{opened.body.name} is Suspect: pages failed their checksum when it was made; choose another backup, or "
-            "say that this one is accepted.",
+            f"{opened.body.name} is Suspect: pages failed checksum verification during the backup; choose "
+            "another backup, or use --accept-suspect.",
             reason=Reason.SUSPECT,
         )
     contents, sources = merged(request.store, opened, request.keys)
@@ -99,7 +99,7 @@ def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
 
 def _not_filled(request: PhysicalRestoreRequest, error: OSError) -> Unavailable:
     return Unavailable(
-        f"The directory could not be filled: {error.strerror} ({error.filename or request.directory}).",
+        f"Cannot restore into the directory: {error.strerror} ({error.filename or request.directory}).",
         reason=Reason.TARGET_UNAVAILABLE,
     )
 
@@ -115,16 +115,17 @@ def _refuse_filled(directory: Path) -> None:
         return
     except OSError as error:
         raise Refused(
-            f"{directory} can't be used as a directory ({error.strerror}).", reason=Reason.TARGET_NOT_EMPTY
+            f"Cannot use {directory} as a directory ({error.strerror}).", reason=Reason.TARGET_NOT_EMPTY
         ) from error
     if "postmaster.pid" in names:
         raise Refused(
-            f"{directory} has a postmaster.pid: a server runs there, or ran; restore into an empty directory.",
+            f"{directory} contains a postmaster.pid, so a server is or was running there; restore into an "
+            "empty directory.",
             reason=Reason.TARGET_NOT_EMPTY,
         )
     if names:
         raise Refused(
-            f"{directory} is not empty (it holds {names[0]}); restore into an empty directory.",
+            f"{directory} is not empty (it contains {names[0]}); restore into an empty directory.",
             reason=Reason.TARGET_NOT_EMPTY,
         )
 

@@ -48,15 +48,15 @@ def refuse(old: Path, new: Path) -> None:
         os.close(os.open(old, _ROOT))
     except OSError as error:
         raise Refused(
-            f"{old} is no directory from which files could be taken ({error.strerror}); name a data directory, or "
-            "none.",
+            f"Cannot reuse files from {old} ({error.strerror}); specify a readable data directory, or restore "
+            "without reuse.",
             reason=Reason.BAD_SPEC,
         ) from None
     there, here = old.resolve(), new.resolve()
     if there.is_relative_to(here) or here.is_relative_to(there):
         raise Refused(
-            f"{old} can't be both read and filled: it is {new}, or one lies in the other; restore into a directory "
-            "beside it.",
+            f"Cannot reuse files from {old} because it overlaps the destination {new}; restore into a "
+            "separate directory.",
             reason=Reason.BAD_SPEC,
         )
 

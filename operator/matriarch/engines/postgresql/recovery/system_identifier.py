@@ -41,7 +41,7 @@ def renew(pgdata: Path, identifier: int) -> str:
     try:
         changed = with_identifier(path.read_bytes(), identifier)
     except ValueError as error:
-        raise Corrupt(f"The recovered copy cannot be used: {error}.", reason=Reason.RESTORE_FAILED) from None
+        raise Corrupt(f"The recovered data directory cannot be used: {error}.", reason=Reason.RESTORE_FAILED) from None
     descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
     try:
         os.pwrite(descriptor, changed, 0)
@@ -58,5 +58,7 @@ def renew(pgdata: Path, identifier: int) -> str:
     )
     if done.returncode != 0 or system_identifier(path.read_bytes()) != str(identifier):
         said = " ".join((done.stderr or done.stdout).split())[:300]
-        raise Corrupt(f"The recovered copy could not be given its identifier: {said}", reason=Reason.RESTORE_FAILED)
+        raise Corrupt(
+            f"Cannot set the system identifier of the recovered data directory: {said}", reason=Reason.RESTORE_FAILED
+        )
     return str(identifier)

@@ -71,7 +71,7 @@ def merged(
         except ValueError as error:
             raise damaged(link.body.object.path, str(error)) from None
     if not merge.is_complete:
-        raise damaged(opened.body.object.path, "it inherits from a backup that is not named")
+        raise damaged(opened.body.object.path, "it inherits data, but does not name a parent backup")
     return newest, sources
 
 
@@ -90,14 +90,14 @@ def read_map(store: Store, opened: OpenedManifest) -> tuple[Sealing, FileMap]:
     )
     text = b"".join(bytes(piece) for piece in read_object(store, pack, sealing, "map"))
     if hashlib.sha256(text).hexdigest() != wanted.text_sha256:
-        raise damaged(wanted.path, "its content is not the one the manifest was made of")
+        raise damaged(wanted.path, "its content does not match the manifest")
     contents = FileMap.from_json(text, backup=body.id)
     there = {e.key: e.size for e in store.list(wanted.path.rpartition("/")[0])}
     for pack in contents.packs:
         if pack.path not in there:
-            raise Corrupt(f"The object {store.address}/{pack.path} is gone.", reason=Reason.OBJECT_MISSING)
+            raise Corrupt(f"The object {store.address}/{pack.path} is missing.", reason=Reason.OBJECT_MISSING)
         if there[pack.path] != pack.stored_size:
-            raise damaged(pack.path, f"it has {there[pack.path]} bytes in place of {pack.stored_size}")
+            raise damaged(pack.path, f"it has {there[pack.path]} bytes instead of {pack.stored_size}")
     return sealing, contents
 
 
@@ -179,7 +179,7 @@ class _Flow:
     def take(self, data: memoryview) -> None:
         while data:
             if self._now is None and not self._begin():
-                raise damaged(self._pack.path, "it holds more than its pieces")
+                raise damaged(self._pack.path, "it has extra data after its last piece")
             assert self._now is not None
             _, piece = self._now
             part = data[: piece.size - self._done]
@@ -203,7 +203,7 @@ class _Flow:
         assert self._now is not None
         file, piece = self._now
         if self._digest.hexdigest() != piece.sha256:
-            raise damaged(self._pack.path, f"{file.path} in it is not what was backed up (SHA-256)")
+            raise damaged(self._pack.path, f"the SHA-256 of {file.path} does not match the backup")
         self.close()
         self._now = None
 

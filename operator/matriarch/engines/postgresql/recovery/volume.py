@@ -100,13 +100,11 @@ async def _locked(request: RecoveryRequest) -> AsyncIterator[None]:
     try:
         lock = VolumeLock(str(request.volume / "lock"))
     except OSError as error:
-        raise Unavailable(
-            f"The volume cannot be written to ({error.strerror}).", reason=Reason.TARGET_UNAVAILABLE
-        ) from None
+        raise Unavailable(f"Cannot write to the volume ({error.strerror}).", reason=Reason.TARGET_UNAVAILABLE) from None
     end = time.monotonic() + _LOCK_WAIT
     while not lock.take():
         if time.monotonic() > end:
-            raise Unavailable("Another Pod works on this volume.", reason=Reason.TARGET_UNAVAILABLE)
+            raise Unavailable("Another Pod is using this volume.", reason=Reason.TARGET_UNAVAILABLE)
         await asyncio.sleep(1.0)
     try:
         yield
@@ -131,7 +129,8 @@ def _done(request: RecoveryRequest) -> RecoverResult | None:
     found = [path for path in other if path.exists()]
     if found:
         raise Refused(
-            f"The volume holds data already ({found[0].name}) that is not of this restore; it was not changed.",
+            f"The volume already contains data ({found[0].name}) that does not belong to this restore; it was "
+            "not changed.",
             reason=Reason.TARGET_NOT_EMPTY,
         )
     return None
@@ -159,7 +158,7 @@ def _begin_anew(new: Path) -> None:
             _sync(new.parent)
     except OSError as error:
         raise Unavailable(
-            f"What an earlier attempt left cannot be removed: {error.strerror}.", reason=Reason.TARGET_UNAVAILABLE
+            f"Cannot remove the files of an earlier attempt: {error.strerror}.", reason=Reason.TARGET_UNAVAILABLE
         ) from None
 
 
@@ -248,8 +247,8 @@ async def _or_to_its_end(
     if short or (way.whole is not None and replayed.lsn < way.whole):
         reaches = format_lsn(way.whole) if way.whole is not None else moment.value
         raise Unavailable(
-            f"Replay ended at {format_lsn(replayed.lsn)}, and what was committed up to {moment.value} reaches to "
-            f"{reaches}: a file in between was not given, or is damaged.",
+            f"Replay ended at {format_lsn(replayed.lsn)}, but the commits up to {moment.value} extend to "
+            f"{reaches}: a WAL file in between could not be fetched or is damaged.",
             reason=Reason.TARGET_UNAVAILABLE,
         )
     return replayed
@@ -276,13 +275,16 @@ def _finish(request: RecoveryRequest, way: RecoveryPlan, new: Path, replayed: Re
     assert physical is not None
     if request.task.moment.kind == "latest" and way.route is not None and way.route.goes_on_after(replayed.lsn):
         raise Unavailable(
-            f"Replay ended at {format_lsn(replayed.lsn)} although the archive reaches {format_lsn(way.route.end)} on"
-            f" timeline {way.route.timeline}: a file in between was not given, or is damaged. What is before it can be"
-            " had by a target of that LSN.",
+            f"Replay ended at {format_lsn(replayed.lsn)} although the archive reaches "
+            f"{format_lsn(way.route.end)} on timeline {way.route.timeline}: a WAL file in between could not "
+            "be fetched or is damaged. To restore the data before it, target the LSN where replay ended.",
             reason=Reason.TARGET_UNAVAILABLE,
         )
     if control.state != "shut down":
-        raise Unavailable(f"The copy is {control.state!r} and was to be stopped.", reason=Reason.TARGET_UNAVAILABLE)
+        raise Unavailable(
+            f"The recovered data directory is in state {control.state!r} instead of shut down.",
+            reason=Reason.TARGET_UNAVAILABLE,
+        )
     system = system_identifier.renew(new, system_identifier.new_identifier())
     (new / "recovery.signal").unlink(missing_ok=True)
     until = timestamp(way.route.until) if way.route is not None else way.opened.body.finished
@@ -301,7 +303,8 @@ def _finish(request: RecoveryRequest, way: RecoveryPlan, new: Path, replayed: Re
     )
     if control.timeline != replayed.timeline or _control(new).timeline != replayed.timeline:
         raise Corrupt(
-            f"The copy is on timeline {control.timeline} and not on {replayed.timeline}.", reason=Reason.RESTORE_FAILED
+            f"The recovered data directory is on timeline {control.timeline} instead of {replayed.timeline}.",
+            reason=Reason.RESTORE_FAILED,
         )
     mark = new / MARK
     mark.write_text(json.dumps({"restore": request.task.restore_id, "result": encode(result)}, sort_keys=True))
@@ -338,4 +341,4 @@ def answered(result: RecoverResult, moment: RecoveryTarget) -> str:
     """Describe the result of a recovery for the user."""
     what = "its end" if moment.kind in ("backup", "latest") else f"{moment.kind} {moment.value}".strip()
     last = f", last commit {result.last_commit}" if result.last_commit else ""
-    return f"{result.backup_name} is replayed to {what}: {result.lsn}{last}, timeline {result.timeline}."
+    return f"{result.backup_name} was replayed to {what}: {result.lsn}{last}, timeline {result.timeline}."

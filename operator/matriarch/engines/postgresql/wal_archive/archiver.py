@@ -129,11 +129,11 @@ class Archiver:
         """Wait for a file to be stored, and answer archive_command. `device` and `inode` identify the file."""
         name = parse(text)
         if name is None:
-            return ArchiveResponse("no", f"{text} is no name of a file that is archived")
+            return ArchiveResponse("no", f"{text} is not a valid WAL archive file name")
         state, until = self._state, time.monotonic() + self._patience
         known = await self._in_thread(lambda: self._folder.identify(name))
         if known is None or (known.device, known.inode) != (device, inode):
-            return ArchiveResponse("no", f"{text} is not in the pg_wal that this archiver works for")
+            return ArchiveResponse("no", f"{text} is not in the pg_wal directory that this archiver serves")
         if state.stored.get(text, known) != known:
             del state.stored[text]  # The file was replaced after it was stored, so read it again.
         if name not in state.ready:
@@ -142,7 +142,7 @@ class Archiver:
         while state.stored.get(text) != known:
             if time.monotonic() >= until or text in state.errors:
                 return ArchiveResponse(
-                    "no", state.errors.get(text) or self._error or f"{text} is not stored yet; it goes on"
+                    "no", state.errors.get(text) or self._error or f"{text} is not archived yet; archiving continues"
                 )
             try:
                 async with asyncio.timeout(1.0):
@@ -159,7 +159,7 @@ class Archiver:
         """
         segment, vault = parse(text), self._vault
         if segment is None or segment.kind != "segment" or vault is None:
-            return ArchiveResponse("no", f"{text} can't be stored now")
+            return ArchiveResponse("no", f"{text} cannot be archived now")
         last = WalName(f"{text}.partial", "partial")
 
         def store() -> None:
@@ -242,7 +242,7 @@ class Archiver:
             elif await self._in_thread(lambda n=name: vault.has(n)):  # type: ignore[misc]  # bound
                 state.histories.add(timeline)
             else:
-                log.error("timeline %d has no history, neither here nor in the archive", timeline)
+                log.error("the history file of timeline %d is in neither pg_wal nor the archive", timeline)
                 state.histories.add(timeline)
 
     async def _work(self, name: WalName) -> None:
@@ -253,7 +253,7 @@ class Archiver:
             size = await self._in_thread(lambda: self._store(name))
             after = await self._in_thread(lambda: self._folder.identify(name))
             if before is None or before != after:
-                raise Unavailable(f"{name} changed while it was read", reason=ArchiveReason.FILE_GONE)
+                raise Unavailable(f"{name} changed while it was being read", reason=ArchiveReason.FILE_GONE)
         except MatriarchError as error:
             self._failed(name, error)
         except Exception as error:
@@ -283,7 +283,7 @@ class Archiver:
                 return 0
             if waited < NEVER_COMES or self._folder.identify(after) is not None:
                 raise Unavailable(
-                    f"{name} ends in its middle, and {after} is not stored yet", reason=ArchiveReason.NOT_YET
+                    f"the timeline ends within {name}, and {after} is not archived yet", reason=ArchiveReason.NOT_YET
                 )
             # The next timeline's segment was removed before archiving was enabled. Store this one as partial, or all
             # later WAL would wait for it until the volume is full.
@@ -296,7 +296,7 @@ class Archiver:
                 self._claimed = True
             return vault.put(name, data)
         if not vault.confirm(name, data):
-            raise Unavailable(f"the primary has not stored {name} yet", reason=ArchiveReason.NOT_YET)
+            raise Unavailable(f"the primary has not archived {name} yet", reason=ArchiveReason.NOT_YET)
         return 0
 
     def _succeeded(self, name: WalName, identity: FileId, size: int) -> None:

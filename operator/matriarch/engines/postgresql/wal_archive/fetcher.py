@@ -72,7 +72,7 @@ class Fetcher:
     async def fetch(self, text: str) -> FetchResult:
         name = parse(text)
         if name is None:
-            return FetchResult("no", f"{text} is no name of a file that is archived")
+            return FetchResult("no", f"{text} is not a valid WAL archive file name")
         end, pause = time.monotonic() + self._patience, 0.5
         while True:
             try:
@@ -170,4 +170,4 @@ def _empty(folder: Path) -> None:
         for file in folder.iterdir():
             file.unlink()
     except OSError as error:
-        raise Unavailable(f"the folder {folder} cannot be used: {error.strerror}") from None
+        raise Unavailable(f"the spool directory {folder} cannot be used: {error.strerror}") from None

@@ -68,17 +68,17 @@ class ArchiveFollower(Fetcher):
     async def fetch(self, text: str) -> FetchResult:
         name = parse(text)
         if name is None:
-            return FetchResult("no", f"{text} is no name of a file that is archived")
+            return FetchResult("no", f"{text} is not a valid WAL archive file name")
         found = False
         try:
             async with asyncio.timeout(ANSWER):
                 found = not self.closed and await self._offer(name)
         except TimeoutError:
-            log.info("%s is still on its way", name)
+            log.info("%s is still being fetched", name)
         except MatriarchError as error:
             self._fail("file", error)
         if self.closed or not found:
-            return FetchResult("missing", f"{name} is not in the source's archive now")
+            return FetchResult("missing", f"{name} is not currently in the source's archive")
         return FetchResult("ok", str(self._spool / name.text))
 
     async def report(self) -> FollowerReport:
@@ -208,11 +208,13 @@ class ArchiveFollower(Fetcher):
     def _check_owner(self, vault: WalRepository) -> None:
         here, there = str(self._system()), vault.owner()
         if there is None:
-            raise Refused(f"{vault.address} is no cluster's folder: correct replica.source.archive", reason="NoArchive")
+            raise Refused(
+                f"{vault.address} is not a cluster's folder: correct replica.source.archive", reason="NoArchive"
+            )
         if there != here:
             raise Refused(
-                f"{vault.address} is of database system {there}, and this cluster is a copy of {here}: correct"
-                " replica.source.archive",
+                f"{vault.address} belongs to database system {there}, but this cluster is a copy of {here}: "
+                "correct replica.source.archive",
                 reason=ArchiveReason.OTHER_SYSTEM,
             )
 

@@ -64,10 +64,10 @@ def rotate(
     """
     old = tuple(old)
     if any(key.id == new.id for key in old):
-        raise Refused(f"The new key {new.id} is one of the old ones; give another.", reason="BadKey")
+        raise Refused(f"The new key {new.id} is one of the old keys; use a different key.", reason="BadKey")
     if not new.opens:
         raise Refused(
-            f"{new.id} is a public key, and only its private key can prove that the new slots open; give that one.",
+            f"{new.id} is a public key, which cannot verify the new key slots; use its private key.",
             reason="BadKey",
         )
     ownership.require_cluster(store)

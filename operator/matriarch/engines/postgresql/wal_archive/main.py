@@ -58,8 +58,8 @@ def make_vault(
     if keys and not keys[0].opens:
         # Comparing a file that is already stored needs a digest under its data key, which must be decrypted.
         raise Refused(
-            f"The WAL archive has to read what it wrote, and key {keys[0].id} is a public key, which can't; give the "
-            "archive's store a key of its own, or the private key.",
+            f"The WAL archiver must decrypt the files that it writes, but key {keys[0].id} is a public key; "
+            "give the archive's store its own key, or the private key.",
             reason=StoreReason.BAD_KEY,
         )
     outage = _FOLLOWED_OUTAGE if config.mode == "follow" else _STORE_OUTAGE
@@ -107,7 +107,7 @@ async def _other_data_comes(folder: WalDirectory) -> None:
             await asyncio.to_thread(folder.own_system)
         except (Unavailable, Corrupt) as error:  # Also raised for missing data or a partial pg_control.
             if error.reason == ArchiveReason.OTHER_SYSTEM:
-                log.info("%s; the archiver ends and is started for that", error)
+                log.info("%s; the archiver exits and will be restarted for the new data", error)
                 return
         await asyncio.sleep(_DATA_EVERY)
 
@@ -160,7 +160,7 @@ def main() -> None:
     try:
         asyncio.run(amain(ArchiveConfig.from_json(os.environ[ENVIRONMENT])))
     except Exception:
-        log.exception("the archiver ends")
+        log.exception("the archiver is exiting after an error")
         status = 1
     finally:
         os._exit(status)  # A hung store call would otherwise keep its thread, and so the process, alive for a minute.

@@ -133,19 +133,19 @@ def _rest(turn: ExpiryAction, looked: ArchiveSnapshot) -> datetime | None:
 def said(found: MaintenanceResult) -> str:
     """Summarize the result in one sentence."""
     if found.lost:
-        return f"The store lacks what it had: {found.lost[0]}"
+        return f"The store has lost data: {found.lost[0]}"
     if found.wal is None:
-        return f"The store has all {found.backups} backups that it should."
+        return f"The store has all {found.backups} expected backups."
     wal = found.wal
     if wal.frozen is not None:
         return wal.frozen
     if wal.deleted:
-        return f"{wal.deleted} files ({size(wal.deleted_bytes)}) of the archive are deleted, {wal.kept} stay."
+        return f"Deleted {wal.deleted} archived files ({size(wal.deleted_bytes)}) and kept {wal.kept}."
     if wal.going:
-        when = f" and go after {wal.again}" if wal.again else ""
+        when = f" and will be deleted after {wal.again}" if wal.again else ""
         idle = f"{wal.going} files ({size(wal.going_bytes)})"
-        return f"{idle} of the archive are needed by nothing{when}; {wal.kept} stay."
-    return f"All {wal.kept} files of the archive stay: {wal.because} needs them."
+        return f"{idle} in the archive are no longer needed{when}; {wal.kept} are kept."
+    return f"All {wal.kept} archived files are kept: {wal.because} needs them."
 
 
 def run_maintenance(job: Job, task: MaintenanceTask) -> Result:

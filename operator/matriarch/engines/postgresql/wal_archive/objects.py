@@ -60,7 +60,7 @@ def expand(name: WalName, packed: bytes) -> bytes:
     try:
         size = zstandard.get_frame_parameters(packed).content_size
         if not 0 <= size <= limit:
-            raise _corrupt(name, f"its content would have {size} bytes")
+            raise _corrupt(name, f"its declared content size of {size} bytes is invalid")
         return zstandard.ZstdDecompressor().decompress(packed, max_output_size=limit, allow_extra_data=False)
     except zstandard.ZstdError as error:
         raise _corrupt(name, f"it cannot be decompressed ({error})") from None
@@ -97,13 +97,13 @@ def peek(name: WalName, raw: bytes) -> ObjectHead:
     """Parse the first bytes of an object. Raises Corrupt. The result is not authenticated until `trust` is called."""
     try:
         if not raw.startswith(MAGIC):
-            raise _corrupt(name, "it does not begin as an encrypted object does")
+            raise _corrupt(name, "it does not begin with an encryption header")
         (length,) = struct.unpack_from(">I", raw, _LENGTH_AT)
         if not length <= _LIMIT:
-            raise _corrupt(name, "its header has an impossible length")
+            raise _corrupt(name, "its header length is invalid")
         (slots_length,) = struct.unpack_from(">I", raw, length)
         if slots_length > _LIMIT or len(raw) < length + 4 + slots_length:
-            raise _corrupt(name, "its key slots are cut off")
+            raise _corrupt(name, "its key slots are truncated")
         header = Header.parse(raw[:length])
         slots = tuple(json.loads(raw[length + 4 : length + 4 + slots_length])["slots"])
         packed = int(header.context["packed"])
@@ -134,7 +134,7 @@ def unseal(name: WalName, raw: bytes, *, system: int, dek: Dek) -> bytes:
     packed = b"".join((*opener.update(raw), opener.finish()))
     data = expand(name, packed)
     if not hmac.compare_digest(digest(dek, data), claimed):
-        raise _corrupt(name, "its content is not what its header says")
+        raise _corrupt(name, "its content does not match the digest in its header")
     return data
 
 
@@ -151,4 +151,4 @@ def _bound(name: WalName, system: int) -> dict[str, Any]:
 
 
 def _corrupt(name: WalName, why: str) -> Corrupt:
-    return Corrupt(f"The object of {name} is damaged: {why}.", reason=Reason.OBJECT_CORRUPT)
+    return Corrupt(f"The archived file {name} is damaged: {why}.", reason=Reason.OBJECT_CORRUPT)

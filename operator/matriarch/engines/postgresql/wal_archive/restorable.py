@@ -71,8 +71,8 @@ def read_archive(store: Store, keys: tuple[Kek, ...], system: int | None = None)
 
 def _unread(timeline: int, error: Refused | Corrupt) -> str:
     return (
-        f"{history_file(timeline)} cannot be read, and WAL is followed by it: {error} Without a target the backup "
-        "itself is restored, as it ended."
+        f"{history_file(timeline)} is needed to follow the WAL, but cannot be read: {error} Without a "
+        "recovery target, you can still restore to the end of the backup."
     )
 
 
@@ -105,7 +105,7 @@ def newest_for(
         manifest = found[choice.made.id]
         return manifest, choice.says(manifest.body.name, target)
     if not found:
-        raise Refused("The store holds no complete physical backup.", reason=Reason.BACKUP_NOT_FOUND)
+        raise Refused("The store has no complete physical backup.", reason=Reason.BACKUP_NOT_FOUND)
     first = min(base.finished for base in bases.values())
     raise Refused(
         f"No good physical backup ended before {target.value or 'now'}; the first one ended at "

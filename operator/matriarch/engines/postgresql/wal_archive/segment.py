@@ -31,7 +31,7 @@ def check(name: WalName, data: bytes | bytearray, system: int) -> None:
     elif name.kind == "history":
         _check_history(name, data)
     elif len(data) > TEXT_LIMIT or not data.startswith(b"START WAL LOCATION: "):
-        raise _bad(name, "it is no label of a base backup")
+        raise _bad(name, "it is not a backup history file")
 
 
 def beginning(name: WalName, data: bytes | bytearray, lsn: int) -> bytes:
@@ -45,34 +45,34 @@ def beginning(name: WalName, data: bytes | bytearray, lsn: int) -> bytes:
     if end // PAGE_SIZE > at // PAGE_SIZE:
         end += _SHORT_HEADER
     if not _LEAST_RECORD <= length <= PAGE_SIZE or end > SEGMENT_SIZE:
-        raise _bad(name, f"no record of a shutdown begins at {format_lsn(lsn)}")
+        raise _bad(name, f"no shutdown record begins at {format_lsn(lsn)}")
     return bytes(data[:end]).ljust(SEGMENT_SIZE, b"\0")
 
 
 def _check_wal(name: WalName, data: bytes | bytearray, system: int) -> None:
     if len(data) != SEGMENT_SIZE:
-        raise _bad(name, f"it has {len(data)} bytes and not {SEGMENT_SIZE}")
+        raise _bad(name, f"it has {len(data)} bytes instead of {SEGMENT_SIZE}")
     magic, info, timeline, address, _, found, segment_size, page_size = _HEADER.unpack_from(data)
     if magic != MAGIC or not info & _LONG:
-        raise _bad(name, f"it does not begin as WAL of PostgreSQL 17 does (magic {magic:#06x}, info {info:#06x})")
+        raise _bad(name, f"it does not begin with a PostgreSQL 17 WAL header (magic {magic:#06x}, info {info:#06x})")
     if found != system:
-        raise _bad(name, f"it was written by system {found}, and this is system {system}")
+        raise _bad(name, f"it was written by database system {found}, but this is system {system}")
     if address != name.start:
-        raise _bad(name, f"it begins at {format_lsn(address)}: it is another segment, or an old one recycled")
+        raise _bad(name, f"it begins at {format_lsn(address)}, so it is a different or recycled segment")
     # The first segment of a timeline starts as a copy of the parent's, so its header has the parent's timeline.
     if not 1 <= timeline <= name.timeline:
-        raise _bad(name, f"its first page is of timeline {timeline}")
+        raise _bad(name, f"its first page belongs to timeline {timeline}")
     if (segment_size, page_size) != (SEGMENT_SIZE, PAGE_SIZE):
-        raise _bad(name, f"its segments have {segment_size} bytes and its pages {page_size}")
+        raise _bad(name, f"its segment size is {segment_size} bytes and its page size is {page_size}")
 
 
 def _check_history(name: WalName, data: bytes | bytearray) -> None:
     try:
         if len(data) > TEXT_LIMIT or not parse_history(name.timeline, data.decode()):
-            raise _bad(name, "it names no parent")
+            raise _bad(name, "it names no parent timeline")
     except ValueError as error:
         raise _bad(name, f"it cannot be read ({error})") from None
 
 
 def _bad(name: WalName, why: str) -> Refused:
-    return Refused(f"{name} is not what its name says: {why}.", reason=ArchiveReason.BAD_SEGMENT)
+    return Refused(f"The content of {name} does not match its name: {why}.", reason=ArchiveReason.BAD_SEGMENT)

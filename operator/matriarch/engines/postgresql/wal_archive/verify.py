@@ -112,7 +112,7 @@ class _Reader:
             return
         peeked = objects.peek(stored.name, body)
         if stored.size != peeked.size:
-            raise Corrupt(f"It has {stored.size} bytes in place of {peeked.size}.", reason=Reason.OBJECT_CORRUPT)
+            raise Corrupt(f"It has {stored.size} bytes instead of {peeked.size}.", reason=Reason.OBJECT_CORRUPT)
         try:
             # Use a fresh keyring. One that has cached the data key would not check this file's slot.
             dek = Keyring(self._keys, time.time).open(peeked.header.dek_id, peeked.slots, self._added_slot)

@@ -49,7 +49,7 @@ class WalDirectory:
         except OSError as error:
             raise Unavailable(f"the data directory cannot be read yet ({error.strerror})") from None
         if len(raw) != 8 or not any(raw):
-            raise Corrupt(f"{self._pgdata}/global/pg_control is cut off")
+            raise Corrupt(f"{self._pgdata}/global/pg_control is truncated")
         return int(struct.unpack("=Q", raw)[0])
 
     def own_system(self) -> int:
@@ -63,7 +63,7 @@ class WalDirectory:
             self._own = self._own or found
             if found != self._own:
                 raise Unavailable(
-                    f"the data directory holds database system {found} by now, in place of {self._own}",
+                    f"the data directory now holds database system {found} instead of {self._own}",
                     reason=ArchiveReason.OTHER_SYSTEM,
                 )
         return found

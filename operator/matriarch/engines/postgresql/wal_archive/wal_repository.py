@@ -102,8 +102,8 @@ class WalRepository:
         claimed = objects.trust(name, peeked.header, dek, self._system)
         if size != peeked.size:
             raise Corrupt(
-                f"The object of {name} is damaged: it has {size} bytes in place of {peeked.size}. It is never "
-                "overwritten; move it away, and it is stored again.",
+                f"The archived file {name} is damaged: it has {size} bytes instead of {peeked.size}. It is "
+                "never overwritten; move it away so that it can be archived again.",
                 reason=StoreReason.OBJECT_CORRUPT,
             )
         return hmac.compare_digest(objects.digest(dek, data), claimed)
@@ -160,15 +160,16 @@ class WalRepository:
             return
         if self._keys.encrypts:
             raise Refused(
-                f"{name} lies in the archive unencrypted although a key is given: somebody may have put it there.",
+                f"{name} is unencrypted in the archive although a key was given, so it may be forged.",
                 reason=StoreReason.UNENCRYPTED,
             )
         raise Refused(f"{name} is encrypted in the archive; give its key.", reason=StoreReason.KEY_MISSING)
 
     def _split(self, name: WalName) -> Refused:
         return Refused(
-            f"{self._store.address} has {name} with other content: two servers write to this archive, or one was set "
-            "back. Nothing was overwritten; find out which history is the right one.",
+            f"{self._store.address} already has {name} with different content: two servers write to this "
+            "archive, or a server was rolled back. Nothing was overwritten; determine which history is "
+            "correct.",
             reason=ArchiveReason.SPLIT_BRAIN,
         )
 

@@ -122,7 +122,7 @@ def test_a_summary_that_was_altered_anywhere_is_refused(data: st.DataObject) -> 
     bad = bytearray(good)
     bad[at] ^= data.draw(st.integers(1, 255))
     for broken in (bytes(bad), good[:at], good + b"\0"):
-        with pytest.raises(ValueError, match=r"checksum|begin|early|follows"):
+        with pytest.raises(ValueError, match=r"checksum|begin|truncated|trailing"):
             Changes().add(broken)
 
 
@@ -199,7 +199,7 @@ def test_runs_come_back(pages: np.ndarray[tuple[int], np.dtype[np.uint32]]) -> N
         assert pages.tolist() == list(range(int(pages[0]), int(pages[-1]) + 1))
     else:
         assert (unpack(runs, len(pages)) + int(pages[0])).tolist() == pages.tolist()
-        with pytest.raises(ValueError, match="follow"):
+        with pytest.raises(ValueError, match="page ranges"):
             unpack(runs, len(pages) + 1)
 
 
@@ -207,7 +207,7 @@ def test_runs_come_back(pages: np.ndarray[tuple[int], np.dtype[np.uint32]]) -> N
     "runs", ["", "0", "1 1", "0 1 0 1", "0 2 -1 1", "0 0 1 3", "0 x", "0 3 99999999999 1", "0 4 1 -1"]
 )
 def test_runs_that_can_not_be_are_refused(runs: str) -> None:
-    with pytest.raises(ValueError, match=r"follow|invalid literal"):
+    with pytest.raises(ValueError, match=r"page ranges|invalid literal"):
         unpack(runs, 3 if runs != "0 3 99999999999 1" else 4)
 
 

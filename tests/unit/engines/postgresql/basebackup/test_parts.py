@@ -145,7 +145,7 @@ def test_wal_names() -> None:
     assert wal.fault(head, "00000002" + name[8:], size, "77", size) is None
     later = struct.pack("<HHIQIxxxxQII", 0xD116, 6, 2, 0x1000000, 0, 77, size, 8192)
     assert "timeline" in str(wal.fault(later, name, size, "77", size))
-    assert "another stretch" in str(wal.fault(head, name[:-1] + "2", size, "77", size))
+    assert "different WAL range" in str(wal.fault(head, name[:-1] + "2", size, "77", size))
     assert "system" in str(wal.fault(head, name, size, "78", size))
     assert "bytes" in str(wal.fault(head, name, size - 1, "77", size))
     assert "begin" in str(wal.fault(bytes(40), name, size, "77", size))

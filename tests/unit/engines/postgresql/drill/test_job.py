@@ -136,7 +136,7 @@ def test_every_setting_is_one_of_postgresql_s() -> None:
 @pytest.mark.parametrize(
     ("log", "word"),
     [
-        ("", "it said nothing"),
+        ("", "no output"),
         ("LOG:  starting\nLOG:  database system is shut down\n", "LOG:  database system is shut down"),
         (
             'FATAL:  the database system is starting up\nFATAL:  could not restore file "x"\nLOG:  bye\n',

@@ -118,7 +118,7 @@ def test_rows_are_rows_whatever_they_look_like() -> None:
 
 @pytest.mark.parametrize("row", [b"no end", b"two\nlines\n", b"x" * copy_reader._BUFFER])
 def test_a_row_that_is_no_line_ends_it(row: bytes) -> None:
-    with pytest.raises(ConnectionError, match="a row that is no line"):
+    with pytest.raises(ConnectionError, match="a row without a final newline"):
         read(answer([b"a\n", row, b"b\n"]), [], lambda _: None)
 
 
@@ -189,7 +189,7 @@ def test_as_many_rows_as_the_server_says() -> None:
     wire = Wire(answer(rows))
     assert copied(wire) == 3
     assert wire.protocol is None  # asyncpg's again
-    with pytest.raises(Unavailable, match="Of a table 2 rows came, and the server says 'COPY 3'") as error:
+    with pytest.raises(Unavailable, match="2 rows of a table, but the server reported 'COPY 3'") as error:
         copied(Wire(answer(rows[:2])))
     assert error.value.reason == "DumpFailed"
     with pytest.raises(Unavailable):

@@ -37,7 +37,7 @@ def test_a_psql_that_does(new: tuple[int, int], monkeypatch: pytest.MonkeyPatch)
 
 
 def test_a_dump_whose_commands_are_not_restricted_needs_a_trusted_source(monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(Refused, match=r"The dump of shop .* Say that the source is trusted") as error:
+    with pytest.raises(Refused, match=r"The dump of shop .* use --trust-source") as error:
         check((18, 0), monkeypatch, restricted=False)
     assert error.value.reason == "VersionUnsupported"
     check((18, 0), monkeypatch, restricted=False, trust=True)

@@ -226,11 +226,11 @@ def test_a_directory_that_went_away(bed: Bed) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "word"),
     [
-        ("data", "data", "both read and filled"),
-        ("data", "data/new", "both read and filled"),
-        ("data/base", "data", "both read and filled"),
-        ("link", "data/new", "both read and filled"),
-        ("data/../data", "link/new", "both read and filled"),
+        ("data", "data", "overlaps the destination"),
+        ("data", "data/new", "overlaps the destination"),
+        ("data/base", "data", "overlaps the destination"),
+        ("link", "data/new", "overlaps the destination"),
+        ("data/../data", "link/new", "overlaps the destination"),
         ("gone", "new", "No such file"),
         ("data/PG_VERSION", "new", "Not a directory"),
         ("data", "database", None),

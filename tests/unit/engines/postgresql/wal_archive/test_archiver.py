@@ -154,7 +154,7 @@ async def test_a_refused_file_is_never_acknowledged_and_holds_up_no_other(tmp_pa
     good = data.finish(1, 2)
     async with running(data, store) as archiver:
         answer = await archiver.push(*data.push_arguments(bad))
-        assert (answer.word, "is not what its name says" in answer.why) == ("no", True)
+        assert (answer.word, "does not match its name" in answer.why) == ("no", True)
         assert await push(archiver, data, good) == "ok"
         assert archiver.report().reason == "BadSegment"
         (data.wal / bad.text).write_bytes(wal(1, 1))
@@ -350,7 +350,7 @@ async def test_nothing_is_fetched_for_data_that_took_the_place(tmp_path: Path) -
     data.root.rename(tmp_path / "before")
     DataFolder(tmp_path / "d", system=SYSTEM + 1)
     found = await fetcher.fetch("000000010000000000000001")
-    assert (found.word, "in place of" in found.text) == ("no", True)
+    assert (found.word, "instead of" in found.text) == ("no", True)
 
 
 async def test_a_new_key_stalls_nothing_while_the_earlier_one_is_there(tmp_path: Path) -> None:

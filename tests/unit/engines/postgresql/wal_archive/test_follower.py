@@ -158,7 +158,7 @@ async def test_closed_it_gives_nothing(source: Source, trail: ArchiveFollower) -
     assert not await gives(trail, name_of(1, 5))
 
 
-@pytest.mark.parametrize(("system", "words"), [(SYSTEM + 1, "is a copy of"), (None, "is no cluster's folder")])
+@pytest.mark.parametrize(("system", "words"), [(SYSTEM + 1, "is a copy of"), (None, "is not a cluster's folder")])
 async def test_another_folder_gives_nothing_and_says_so(tmp_path: Path, system: int | None, words: str) -> None:
     source = Source()
     source.stores(1, 5)

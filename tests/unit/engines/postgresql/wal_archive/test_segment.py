@@ -86,5 +86,5 @@ def test_the_beginning_of_the_last_segment_is_the_same_at_every_member() -> None
 @pytest.mark.parametrize("at", [0, 8000, SEGMENT_SIZE - 2, -5])
 def test_where_no_record_begins_nothing_is_cut(at: int) -> None:
     last = named(segment_name(1, 5 * SEGMENT_SIZE))
-    with pytest.raises(Refused, match="no record of a shutdown begins"):
+    with pytest.raises(Refused, match="no shutdown record begins"):
         beginning(last, wal(1, 5), last.start + at)
