@@ -1,6 +1,6 @@
 apiVersion: v2
 name: matriarch
-description: A Kubernetes operator for PostgreSQL. Failover without a lost write, backups that are proven to restore.
+description: A Kubernetes operator for PostgreSQL, with failover that loses no acknowledged writes and backups verified by test restores.
 type: application
 version: 0.3.0
 appVersion: "0.3.0"

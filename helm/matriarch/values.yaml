@@ -1,45 +1,46 @@
-# Two replicas: one acts, the other stands by warm and takes over by a Lease.
+# Controller replicas. One is active, and the other is a warm standby that takes over through leader election.
 replicas: 2
 
 image:
   repository: localhost/matriarch/operator
-  # The chart's appVersion if empty.
+  # Default: the chart's appVersion.
   tag: ""
-  # Such as sha256:0123…; wins over the tag.
+  # For example sha256:0123…. A digest takes precedence over the tag.
   digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
 postgres:
-  # Major version of PostgreSQL to image. Empty: localhost/matriarch/postgres with the chart's appVersion.
+  # The image for each PostgreSQL major version. Default: localhost/matriarch/postgres, tagged with the chart's
+  # appVersion.
   images:
     "17": ""
 
-# Empty: the operator serves every namespace, by a ClusterRole. A name: that namespace only, by a Role.
+# The only namespace to watch, using a Role. If empty, the operator watches all namespaces, using a ClusterRole.
 watchNamespace: ""
 
-# An upgrade of the operator replaces the Pods of so many clusters at the same time; the others wait for their turn.
+# How many clusters have their Pods replaced at the same time after an operator upgrade. The others wait.
 updatesAtOnce: 5
 
 crds:
-  # Install and upgrade the definitions with the chart.
+  # Install and upgrade the CRDs with the chart.
   enabled: true
-  # Leave them (and with them every cluster) in place when the release is removed.
+  # Keep the CRDs when the release is uninstalled. Deleting them deletes every cluster.
   keep: true
 
 rbac:
-  # Role or ClusterRole of the operator and its binding.
+  # Create the operator's Role or ClusterRole, and its binding.
   create: true
-  # Let the cluster's own view, edit and admin roles cover Matriarch's resources.
+  # Add Matriarch's resources to the built-in view, edit and admin roles.
   aggregateClusterRoles: true
 
 admissionPolicies:
-  # What Roles can't say: docs/decisions/admission-policies.md. None with watchNamespace.
+  # Create the policies that enforce what RBAC cannot; see docs/security.md. They are omitted if watchNamespace is set.
   create: true
 
 serviceAccount:
   create: true
-  # The release's full name if empty.
+  # Default: the release's full name.
   name: ""
   annotations: {}
 
@@ -51,16 +52,16 @@ resources:
     memory: 512Mi
 
 podDisruptionBudget:
-  # Only with more than one replica.
+  # Applies only if there is more than one replica.
   enabled: true
 
-# The REST API: backups and restores by HTTP. It has no rights of its own and hands on the caller's token.
+# The REST API for backups and restores. It has no permissions of its own and forwards the caller's token to Kubernetes.
 web:
   enabled: true
   replicas: 1
   tls:
-    # A Secret of the type kubernetes.io/tls in the release's namespace; reread when it changes.
-    # Empty: the API makes its certificate, and callers find its authority in the ConfigMap <name>-web-ca.
+    # A kubernetes.io/tls Secret in the release's namespace. It is reloaded when it changes. If empty, the API generates
+    # a certificate and publishes its CA in the ConfigMap <name>-web-ca.
     secretName: ""
   resources:
     requests:

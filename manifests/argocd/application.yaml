@@ -1,5 +1,6 @@
-# Two Applications: the operator, and the clusters that one team keeps in Git. Replace the repositories by your own.
-# First: kubectl patch configmap argocd-cm -n argocd --patch-file manifests/argocd/argocd-cm.yaml
+# Two Applications: one for the operator, and one for a team's clusters. Replace the repositories with your own. Install
+# the health checks first:
+#   kubectl patch configmap argocd-cm -n argocd --patch-file manifests/argocd/argocd-cm.yaml
 apiVersion: argoproj.io/v1alpha1
 kind: Application
 metadata:
@@ -27,7 +28,7 @@ spec:
       selfHeal: true
     syncOptions:
       - CreateNamespace=true
-      # The definitions are larger than the annotation that a client-side apply would write.
+      # The CRDs are too large for the annotation that a client-side apply writes.
       - ServerSideApply=true
 ---
 apiVersion: argoproj.io/v1alpha1
@@ -47,8 +48,8 @@ spec:
   syncPolicy:
     automated:
       selfHeal: true
-      # A cluster that vanishes from Git by mistake is not deleted. If it is, its data stays all the same, as long as
-      # its deletionPolicy is Retain.
+      # Do not delete a cluster that is removed from Git by mistake. Even a deleted cluster keeps its data if its
+      # deletionPolicy is Retain.
       prune: false
     syncOptions:
       - CreateNamespace=true

@@ -2,15 +2,15 @@
 #   kubectl patch configmap argocd-cm -n argocd --patch-file manifests/argocd/argocd-cm.yaml
 data:
   resource.customizations.health.matriarch.dev_DatabaseCluster: |
-    -- How Argo CD judges Matriarch's resources: by conditions and generations, never by words meant for people.
-    -- The same script serves all kinds; docs/install.md says how it gets into argocd-cm.
-    local health = { status = "Progressing", message = "The operator has not looked at it yet" }
+    -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
+    -- All kinds use the same script. docs/install.md explains how to add it to argocd-cm.
+    local health = { status = "Progressing", message = "The operator has not reconciled this resource yet" }
     local status = obj.status
     if status == nil or status.observedGeneration ~= obj.metadata.generation then
       return health
     end
 
-    -- What is worth a word although the resource is as wished, by the value that says so.
+    -- Conditions whose message is shown even for a healthy resource, each with the status that triggers it.
     local worth = {
       PossibleLoss = "True",
       StoreIntact = "False",
@@ -69,15 +69,15 @@ data:
     health.message = said("Ready")
     return health
   resource.customizations.health.matriarch.dev_Backup: |
-    -- How Argo CD judges Matriarch's resources: by conditions and generations, never by words meant for people.
-    -- The same script serves all kinds; docs/install.md says how it gets into argocd-cm.
-    local health = { status = "Progressing", message = "The operator has not looked at it yet" }
+    -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
+    -- All kinds use the same script. docs/install.md explains how to add it to argocd-cm.
+    local health = { status = "Progressing", message = "The operator has not reconciled this resource yet" }
     local status = obj.status
     if status == nil or status.observedGeneration ~= obj.metadata.generation then
       return health
     end
 
-    -- What is worth a word although the resource is as wished, by the value that says so.
+    -- Conditions whose message is shown even for a healthy resource, each with the status that triggers it.
     local worth = {
       PossibleLoss = "True",
       StoreIntact = "False",
@@ -136,15 +136,15 @@ data:
     health.message = said("Ready")
     return health
   resource.customizations.health.matriarch.dev_BackupSchedule: |
-    -- How Argo CD judges Matriarch's resources: by conditions and generations, never by words meant for people.
-    -- The same script serves all kinds; docs/install.md says how it gets into argocd-cm.
-    local health = { status = "Progressing", message = "The operator has not looked at it yet" }
+    -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
+    -- All kinds use the same script. docs/install.md explains how to add it to argocd-cm.
+    local health = { status = "Progressing", message = "The operator has not reconciled this resource yet" }
     local status = obj.status
     if status == nil or status.observedGeneration ~= obj.metadata.generation then
       return health
     end
 
-    -- What is worth a word although the resource is as wished, by the value that says so.
+    -- Conditions whose message is shown even for a healthy resource, each with the status that triggers it.
     local worth = {
       PossibleLoss = "True",
       StoreIntact = "False",
@@ -203,15 +203,15 @@ data:
     health.message = said("Ready")
     return health
   resource.customizations.health.matriarch.dev_Restore: |
-    -- How Argo CD judges Matriarch's resources: by conditions and generations, never by words meant for people.
-    -- The same script serves all kinds; docs/install.md says how it gets into argocd-cm.
-    local health = { status = "Progressing", message = "The operator has not looked at it yet" }
+    -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
+    -- All kinds use the same script. docs/install.md explains how to add it to argocd-cm.
+    local health = { status = "Progressing", message = "The operator has not reconciled this resource yet" }
     local status = obj.status
     if status == nil or status.observedGeneration ~= obj.metadata.generation then
       return health
     end
 
-    -- What is worth a word although the resource is as wished, by the value that says so.
+    -- Conditions whose message is shown even for a healthy resource, each with the status that triggers it.
     local worth = {
       PossibleLoss = "True",
       StoreIntact = "False",

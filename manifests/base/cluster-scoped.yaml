@@ -1,4 +1,4 @@
-# Older versions of kustomize do not know these kinds and would put them into the namespace.
+# Older versions of kustomize do not know that these kinds are cluster-scoped, and would give them a namespace.
 apiVersion: builtin
 kind: PatchTransformer
 metadata:

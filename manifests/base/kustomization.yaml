@@ -1,4 +1,5 @@
-# The operator for every namespace: `kubectl apply --server-side -k manifests/base`. The same objects as the Helm chart's.
+# Install the operator for all namespaces. This creates the same objects as the Helm chart.
+#   kubectl apply --server-side -k manifests/base
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: matriarch-system

@@ -1,6 +1,6 @@
-# An emergency: nobody but the cluster's own Pods, the operator and what they need gets into or out of the cluster `orders`.
-# It needs a network plugin that enforces NetworkPolicies, and no other policy that lets clients in: docs/emergencies.md.
-# Delete it, and apply the others again, to end this.
+# Isolate the cluster `orders` in an emergency. Only traffic with its own Pods, the operator, DNS and the API server is
+# allowed. This requires a network plugin that enforces NetworkPolicies, and no other policy may admit clients; see
+# docs/emergencies.md. To end the isolation, delete this policy and apply the others again.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -18,7 +18,7 @@ spec:
         - namespaceSelector:
             matchLabels:
               kubernetes.io/metadata.name: matriarch-system
-  egress: # not to a bucket on another port, and not by any other way than the last rule's
+  egress: # blocks other destinations, such as a bucket, unless they use a port of the last rule
     - to:
         - podSelector:
             matchLabels:
@@ -27,8 +27,8 @@ spec:
         - namespaceSelector:
             matchLabels:
               kubernetes.io/metadata.name: kube-system
-    # The API server, without which the cluster ends itself. These ports are open to every address, so data can still leave
-    # by them, and WAL goes on to be archived: docs/emergencies.md says how to close that, too.
+    # The API server, without which the cluster shuts down. These ports are open to every address, so data can still
+    # leave through them and WAL archiving continues. docs/emergencies.md explains how to restrict them.
     - ports:
         - port: 443
         - port: 6443

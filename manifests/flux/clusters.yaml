@@ -1,5 +1,6 @@
-# A team's clusters by Flux. `wait` works without further checks: Matriarch's conditions are those that Flux reads, so
-# this Kustomization is ready when every cluster takes writes, and fails at once when one needs a person.
+# Deploy a team's clusters with Flux. `wait` needs no custom health checks, because Matriarch sets the conditions that
+# Flux reads. The Kustomization is ready when every cluster accepts writes, and fails immediately if one needs manual
+# intervention.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -23,14 +24,14 @@ metadata:
   namespace: flux-system
 spec:
   interval: 10m
-  # The first try comes before the operator's definitions are there.
+  # The first attempt runs before the operator's CRDs are installed.
   retryInterval: 1m
   sourceRef:
     kind: GitRepository
     name: databases
   path: ./prod
   targetNamespace: prod
-  # A cluster that vanishes from Git by mistake is not deleted.
+  # Do not delete a cluster that is removed from Git by mistake.
   prune: false
   wait: true
   timeout: 10m

@@ -1,4 +1,4 @@
-# The operator by Flux from the chart in Git. Replace the repository and the registry by your own.
+# Install the operator with Flux, from the chart in Git. Replace the repository and the registry with your own.
 apiVersion: source.toolkit.fluxcd.io/v1
 kind: GitRepository
 metadata:

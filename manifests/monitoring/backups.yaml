@@ -1,5 +1,5 @@
-# Alerts on backups and the WAL archive, for the Prometheus operator. The figures come from the controller's /metrics
-# (podmonitor.yaml). Set the limits to what your schedule promises.
+# Prometheus Operator alerts for backups and WAL archiving. The metrics come from the controller's /metrics
+# (podmonitor.yaml). Adjust the thresholds to your backup schedule.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -9,7 +9,7 @@ spec:
     - name: matriarch-backups
       rules:
         - alert: MatriarchBackupTooOld
-          # A daily one takes a little longer on one day than on the day before: one that runs has two hours more.
+          # A daily backup can take longer than it did the day before, so a running backup gets two extra hours.
           expr: >-
             time() - max by (namespace, cluster) (matriarch_backup_last_success_timestamp_seconds) > 86400
             unless on (namespace, cluster) matriarch_backup_running > 0
@@ -32,18 +32,18 @@ spec:
           for: 30m
           labels: {severity: critical}
           annotations:
-            summary: "Backups of {{ $labels.namespace }}/{{ $labels.cluster }} fail, are late or were never made."
+            summary: "Backups of {{ $labels.namespace }}/{{ $labels.cluster }} are failing, overdue or have never run."
             runbook: docs/runbooks/MatriarchBackupUnhealthy.md
         - alert: MatriarchBackupKeyGone
           expr: max by (namespace, cluster) (matriarch_backup_key_gone) == 1
           for: 2m
           labels: {severity: critical}
           annotations:
-            summary: "The key of backups of {{ $labels.namespace }}/{{ $labels.cluster }} is gone from its Secret."
+            summary: "A backup encryption key of {{ $labels.namespace }}/{{ $labels.cluster }} is missing from its Secret."
             runbook: docs/runbooks/MatriarchBackupKeyGone.md
         - alert: MatriarchWalArchiveFailing
-          # While a cluster is created or its files are restored, nobody leads who could archive. An archiver that says
-          # what fails is heard then, too: a long restore by SQL writes much WAL.
+          # While a cluster is being created or physically restored, it has no primary that could archive. A failure
+          # that the archiver reports still fires the alert, because a long logical restore writes a lot of WAL.
           expr: >-
             max by (namespace, cluster) (matriarch_wal_archive_failing) == 1
             unless (max by (namespace, cluster) (matriarch_cluster_condition{type="ArchivingWal", status="Unknown"})
@@ -52,34 +52,34 @@ spec:
           for: 15m
           labels: {severity: critical}
           annotations:
-            summary: "WAL of {{ $labels.namespace }}/{{ $labels.cluster }} is not archived."
+            summary: "WAL archiving is failing for {{ $labels.namespace }}/{{ $labels.cluster }}."
             runbook: docs/runbooks/MatriarchWalArchiveFailing.md
         - alert: MatriarchWalArchiveBehind
           expr: max by (namespace, cluster) (matriarch_wal_archive_oldest_pending_seconds) > 300
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "WAL of {{ $labels.namespace }}/{{ $labels.cluster }} waits for the store for over five minutes."
+            summary: "WAL archiving for {{ $labels.namespace }}/{{ $labels.cluster }} is more than five minutes behind."
             runbook: docs/runbooks/MatriarchWalArchiveBehind.md
         - alert: MatriarchWalArchiveGap
           expr: max by (namespace, cluster) (matriarch_wal_archive_gap) == 1
           for: 15m
           labels: {severity: critical}
           annotations:
-            summary: "WAL is missing in the archive of {{ $labels.namespace }}/{{ $labels.cluster }}: what was written since can't be restored."
+            summary: "The WAL archive of {{ $labels.namespace }}/{{ $labels.cluster }} has a gap: later writes cannot be restored."
             runbook: docs/runbooks/MatriarchWalArchiveGap.md
         - alert: MatriarchWalSummariesBehind
           expr: max by (namespace, cluster) (matriarch_wal_summaries_behind_bytes) > 268435456
           for: 30m
           labels: {severity: warning}
           annotations:
-            summary: "An instance of {{ $labels.namespace }}/{{ $labels.cluster }} has not summarized over 256 MiB of WAL for half an hour."
+            summary: "The WAL summarizer of an instance of {{ $labels.namespace }}/{{ $labels.cluster }} has been over 256 MiB behind for 30 minutes."
             runbook: docs/runbooks/MatriarchWalSummariesBehind.md
         - alert: MatriarchBackupStoreLost
           expr: max by (namespace, cluster) (matriarch_backup_store_lost) == 1
           labels: {severity: critical}
           annotations:
-            summary: "A store of {{ $labels.namespace }}/{{ $labels.cluster }} lacks backups or WAL that it had."
+            summary: "Backups or WAL have disappeared from a store of {{ $labels.namespace }}/{{ $labels.cluster }}."
             runbook: docs/runbooks/MatriarchBackupStoreLost.md
         - alert: MatriarchWalExpiryFrozen
           expr: >-
@@ -88,5 +88,5 @@ spec:
           for: 1h
           labels: {severity: warning}
           annotations:
-            summary: "Old WAL of {{ $labels.namespace }}/{{ $labels.cluster }} is not deleted, or its store can't be looked at."
+            summary: "Old WAL of {{ $labels.namespace }}/{{ $labels.cluster }} is not being deleted, or its store cannot be checked."
             runbook: docs/runbooks/MatriarchWalExpiryFrozen.md

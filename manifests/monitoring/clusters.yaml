@@ -1,5 +1,5 @@
-# Alerts on the databases themselves, for the Prometheus operator. The figures are the conditions of each DatabaseCluster
-# and come from the controller's /metrics (podmonitor.yaml). What is being created or restored is away on purpose.
+# Prometheus Operator alerts for database clusters. The metrics are the conditions of each DatabaseCluster, from the
+# controller's /metrics (podmonitor.yaml). A cluster that is being created or restored is expected to be unavailable.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -9,7 +9,7 @@ spec:
     - name: matriarch-clusters
       rules:
         - alert: MatriarchClusterUnavailable
-          # With TooFewReplicas there is a primary, and each commit waits.
+          # With TooFewReplicas the cluster has a primary, but every commit waits.
           expr: >-
             (max by (namespace, cluster) (matriarch_cluster_condition{type="Available", status="False", reason!="ReplicaCluster"})
             or max by (namespace, cluster) (matriarch_cluster_condition{type="SyncDegraded", reason="TooFewReplicas"}))
@@ -18,17 +18,18 @@ spec:
           for: 2m
           labels: {severity: critical}
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} takes no writes."
+            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} is not accepting writes."
             runbook: docs/runbooks/MatriarchClusterUnavailable.md
         - alert: MatriarchClusterStalled
-          # While nobody takes writes, that is what is said; a replica cluster never takes any.
+          # Suppressed while the cluster is unavailable, which has its own alert. Replica clusters are always read-only
+          # and do not count as unavailable.
           expr: >-
             max by (namespace, cluster) (matriarch_cluster_condition{type="Stalled", status="True"})
             unless max by (namespace, cluster) (matriarch_cluster_condition{type="Available", status="False", reason!="ReplicaCluster"})
           for: 15m
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} needs a person: what its spec says is not made true."
+            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} cannot reach its desired state and needs manual intervention."
             runbook: docs/runbooks/MatriarchClusterStalled.md
         - alert: MatriarchPossibleLoss
           expr: max by (namespace, cluster) (matriarch_cluster_condition{type="PossibleLoss", status="True"}) == 1
@@ -44,7 +45,7 @@ spec:
             summary: "A volume of {{ $labels.namespace }}/{{ $labels.cluster }} is nearly full."
             runbook: docs/runbooks/MatriarchVolumePressure.md
         - alert: MatriarchSyncDegraded
-          # While nobody takes writes, that is what is said.
+          # Suppressed while the cluster is unavailable, which has its own alert.
           expr: >-
             max by (namespace, cluster) (matriarch_cluster_condition{type="SyncDegraded", status="True", reason!="TooFewReplicas"})
             unless max by (namespace, cluster) (matriarch_cluster_condition{type="Available", status="False"})
@@ -52,10 +53,11 @@ spec:
           for: 15m
           labels: {severity: warning}
           annotations:
-            summary: "Too few replicas of {{ $labels.namespace }}/{{ $labels.cluster }} keep up: a loss of its primary could lose writes."
+            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} has too few synchronous replicas: losing the primary could lose writes."
             runbook: docs/runbooks/MatriarchSyncDegraded.md
         - alert: MatriarchReplicasUnhealthy
-          # While nobody takes writes, that is what is said; a replica cluster never takes any.
+          # Suppressed while the cluster is unavailable, which has its own alert. Replica clusters are always read-only
+          # and do not count as unavailable.
           expr: >-
             max by (namespace, cluster) (matriarch_cluster_condition{type="ReplicasHealthy", status="False"})
             unless max by (namespace, cluster) (matriarch_cluster_condition{type="Available", status="False", reason!="ReplicaCluster"})
@@ -63,14 +65,14 @@ spec:
           for: 15m
           labels: {severity: warning}
           annotations:
-            summary: "A replica of {{ $labels.namespace }}/{{ $labels.cluster }} gets no WAL or needs repair."
+            summary: "A replica of {{ $labels.namespace }}/{{ $labels.cluster }} is not receiving WAL or needs repair."
             runbook: docs/runbooks/MatriarchReplicasUnhealthy.md
         - alert: MatriarchReplicaLagging
           expr: max by (namespace, cluster) (matriarch_cluster_replica_lag_seconds) > 300
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "A replica of {{ $labels.namespace }}/{{ $labels.cluster }} shows data that is older than five minutes."
+            summary: "A replica of {{ $labels.namespace }}/{{ $labels.cluster }} is lagging by more than five minutes."
             runbook: docs/runbooks/MatriarchReplicaLagging.md
         - alert: MatriarchPoolerUnavailable
           expr: >-
@@ -79,7 +81,7 @@ spec:
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "No client gets in through a pooler of {{ $labels.namespace }}/{{ $labels.cluster }}."
+            summary: "A pooler of {{ $labels.namespace }}/{{ $labels.cluster }} is not accepting connections."
             runbook: docs/runbooks/MatriarchPoolerUnavailable.md
         - alert: MatriarchSourceNotFollowed
           expr: >-
@@ -88,5 +90,5 @@ spec:
           for: 15m
           labels: {severity: warning}
           annotations:
-            summary: "The replica cluster {{ $labels.namespace }}/{{ $labels.cluster }} gets nothing from its source."
+            summary: "The replica cluster {{ $labels.namespace }}/{{ $labels.cluster }} is not receiving WAL from its source."
             runbook: docs/runbooks/MatriarchSourceNotFollowed.md

@@ -1,5 +1,5 @@
-# That there are figures at all, for the Prometheus operator. Without it a controller that is gone looks like a cluster
-# that is well: where there is no figure, none of the other alerts fires, and those that fired end.
+# Prometheus Operator alerts for the controller itself. Without them, a missing controller would look like a healthy
+# cluster: when the metrics are absent, no other alert fires and firing alerts resolve.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -13,19 +13,20 @@ spec:
           for: 10m
           labels: {severity: critical}
           annotations:
-            summary: "No active Matriarch controller is seen: no other alert of Matriarch can fire."
+            summary: "No active Matriarch controller is reporting metrics, so no other Matriarch alert can fire."
             runbook: docs/runbooks/MatriarchMetricsAbsent.md
         - alert: MatriarchControllerRestarts
-          # One that crashes again and again is seen in between, and each time all that others wait for begins anew.
+          # A crash-looping controller is still scraped between crashes, and each restart resets the timers of other
+          # alerts.
           expr: changes(max(matriarch_controller_active_since_timestamp_seconds)[1h:1m]) >= 4
           labels: {severity: critical}
           annotations:
-            summary: "Matriarch's controller began anew four times within an hour: other alerts of Matriarch may not fire."
+            summary: "The Matriarch controller restarted four times within an hour, so other Matriarch alerts may not fire."
             runbook: docs/runbooks/MatriarchControllerRestarts.md
         - alert: MatriarchReconcileFailing
           expr: max by (kind, namespace, name) (matriarch_reconcile_failing_seconds) > 900
           for: 1m
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} has not been looked at with success for 15 minutes: what its spec says is not made true."
+            summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} has failed to reconcile for 15 minutes, so its spec is not being applied."
             runbook: docs/runbooks/MatriarchReconcileFailing.md

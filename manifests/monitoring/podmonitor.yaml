@@ -1,5 +1,5 @@
-# Has the Prometheus operator scrape the controllers: all of them, since a controller that stands by has no figures of
-# clusters. Apply it in the namespace of the operator.
+# Makes Prometheus scrape every controller replica, because only the active one exports cluster metrics. Apply this in
+# the operator's namespace.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -13,6 +13,6 @@ spec:
     - port: probes
       path: /metrics
       interval: 30s
-      # A figure's label `namespace` is the cluster's. Without this it would be replaced by the controller's, clusters
-      # of one name in two namespaces would be taken for one, and the healthy one would hide the other.
+      # A metric's `namespace` label is the database cluster's namespace. Without honorLabels it would be replaced by
+      # the controller's. Two clusters with the same name would then be merged, and a healthy one would hide the other.
       honorLabels: true

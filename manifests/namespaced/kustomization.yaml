@@ -1,5 +1,5 @@
-# The operator for its own namespace only: a Role in place of the ClusterRole, and no roles and rules for the whole cluster.
-# Only the definitions and the Namespace still need a cluster administrator.
+# Install the operator for its own namespace only, with a Role instead of the ClusterRole and without the aggregated
+# roles and admission policies. Only the CRDs and the Namespace still require a cluster administrator.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,7 +1,7 @@
-# An account whose token makes backups by the REST API and looks after them, and restores nothing:
+# A ServiceAccount that can create and monitor backups through the REST API, but cannot restore. Get a token with:
 #   kubectl create token backups
-# With `create` for restores, too, it may also replace the data of every cluster of its namespace, and run any image with
-# any Secret there: add that only where you would give the role `edit`.
+# Adding `create` for restores lets it replace the data of every cluster in its namespace, and run any image with any
+# Secret there. Grant that only to accounts that you would give the `edit` role.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -30,5 +30,5 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: backups
-    # The namespace of all three.
+    # The namespace in which you apply these three objects.
     namespace: default

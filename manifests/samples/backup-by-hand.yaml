@@ -1,5 +1,5 @@
-# One backup, now. `kubectl wait --for=condition=Complete --timeout=1h bak/orders-before-release`
-# Deleting this object leaves the backup in the store.
+# An on-demand backup. Deleting this resource does not delete the backup from the store.
+#   kubectl wait --for=condition=Complete --timeout=1h bak/orders-before-release
 apiVersion: matriarch.dev/v1alpha1
 kind: Backup
 metadata:

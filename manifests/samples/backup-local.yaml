@@ -1,5 +1,5 @@
-# A cluster that is backed up onto a volume of the same Kubernetes cluster: good against mistakes, not against the loss
-# of the Kubernetes cluster.
+# Backups to a volume in the same Kubernetes cluster. They protect against mistakes, but not against losing the
+# Kubernetes cluster.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

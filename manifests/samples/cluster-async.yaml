@@ -1,5 +1,6 @@
-# No commit waits for a replica: fast over long distances, and a failover may lose the newest writes. It comes after 15 s,
-# and the condition PossibleLoss says what is known to be missing. docs/async.md
+# Asynchronous replication. Commits do not wait for a replica, so they are fast over long distances, but a failover can
+# lose the newest writes. Failover starts after 15 seconds, and the PossibleLoss condition reports what is known to be
+# missing. See docs/async.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

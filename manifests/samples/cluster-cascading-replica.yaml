@@ -1,5 +1,5 @@
-# Three instances that take over from each other, and a fourth for reports: it streams from the second, so that the primary
-# has no more to send than before. Readers of the Service reports-ro reach it too.
+# Three instances for high availability and a cascading replica for reports. The fourth instance streams from the
+# second, so it adds no load to the primary. It also serves reads through the Service reports-ro.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,5 +1,5 @@
-# Three instances that take over from each other, and a fourth that stays an hour behind: what a mistake destroyed can
-# still be read there. Its volume and theirs must hold the WAL of that hour.
+# Three instances for high availability and a delayed replica that stays one hour behind, where data destroyed by
+# mistake can still be read. The volumes of all four instances need space for an hour of WAL.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

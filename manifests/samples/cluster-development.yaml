@@ -1,4 +1,4 @@
-# One instance for development: nobody to fail over to, a restart is all there is.
+# A single instance for development. There is no failover: after a crash, the instance restarts.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,5 +1,5 @@
-# Backups and every change in a bucket of Google Cloud Storage. `secret-gcs.yaml` has the credentials; leave `credentials`
-# out on GKE, where Pods have an identity of their own. docs/backup.md says what such a bucket gives and what it does not.
+# Backups and WAL archiving to Google Cloud Storage. The credentials are in secret-gcs.yaml; omit `credentials` on GKE
+# with Workload Identity. See docs/stores.md, "Google Cloud Storage", for features and limits.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
@@ -19,4 +19,4 @@ spec:
             secretName: orders-gcs
     walArchive:
       store: google
-      recoveryWindowDays: 14 # needs a physical backup now and then: schedule-incremental.yaml
+      recoveryWindowDays: 14 # requires regular physical backups; see schedule-incremental.yaml

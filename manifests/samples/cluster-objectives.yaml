@@ -1,5 +1,5 @@
-# What a recovery is to reach: at most five minutes of writes lost, back within an hour. The condition ObjectivesMet
-# compares it with the archive, the backups and what drills of a BackupSchedule (schedule-drill.yaml) measured.
+# Recovery objectives: lose at most five minutes of writes (RPO) and recover within an hour (RTO). The ObjectivesMet
+# condition compares them with the WAL archive, the backups and the times measured by drills (schedule-drill.yaml).
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
@@ -10,8 +10,8 @@ spec:
   storage:
     size: 20Gi
   objectives:
-    rpo: user-data # 5 min; project-data (15 min), analytics (1 h), or a duration such as 90s
-    rto: important # 1 h; critical (15 min), non-critical (4 h), or a duration
+    rpo: user-data # 5 min. Alternatives: project-data (15 min), analytics (1 h), or a duration such as 90s
+    rto: important # 1 h. Alternatives: critical (15 min), non-critical (4 h), or a duration
   backup:
     stores:
       - name: offsite

@@ -1,5 +1,5 @@
-# A cluster for production: five instances over three zones. A write is acknowledged when two replicas have it, too. Backups go
-# to S3, encrypted with a key of your own. The Secrets are in secret-s3.yaml and secret-backup-key.yaml.
+# A production cluster with five instances in three zones. A commit is acknowledged once two replicas have it. Backups
+# go to S3, encrypted with your own key. The Secrets are in secret-s3.yaml and secret-backup-key.yaml.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
@@ -9,21 +9,21 @@ spec:
   instances: 5
   replication:
     sync:
-      # With less than two of the four replicas alive, writes wait rather than be acknowledged on fewer.
+      # If fewer than two of the four replicas are available, commits wait.
       number: 2
       durability: required
-    # Among replicas that hold the same data, these two are preferred as primary.
+    # When several replicas have the same data, prefer these two as the primary.
     priorities:
       - instance: orders-1
         priority: 200
       - instance: orders-2
         priority: 200
   storage:
-    # Can grow at any time, never shrink. The class cannot change.
+    # The size can grow at any time but cannot shrink. The storage class cannot change.
     size: 200Gi
     storageClassName: fast
   resources:
-    # No CPU limit: a throttled instance misses its heartbeats.
+    # Do not set a CPU limit: a throttled instance misses its heartbeats.
     requests:
       cpu: 4
       memory: 16Gi
@@ -44,7 +44,7 @@ spec:
   parameters:
     max_connections: 300
     work_mem: 32MB
-    # Words and fractions want their quotes: YAML would make a boolean of `on`.
+    # Quote fractions and words such as `on`, which YAML would read as a boolean.
     log_checkpoints: "on"
     random_page_cost: "1.1"
     shared_preload_libraries: pg_stat_statements
@@ -53,7 +53,7 @@ spec:
     owner: orders
   backup:
     stores:
-      # The first is where backups go if they do not say otherwise.
+      # The first store is the default for backups.
       - name: s3
         s3:
           bucket: example-backups
@@ -61,7 +61,7 @@ spec:
           region: eu-central-1
           credentials:
             secretName: orders-s3
-    # Any moment of the last two weeks can be restored, up to the last minute; schedule-incremental.yaml goes with it.
+    # Allows point-in-time recovery from two weeks ago up to the last minute. Use it with schedule-incremental.yaml.
     walArchive:
       store: s3
       recoveryWindowDays: 14
@@ -69,5 +69,5 @@ spec:
       keySecret:
         name: orders-encryption
         key: key
-  # Volumes, credentials and keys stay when this resource is deleted, by mistake or by Git.
+  # Keep the volumes, credentials and keys if this resource is deleted by mistake or by a GitOps tool.
   deletionPolicy: Retain

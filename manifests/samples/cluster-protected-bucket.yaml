@@ -1,6 +1,7 @@
-# Backups that nobody in this Kubernetes can destroy: the bucket locks what is written, and only the Jobs of retention
-# and expiry have an identity that may delete. The bucket must have been made with object lock; docs/backup.md lists the
-# rights that each identity needs. Lock for longer than retention keeps, and add a lifecycle rule for old versions.
+# Backups that cannot be destroyed from inside this Kubernetes cluster. The bucket locks every object, and only the
+# retention and WAL expiry Jobs get credentials that can delete. The bucket must have been created with object lock.
+# Lock objects for longer than retention keeps them, and add a lifecycle rule for noncurrent versions. See
+# docs/stores.md, "S3 permissions", for what each identity needs.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,6 +1,7 @@
-# A copy of the cluster `orders` at another site that needs nothing of it but its bucket: docs/disaster-recovery.md.
-# `orders` archives its WAL there and makes physical Backups into the same store. The Secret `orders-backup-key` is a copy
-# of the source's. With `host` and `secret` beside `archive` it streams, and reads the archive while that is broken.
+# A replica cluster that follows `orders` from another site and needs access only to its bucket. `orders` must archive
+# its WAL and take physical backups to that store. The Secret `orders-backup-key` is a copy of the source's. If you set
+# `host` and `secret` as well as `archive`, the cluster streams from the source and falls back to the archive. See
+# docs/disaster-recovery.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,5 +1,5 @@
-# A copy of the cluster `orders` at another site, which takes no writes until it is promoted: docs/disaster-recovery.md.
-# The Secret is a copy of the other site's `orders-replica-tls`.
+# A replica cluster that follows `orders` from another site. It is read-only until it is promoted. The Secret is a copy
+# of the source's `orders-replica-tls`. See docs/disaster-recovery.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

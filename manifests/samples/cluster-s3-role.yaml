@@ -1,5 +1,5 @@
-# Backups and WAL in an S3 bucket without any keys: on EKS the Pods have a role, which the annotation names.
-# What the role must trust, and other clouds: docs/backup.md, "A role in place of keys".
+# Backups and WAL archiving to S3 without access keys. On EKS, the Pods assume the IAM role named in the annotation. For
+# the trust policy and other clouds, see docs/stores.md, "IAM roles instead of keys".
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,5 +1,5 @@
-# Two instances. With `preferred` (the default of two) the primary goes on alone when its replica is lost, and says so;
-# with `required` writes would wait until the replica is back.
+# Two instances. With `preferred` (the default for two instances), the primary keeps accepting writes when its replica
+# is lost, and reports SyncDegraded. With `required`, commits wait until the replica is back.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,6 +1,6 @@
-# Two stores with a key each: whoever loses or steals one key has to do with one store. The far one has a key that only
-# writes, so nobody in this Kubernetes can read what lies there; secret-backup-key.yaml says how it is made. WAL goes to
-# the near one, because an archive has to read what it wrote.
+# Two stores with separate keys, so that a lost or stolen key affects only one of them. The store `far` has a write-only
+# key (see secret-backup-key.yaml), so its backups cannot be read from this Kubernetes cluster. WAL goes to `near`,
+# because the archiver must be able to read what it wrote.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
@@ -30,7 +30,7 @@ spec:
     walArchive:
       store: near
 ---
-# Each store has schedules of its own, with a retention of its own.
+# Each store has its own schedules and retention.
 apiVersion: matriarch.dev/v1alpha1
 kind: BackupSchedule
 metadata:

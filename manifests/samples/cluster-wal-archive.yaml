@@ -1,5 +1,6 @@
-# Every change is in the bucket within a minute, all the time, and any moment of the last two weeks can be restored.
-# `secret-s3.yaml` has the credentials; docs/backup.md says what ArchivingWal and WalExpiry tell, and what goes when.
+# Continuous WAL archiving. Every change reaches the bucket within a minute, and point-in-time recovery covers the last
+# two weeks. The credentials are in secret-s3.yaml. See docs/wal-archive.md for the ArchivingWal and WalExpiry
+# conditions and for when WAL is deleted.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
@@ -19,5 +20,5 @@ spec:
             secretName: orders-s3
     walArchive:
       store: main
-      maxRate: 50Mi # bytes a second, of each instance
-      recoveryWindowDays: 14 # needs a physical backup now and then: schedule-physical.yaml
+      maxRate: 50Mi # bytes per second, per instance
+      recoveryWindowDays: 14 # requires regular physical backups; see schedule-physical.yaml

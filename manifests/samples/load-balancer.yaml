@@ -1,12 +1,12 @@
-# For clients outside of this Kubernetes: an address that leads to the primary, and some seconds after a failover to the new
-# one. docs/operations.md says how to connect.
+# A load balancer for clients outside Kubernetes. It routes to the primary, and to the new primary a few seconds after a
+# failover. See docs/connect.md, "From outside Kubernetes".
 apiVersion: v1
 kind: Service
 metadata:
   name: orders-public
 spec:
   type: LoadBalancer
-  loadBalancerSourceRanges: [203.0.113.0/24] # who may connect
+  loadBalancerSourceRanges: [203.0.113.0/24] # allowed client addresses
   selector:
     matriarch.dev/cluster: orders
     matriarch.dev/role: primary

@@ -1,6 +1,6 @@
-# For a namespace that lets nobody in by default: what all clusters of the namespace need, and who may be their client.
-# docs/install.md has the table of all connections, also of those that go out.
-# The operator is expected in matriarch-system.
+# NetworkPolicies for a namespace that denies ingress by default. They allow the traffic that the namespace's clusters
+# need, and their clients. They assume that the operator runs in matriarch-system. docs/install.md, "Network policies",
+# lists all connections, including egress.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -17,7 +17,7 @@ spec:
               kubernetes.io/metadata.name: matriarch-system
       ports:
         - {port: 7443}
-    - from: # each other
+    - from: # other instances
         - podSelector:
             matchExpressions:
               - {key: matriarch.dev/cluster, operator: Exists}
@@ -27,7 +27,7 @@ spec:
         - {port: 7432}
         - {port: 7431, protocol: UDP}
 ---
-# Clients, here every Pod of the namespace; poolers and the Jobs that back up and restore are among them.
+# Allows clients, here every Pod in the namespace. Poolers and the backup and restore Jobs are also clients.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -39,7 +39,7 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - from:
-        - podSelector: {} # and an `ipBlock` for those outside of Kubernetes
+        - podSelector: {} # add an `ipBlock` for clients outside Kubernetes
       ports:
         - {port: 5432}
 ---
@@ -53,7 +53,7 @@ spec:
       - {key: matriarch.dev/pooler-of, operator: Exists}
   policyTypes: [Ingress]
   ingress:
-    - from: # clients; and instances at 7443, by their certificates
+    - from: # clients, and instances on port 7443 (authenticated by certificate)
         - podSelector: {}
       ports:
         - {port: 5432}

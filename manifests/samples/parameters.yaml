@@ -1,6 +1,6 @@
-# PostgreSQL's parameters. A misspelt one, a value out of range and those that the operator sets itself are refused
-# before any instance sees them. What needs a restart is rolled out replicas first, the primary last by a switchover.
-# Add `parameters` to your cluster's own manifest: this one, applied over it, takes away what else is set there. Or:
+# PostgreSQL parameters. Unknown names, values out of range and parameters that the operator manages are rejected before
+# they reach an instance. A change that needs a restart goes to the replicas first, then to the primary by a switchover.
+# Applying this file over an existing cluster removes its other settings. Add `parameters` to your own manifest, or run:
 #   kubectl patch dbc orders --type merge -p '{"spec":{"parameters":{"work_mem":"64MB"}}}'
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
@@ -12,13 +12,13 @@ spec:
   storage:
     size: 10Gi
   parameters:
-    # Numbers may stand as they are; words, fractions and sizes are text.
+    # Integers need no quotes. Words, fractions and sizes must be strings.
     max_connections: 200
     work_mem: 64MB
     statement_timeout: 30s
     jit: "off"
     random_page_cost: "1.1"
-    # Libraries of the image: auth_delay, auto_explain, passwordcheck, pg_prewarm, pg_qualstats, pg_stat_statements,
+    # The image includes auth_delay, auto_explain, passwordcheck, pg_prewarm, pg_qualstats, pg_stat_statements and
     # pgaudit.
     shared_preload_libraries: pg_stat_statements, pgaudit
     pgaudit.log: ddl

@@ -1,6 +1,6 @@
-# A cluster with connection pools: PgBouncer in two Pods for writes and two for reads. The Secret orders-app then has
-# pooler-uri and pooler-ro-uri. All values but `mode` are the defaults.
-# Add `pooler` to your cluster's own manifest: this one, applied over it, takes away what else is set there. Or:
+# Connection pooling with PgBouncer: two Pods for writes and two for reads. The Secret orders-app gains the keys
+# pooler-uri and pooler-ro-uri. All values except `mode` are the defaults.
+# Applying this file over an existing cluster removes its other settings. Add `pooler` to your own manifest, or run:
 #   kubectl patch dbc orders --type merge -p '{"spec":{"pooler":{"mode":"both"}}}'
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
@@ -14,9 +14,9 @@ spec:
   pooler:
     mode: both
     instances: 2
-    # With `session` a switchover ends the clients' connections.
+    # In `session` mode, a switchover closes client connections.
     poolMode: transaction
-    # For each Pod, database and user.
+    # The pool sizes apply per Pod, database and user.
     minConnections: 2
     maxConnections: 10
     acquireTimeoutMilliseconds: 30000

@@ -1,4 +1,5 @@
-# The bucket as it was before somebody deleted or overwrote backups in it; it must keep versions. Nothing is written to it.
+# Restore from a bucket as it was before its backups were deleted or overwritten. The bucket must have versioning
+# enabled. The restore does not write to it.
 apiVersion: matriarch.dev/v1alpha1
 kind: Restore
 metadata:
@@ -12,9 +13,9 @@ spec:
         credentials:
           secretName: ledger-s3-read
       cluster: prod/ledger-7412345678901234567
-      method: physical # logical if absent
+      method: physical # default: logical
       keySecret:
         name: ledger-backup-key
       asOf: "2026-03-01T14:05:00Z"
   target:
-    cluster: ledger-restored # with one instance and no backups; restore-from-store.yaml has `overrides` for more
+    cluster: ledger-restored # one instance, no backups; see `overrides` in restore-from-store.yaml

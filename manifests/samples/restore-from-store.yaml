@@ -1,6 +1,6 @@
-# Restores when nothing but the store and the key is left: no Backup object, no cluster. List what there is with
+# Restore from the store and the key alone, when the cluster and its Backup resources are lost. List the backups with:
 #   matriarch backups --store s3://example-backups/postgresql
-# Apply your BackupSchedules again, too: they are not in the store.
+# BackupSchedules are not saved in the store, so apply yours again afterwards.
 apiVersion: matriarch.dev/v1alpha1
 kind: Restore
 metadata:
@@ -14,23 +14,24 @@ spec:
         region: eu-central-1
         credentials:
           secretName: orders-s3
-      # The backed-up cluster's folder below the prefix; of its backups the newest is taken, or the one of `backupId`.
+      # The source cluster's folder under the prefix. Its newest backup is restored unless you set `backupId`.
       cluster: prod/orders-7523894512345678901
-      method: physical # logical if absent
-      # Made of your copy of the key: kubectl create secret generic orders-backup-key --from-file=key=KEYFILE
+      method: physical # default: logical
+      # Create it from your copy of the key:
+      #   kubectl create secret generic orders-backup-key --from-file=key=KEYFILE
       keySecret:
         name: orders-backup-key
   target:
     cluster: orders
-    # What the lost cluster had and is not said here the new one does not have, such as backups.
+    # The new cluster does not inherit the lost cluster's settings, such as backups. Set them here.
     overrides:
       instances: 3
       storage:
         size: 200Gi
-        # The default class if absent; it cannot change later.
+        # Omit the storage class to use the default one. It cannot change later.
         # storageClassName: fast
       backup:
-        stores: # it may be the same: the new cluster has a folder of its own there
+        stores: # can be the same store: the new cluster gets its own folder
           - name: s3
             s3:
               bucket: example-backups

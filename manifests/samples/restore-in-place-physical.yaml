@@ -1,7 +1,9 @@
-# Sets all of a running cluster back to a moment: the newest physical backup that the schedule made before it, and the
-# archived WAL from there on. The cluster (cluster-wal-archive.yaml with schedule-physical.yaml) is stopped until it is done.
-# A physical safety backup is taken first, and the replaced data is kept on the primary's volume, which needs room for both:
-# `kubectl annotate dbc ledger matriarch.dev/forget-replaced=<uid of this Restore>` when nobody needs it any more.
+# In-place point-in-time recovery of a whole cluster (cluster-wal-archive.yaml with schedule-physical.yaml). It restores
+# the schedule's newest physical backup before the recovery target, then replays archived WAL. The cluster is stopped
+# until the restore ends.
+# A physical safety backup is taken first. The replaced data stays on the primary's volume, which needs space for both
+# copies. Delete it when you no longer need it:
+#   kubectl annotate dbc ledger matriarch.dev/forget-replaced=<uid of this Restore>
 apiVersion: matriarch.dev/v1alpha1
 kind: Restore
 metadata:
@@ -10,11 +12,11 @@ spec:
   source:
     schedule:
       name: ledger-weekly
-  # All that was committed up to and with this moment; leave it out for the backup as it ended.
+  # Recover all commits up to and including this time. Without a target, recovery stops at the end of the backup.
   recoveryTarget:
     time: "2026-03-01T14:05:00Z"
   target:
     cluster: ledger
   inPlace:
-    # The name of the cluster whose data is to be replaced, so that nobody does it by accident.
+    # Repeat the cluster's name to confirm that its data will be replaced.
     confirm: ledger

@@ -1,6 +1,6 @@
-# Replaces the data of a running cluster by a backup's. The application is stopped and clients are refused, then a safety
-# backup is taken; the data is replaced only after the backup was read and checked to its end. Clients are let in and the
-# application is started again when it is over, however it ends.
+# Replace the data of a running cluster with a backup. The restore stops the application, refuses clients and takes a
+# safety backup. It replaces the data only after it has read and verified the whole backup. Whether it succeeds or
+# fails, it then admits clients and starts the application again.
 apiVersion: matriarch.dev/v1alpha1
 kind: Restore
 metadata:
@@ -12,9 +12,9 @@ spec:
   target:
     cluster: orders
   inPlace:
-    # The name of the cluster whose data is to be replaced, so that nobody does it by accident.
+    # Repeat the cluster's name to confirm that its data will be replaced.
     confirm: orders
-    # May be left out: the Deployments and StatefulSets of this namespace that are scaled to nothing meanwhile.
+    # Optional. Selects the Deployments and StatefulSets in this namespace to scale to zero during the restore.
     applicationSelector:
       matchLabels:
         app: orders

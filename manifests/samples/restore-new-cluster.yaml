@@ -1,5 +1,5 @@
-# Brings a backup back as a cluster of its own, beside the one it came from, and compares every table with what the
-# backup says of it. `kubectl wait --for=condition=Complete --timeout=1h rst/orders-copy`
+# Restore a backup into a new cluster beside the original, and verify every table against the backup's manifest.
+#   kubectl wait --for=condition=Complete --timeout=1h rst/orders-copy
 apiVersion: matriarch.dev/v1alpha1
 kind: Restore
 metadata:
@@ -9,8 +9,8 @@ spec:
     backup:
       name: orders-before-release
   target:
-    # A name that no cluster has: it is made by this restore.
+    # The restore creates this cluster, so the name must be unused.
     cluster: orders-copy
-    # Where it should differ from the backed-up cluster.
+    # Settings that differ from the source cluster.
     overrides:
       instances: 1

@@ -1,4 +1,5 @@
-# A large database as SQL, every night: four sessions read its big tables, and as many load them again at a restore.
+# A nightly logical backup of a large database. Four sessions dump its large tables in parallel, and a restore loads
+# them with four sessions.
 apiVersion: matriarch.dev/v1alpha1
 kind: BackupSchedule
 metadata:

@@ -1,6 +1,6 @@
-# A physical backup every night, and every Sunday the proof that the newest one comes back: restored into a throwaway
-# instance, its WAL replayed to the end, checked by pg_amcheck and by these queries. `kubectl get bks -o wide` shows
-# Restorable; `matriarch drill orders-files` makes a drill now.
+# A nightly physical backup with a restore drill every Sunday. The drill restores the newest backup into a temporary
+# server, replays all WAL, and runs pg_amcheck and the queries below. `kubectl get bks -o wide` shows the result as
+# Restorable. `matriarch drill orders-files` starts a drill immediately.
 apiVersion: matriarch.dev/v1alpha1
 kind: BackupSchedule
 metadata:
@@ -13,10 +13,10 @@ spec:
     cron: 0 5 * * 0
     timeoutSeconds: 7200
     queries:
-      # One column of booleans: there are rows, and all are true.
+      # A query that returns one boolean column passes if it has at least one row and every row is true.
       - name: orders-of-this-week
         sql: SELECT max(created_at) > now() - interval '7 days' FROM shop.orders
-      # One value, as text.
+      # With `expect`, the query must return one value, which is compared as text.
       - name: currencies
         sql: SELECT count(*) FROM shop.currency
         expect: "3"

@@ -1,5 +1,5 @@
-# The files of one instance every six hours: only what changed since the backup before, and a full one after every
-# 13 increments. A kept increment keeps all that it builds on, so the store holds up to 13 backups more than 30 days.
+# An incremental physical backup every six hours, with a full backup after every 13 incremental ones. Retention keeps
+# every backup that a retained one depends on, so the store holds up to 13 backups that are older than 30 days.
 apiVersion: matriarch.dev/v1alpha1
 kind: BackupSchedule
 metadata:

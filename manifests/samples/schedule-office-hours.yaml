@@ -1,4 +1,4 @@
-# Backups in office hours that leave disk and network to the application: 20 MiB a second at most.
+# Backups during office hours, limited to 20 MiB per second to leave disk and network bandwidth for the application.
 apiVersion: matriarch.dev/v1alpha1
 kind: BackupSchedule
 metadata:
@@ -7,6 +7,6 @@ spec:
   cluster: orders
   cron: 0 10,14,18 * * 1-5
   timeZone: Europe/Berlin
-  maxRate: 20Mi # of SQL, before compression; the store gets less
+  maxRate: 20Mi # measured before compression, so the store receives less
   retention:
     days: 7

@@ -1,5 +1,5 @@
-# The files of a replica every Sunday: what point-in-time recovery begins with. The one that the cluster's recovery
-# window begins with stays, whatever retention says.
+# A physical backup from a replica every Sunday, as the base for point-in-time recovery. The backup that the start of
+# the cluster's recovery window needs is kept regardless of retention.
 apiVersion: matriarch.dev/v1alpha1
 kind: BackupSchedule
 metadata:

@@ -1,5 +1,5 @@
-# Backups by generations: all of two weeks, then one a week, a month, a year. What no rule keeps any more is announced in
-# status.retention.expiring for three days before it is deleted. To keep one for good:
+# Generational retention: keep every backup for two weeks, then one per week, month and year. A backup that no rule
+# keeps is listed in status.retention.expiring for three days before it is deleted. To keep a backup indefinitely:
 #   kubectl label bak NAME matriarch.dev/pinned=true
 apiVersion: matriarch.dev/v1alpha1
 kind: BackupSchedule

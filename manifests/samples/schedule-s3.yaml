@@ -1,4 +1,4 @@
-# A backup every night at two, Berlin time, to the cluster's first store.
+# A nightly backup at 02:00 Berlin time, to the cluster's first store.
 apiVersion: matriarch.dev/v1alpha1
 kind: BackupSchedule
 metadata:
@@ -7,11 +7,11 @@ spec:
   cluster: orders
   cron: 0 2 * * *
   timeZone: Europe/Berlin
-  # A backup stays in the store while one of these keeps it. The newest good one always stays.
+  # A backup stays in the store as long as either rule keeps it. The newest good backup is always kept.
   retention:
     days: 30
     count: 7
-  # How many finished Backup objects `kubectl get bak` shows; nothing in the store depends on them.
+  # The number of finished Backup resources to keep for `kubectl get bak`. This does not affect the store.
   history:
     successful: 7
     failed: 3

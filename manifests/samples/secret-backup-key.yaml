@@ -1,6 +1,6 @@
-# The key that backups are encrypted with: base64 of 32 random bytes, such as `openssl rand -base64 32` prints.
-# Without it no backup can be read. Keep a copy outside this Kubernetes cluster. Absent from a cluster's spec, the
-# operator makes one in the Secret `<cluster>-backup-key`.
+# The backup encryption key: 32 random bytes in base64, for example from `openssl rand -base64 32`. Backups cannot be
+# read without it, so keep a copy outside this Kubernetes cluster. If a cluster's spec names no key, the operator
+# generates one in the Secret `<cluster>-backup-key`.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -8,7 +8,7 @@ metadata:
 stringData:
   key: fill-in-the-output-of-openssl-rand-base64-32
 ---
-# A key that only writes: what is made with it is read with the private half alone, which never comes here.
+# A write-only (public) key. Reading its backups requires the private key, which stays outside Kubernetes.
 #   matriarch keys make --private offline.key --public writer.pub
 #   kubectl create secret generic orders-writer --from-file=key=writer.pub
 apiVersion: v1

@@ -1,5 +1,5 @@
-# The key of a Google service account that may read, write, list and delete objects of the bucket (role Storage Object
-# User on the bucket). Put in the JSON file that Google gave and keep it out of Git, or seal it:
+# The key of a Google service account that can read, write, list and delete the bucket's objects (the Storage Object
+# User role on the bucket). Fill in the JSON key file, and either keep this Secret out of Git or encrypt it. Or run:
 #   kubectl create secret generic orders-gcs --from-file=key.json=backups.json
 apiVersion: v1
 kind: Secret

@@ -1,5 +1,5 @@
-# Access to the bucket, with the rights that docs/backup.md lists under "Who may do what". Fill in and keep it out of Git, or
-# seal it.
+# Credentials for the bucket; see docs/stores.md, "S3 permissions". Fill them in, and either keep this Secret out of Git
+# or encrypt it.
 apiVersion: v1
 kind: Secret
 metadata:

@@ -1,4 +1,4 @@
-# The smallest cluster: one primary, two replicas, writes acknowledged once two instances hold them.
+# A minimal cluster with one primary and two replicas. A commit is acknowledged once two instances have it.
 #   kubectl apply -f smallest.yaml && kubectl wait --for=condition=Ready --timeout=5m dbc/orders
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster

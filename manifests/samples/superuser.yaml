@@ -1,5 +1,7 @@
-# Lets `postgres` log in with the password of the Secret `orders-superuser`. Off by default; take it away when done.
-# Add `superuserAccess` to your cluster's own manifest: this one, applied over it, takes away what else is set there. Or:
+# Allow `postgres` to log in with the password in the Secret `orders-superuser`. This is off by default; turn it off
+# again when you are done.
+# Applying this file over an existing cluster removes its other settings. Add `superuserAccess` to your own manifest, or
+# run:
 #   kubectl patch dbc orders --type merge -p '{"spec":{"superuserAccess":true}}'
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster

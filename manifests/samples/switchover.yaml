@@ -1,8 +1,7 @@
-# A planned switchover: name the instance that should be primary.
-# Add `primary` to your cluster's own manifest: this one, applied over it, takes away what else is set there. Or:
+# A planned switchover to the instance named in `primary`. Reads and writes pause for less than a second, and no
+# acknowledged write is lost. Applying the same value again does nothing, even after a failover.
+# Applying this file over an existing cluster removes its other settings. Add `primary` to your own manifest, or run:
 #   kubectl patch dbc orders --type merge -p '{"spec":{"primary":"orders-2"}}'
-# Reads and writes pause for less than a second, and nothing acknowledged is lost. Applied again without a change, it does
-# nothing, also after a failover.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -21,13 +21,13 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 
-{{/* Never changes after a release: a Deployment's selector cannot. */}}
+{{/* These labels must never change, because a Deployment's selector is immutable. */}}
 {{- define "matriarch.selector" -}}
 app.kubernetes.io/name: {{ include "matriarch.name" . }}
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
-{{/* The REST API: other Pods than the operator's, so other labels. */}}
+{{/* The REST API runs in its own Pods, so it has its own name and labels. */}}
 {{- define "matriarch.web" -}}
 {{- include "matriarch.fullname" . }}-web
 {{- end }}
@@ -50,7 +50,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- if .Values.serviceAccount.create }}
 {{- default (include "matriarch.fullname" .) .Values.serviceAccount.name }}
 {{- else }}
-{{- required "serviceAccount.name is needed when serviceAccount.create is false" .Values.serviceAccount.name }}
+{{- required "serviceAccount.name is required when serviceAccount.create is false" .Values.serviceAccount.name }}
 {{- end }}
 {{- end }}
 
@@ -62,7 +62,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 {{- end }}
 
-{{/* JSON with sorted keys: major version to image. */}}
+{{/* A JSON object with sorted keys that maps each major version to its image. */}}
 {{- define "matriarch.postgresImages" -}}
 {{- $images := dict }}
 {{- $fallback := printf "localhost/matriarch/postgres:%s" .Chart.AppVersion }}

@@ -1,8 +1,8 @@
 {{- if and .Values.admissionPolicies.create (not .Values.watchNamespace) }}
 {{- $name := include "matriarch.fullname" . }}
-# What a Role cannot say: it names objects, and not their parts. Databases and Jobs run with accounts of their own, and
-# whoever gets one of their tokens is to get no further. Nothing here knows an account's name: who may do the same by
-# another way, as the operator may, does it by this one, too.
+# These policies restrict individual fields, which RBAC cannot do. Database Pods and Jobs have their own
+# ServiceAccounts, and a stolen token must not give wider access. The policies name no accounts: they allow a change if
+# the caller, such as the operator, has permissions that could achieve the same effect.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -10,7 +10,7 @@ metadata:
   labels:
     {{- include "matriarch.labels" . | nindent 4 }}
 spec:
-  # A Job writes how far it is. Where a backup lies, and with which Secret it opens, the operator believes this status.
+  # Jobs write their progress to the status. The operator trusts the rest of it for a backup's location and key Secret.
   failurePolicy: Fail
   matchConstraints:
     resourceRules:
@@ -28,7 +28,7 @@ spec:
         (variables.after.all(k, k == 'progress' || (k in variables.before && variables.before[k] == variables.after[k]))
         && variables.before.all(k, k == 'progress' || k in variables.after))
         || authorizer.group('matriarch.dev').resource('backups').namespace(request.namespace).check('delete').allowed()
-      message: "only status.progress may be written by who may not delete backups: the rest is the operator's"
+      message: "only status.progress can be changed without permission to delete backups; the operator manages the rest of the status"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -47,7 +47,7 @@ metadata:
   labels:
     {{- include "matriarch.labels" . | nindent 4 }}
 spec:
-  # Retention keeps so many backups of a schedule: one more in its name deletes the oldest.
+  # Retention keeps a fixed number of a schedule's backups, so an extra backup with its label deletes the oldest.
   failurePolicy: Fail
   matchConstraints:
     resourceRules:
@@ -66,7 +66,7 @@ spec:
         || ('matriarch.dev/schedule' in variables.before
         && variables.before['matriarch.dev/schedule'] == variables.after['matriarch.dev/schedule'])
         || authorizer.group('matriarch.dev').resource('backups').namespace(request.namespace).check('delete').allowed()
-      message: "the label matriarch.dev/schedule makes a backup count for that schedule's retention, which then deletes another: only who may delete backups may set it, so leave it out"
+      message: "setting the label matriarch.dev/schedule requires permission to delete backups, because it can make that schedule's retention delete another backup; omit the label"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -85,7 +85,7 @@ metadata:
   labels:
     {{- include "matriarch.labels" . | nindent 4 }}
 spec:
-  # Agents say where clients go. A failover must not wait for a rule that can't be evaluated.
+  # Agents route clients by updating these objects. A policy that cannot be evaluated must not block a failover.
   failurePolicy: Ignore
   matchConstraints:
     resourceRules:
@@ -112,13 +112,13 @@ spec:
         || (k in variables.before && variables.before[k] == variables.after[k]))
         && variables.before.all(k, k == 'matriarch.dev/role' || k in variables.after))
         || authorizer.group('').resource('pods').namespace(request.namespace).check('delete').allowed()
-      message: "labels decide which Services lead to a Pod: only who may delete it may change others than matriarch.dev/role"
+      message: "changing a label other than matriarch.dev/role requires permission to delete Pods, because labels determine which Services select the Pod"
     - expression: >-
         request.resource.resource != 'endpointslices'
         || ('kubernetes.io/service-name' in variables.after && 'kubernetes.io/service-name' in variables.before
         && variables.before['kubernetes.io/service-name'] == variables.after['kubernetes.io/service-name'])
         || authorizer.group('discovery.k8s.io').resource('endpointslices').namespace(request.namespace).check('delete').allowed()
-      message: "a slice stays with its Service: only who may delete it may change the label kubernetes.io/service-name"
+      message: "changing the label kubernetes.io/service-name requires permission to delete EndpointSlices, because it moves the slice to another Service"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -137,7 +137,7 @@ metadata:
   labels:
     {{- include "matriarch.labels" . | nindent 4 }}
 spec:
-  # A namespace that goes takes its Secrets along, and must not be held up by a rule that can't be evaluated.
+  # Deleting a namespace deletes its Secrets. A policy that cannot be evaluated must not block that.
   failurePolicy: Ignore
   matchConstraints:
     resourceRules:
@@ -153,7 +153,7 @@ spec:
         (has(oldObject.metadata.annotations) && 'matriarch.dev/saved' in oldObject.metadata.annotations
         && oldObject.metadata.annotations['matriarch.dev/saved'] == 'true')
         || has(namespaceObject.metadata.deletionTimestamp)
-      message: "backups open with this key alone, and nobody has said that there is a copy: keep one outside of this Kubernetes, say so by the annotation matriarch.dev/saved=true, and delete it then"
+      message: "this key is needed to read the backups and is not marked as saved; store a copy outside this Kubernetes cluster and set the annotation matriarch.dev/saved=true before deleting it"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -95,7 +95,7 @@ spec:
       affinity:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      # The one that stands by is of use when the other one's node is lost.
+      # Spread the replicas over nodes, so that the standby survives the loss of the active replica's node.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname

@@ -10,7 +10,7 @@ metadata:
   labels:
     {{- include "matriarch.labels" . | nindent 4 }}
 rules:
-  # What people write, and what the operator makes on their behalf: a schedule's Backups, a Restore's new cluster.
+  # Users write these resources. The operator also creates a schedule's Backups and a Restore's new cluster.
   - apiGroups: [matriarch.dev]
     resources: [databaseclusters, backups, backupschedules, restores]
     verbs: [get, list, watch]
@@ -20,19 +20,19 @@ rules:
   - apiGroups: [matriarch.dev]
     resources: [backups]
     verbs: [delete, patch]
-  # Each is marked when its work begins, so that a copy without its status is not done again.
+  # The operator marks a Restore when it starts, so that a copy without its status does not run again.
   - apiGroups: [matriarch.dev]
     resources: [restores]
     verbs: [patch]
   - apiGroups: [matriarch.dev]
     resources: [databaseclusters/status, backups/status, backupschedules/status, restores/status]
     verbs: [get, patch]
-  # Owner references that block deletion need it where the API server enforces them.
+  # Needed to set blockOwnerDeletion where the API server enforces owner reference permissions.
   - apiGroups: [matriarch.dev]
     resources: [databaseclusters/finalizers, backups/finalizers, backupschedules/finalizers, restores/finalizers]
     verbs: [update]
-  # What a cluster is made of. Agents get a part of these rights by their own Roles, each for its cluster's objects,
-  # and nobody can grant what he does not hold.
+  # The objects that make up a cluster. Each cluster's Role gives its agents some of these permissions for its own
+  # objects, and the operator can grant only permissions that it has.
   - apiGroups: [""]
     resources: [pods, persistentvolumeclaims, services, configmaps, serviceaccounts]
     verbs: [get, list, watch, create, patch, delete]
@@ -42,7 +42,7 @@ rules:
   - apiGroups: [apps]
     resources: [deployments]
     verbs: [get, list, watch, create, patch, delete]
-  # An application that a Restore in place names is scaled to nothing meanwhile.
+  # An in-place Restore scales the selected application to zero while it runs.
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, patch]
@@ -61,7 +61,7 @@ rules:
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [get, list, watch, create, update, patch, delete]
-  # OpenShift lets nobody else write the addresses of Pods into an EndpointSlice; elsewhere it means nothing.
+  # OpenShift requires this to write Pod addresses into an EndpointSlice. It has no effect elsewhere.
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices/restricted]
     verbs: [create]

@@ -1,6 +1,6 @@
 {{- if and (.Values.web).enabled (not .Values.web.tls.secretName) }}
 {{- $name := include "matriarch.web" . }}
-# The certificate that the REST API makes for itself. All replicas share it, and it stays when they go.
+# Holds the certificate that the REST API generates. All replicas share it, and it outlives their Pods.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -9,7 +9,7 @@ metadata:
   labels:
     {{- include "matriarch.webLabels" . | nindent 4 }}
 ---
-# What callers check it with: ca.crt.
+# Holds ca.crt, the CA certificate that clients use to verify the REST API.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -52,7 +52,7 @@ subjects:
     name: {{ $name }}
     namespace: {{ .Release.Namespace }}
 ---
-# Whoever is known to Kubernetes may read the one public certificate.
+# Any authenticated user can read the public CA certificate.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -1,6 +1,6 @@
 {{- if (.Values.web).enabled }}
 {{- if not (or .Values.rbac.create .Values.web.tls.secretName) }}
-{{- fail "web.enabled needs rbac.create, by which the REST API may keep its certificate, or web.tls.secretName with one of yours; or set web.enabled=false" }}
+{{- fail "web.enabled needs a certificate: set rbac.create=true so that the REST API can store its own, provide one in web.tls.secretName, or set web.enabled=false" }}
 {{- end }}
 {{- $name := include "matriarch.web" . }}
 apiVersion: apps/v1
@@ -127,7 +127,8 @@ spec:
       port: 443
       targetPort: https
 ---
-# An account without rights on any resource: every call is made with the caller's token.
+# The REST API makes every Kubernetes call with the caller's token, so this account has no permissions on Matriarch's
+# resources.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

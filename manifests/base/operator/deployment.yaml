@@ -3,7 +3,7 @@ kind: Deployment
 metadata:
   name: matriarch
 spec:
-  # One acts, the other stands by warm and takes over by a Lease.
+  # One replica is active. The other is a warm standby that takes over through leader election.
   replicas: 2
   selector: {}
   template:
@@ -22,10 +22,10 @@ spec:
           image: localhost/matriarch/operator
           imagePullPolicy: IfNotPresent
           env:
-            # Major version of PostgreSQL to image.
+            # The image for each PostgreSQL major version.
             - name: MATRIARCH_POSTGRES_IMAGES
               value: '{"17":"localhost/matriarch/postgres:0.3.0"}'
-            # Empty: every namespace.
+            # An empty value watches all namespaces.
             - name: MATRIARCH_WATCH_NAMESPACE
               value: ""
             - name: MATRIARCH_NAMESPACE
@@ -36,7 +36,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            # Clusters whose Pods an upgrade of the operator replaces at the same time.
+            # How many clusters have their Pods replaced at the same time after an operator upgrade.
             - name: MATRIARCH_UPDATES_AT_ONCE
               value: "5"
           ports:
@@ -67,7 +67,7 @@ spec:
             capabilities:
               drop:
                 - ALL
-      # The one that stands by is of use when the other one's node is lost.
+      # Spread the replicas over nodes, so that the standby survives the loss of the active replica's node.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname

@@ -1,10 +1,10 @@
-# The certificate that the REST API makes for itself. All replicas share it, and it stays when they go.
+# Holds the certificate that the REST API generates. All replicas share it, and it outlives their Pods.
 apiVersion: v1
 kind: Secret
 metadata:
   name: matriarch-web-tls
 ---
-# What callers check it with: ca.crt.
+# Holds ca.crt, the CA certificate that clients use to verify the REST API.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -37,7 +37,7 @@ subjects:
     name: matriarch-web
     namespace: matriarch-system
 ---
-# Whoever is known to Kubernetes may read the one public certificate.
+# Any authenticated user can read the public CA certificate.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -1,4 +1,4 @@
-# The REST API. Leave it out by a patch that deletes its objects (label app.kubernetes.io/component: web).
+# The REST API. To omit it, add a patch that deletes the objects labelled app.kubernetes.io/component: web.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,4 +1,5 @@
-# An account without rights on any resource: every call is made with the caller's token.
+# The REST API makes every Kubernetes call with the caller's token, so this account has no permissions on Matriarch's
+# resources.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
