@@ -1,6 +1,6 @@
-"""Writes docs/reference/openapi.json: `python -m dev.generate.openapi`. A test compares it.
+"""Generate docs/reference/openapi.json: `python -m dev.generate.openapi`. A test checks that the file is current.
 
-What a body may hold is taken from where it is read; how answers look stands here, and a test holds it against them.
+Request schemas come from the request parser. Response schemas are defined here, and tested against real responses.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _FLAG: Schema = {"type": "boolean"}
 
 
 def _object(properties: Mapping[str, Schema], *, empty: bool = False) -> Schema:
-    """Every field is there in every answer; `empty`: the whole may be null."""
+    """Return an object schema in which every field is required. With `empty`, the object itself can be null."""
     return {
         "type": ["object", "null"] if empty else "object",
         "properties": dict(properties),
@@ -43,13 +43,13 @@ def _about(schema: Schema, text: str) -> Schema:
 
 
 _PROGRESS = _object({"step": _TEXT, "percent": _NUMBER, "estimatedCompletion": _TIME}, empty=True)
-_WATCH = _about(_SURE, "Where to look again: a path with its query.")
-_STATE = _about({"type": "string", "examples": ["Pending", "Running", "Complete", "Failed"]}, "How far it is.")
+_WATCH = _about(_SURE, "The path and query to poll for the current state.")
+_STATE = _about({"type": "string", "examples": ["Pending", "Running", "Complete", "Failed"]}, "The current phase.")
 
 BACKUP = _object({
-    "backupId": _about(_TEXT, "The file's name, once it is chosen: what a restore takes."),
+    "backupId": _about(_TEXT, "The backup's file name, once it is assigned. Pass it to a restore request."),
     "id": _TEXT,
-    "name": _about(_SURE, "Of the Backup in Kubernetes."),
+    "name": _about(_SURE, "The name of the Backup resource."),
     "namespace": _SURE,
     "cluster": _SURE,
     "method": {"type": "string", "enum": ["logical", "physical"]},
@@ -58,29 +58,29 @@ BACKUP = _object({
     "created": _TIME,
     "started": _TIME,
     "completed": _TIME,
-    "sizeBytes": _about(_NUMBER, "Before compression."),
+    "sizeBytes": _about(_NUMBER, "The size before compression."),
     "storedBytes": _NUMBER,
     "encrypted": {"type": ["boolean", "null"]},
-    "verified": _about(_FLAG, "A restore or a drill brought it back. Only a list knows."),
-    "suspect": _about(_FLAG, "Pages failed their checksum: it is not restored."),
+    "verified": _about(_FLAG, "Whether a restore or drill has restored this backup. Reported only in lists."),
+    "suspect": _about(_FLAG, "Whether pages failed their checksums. A suspect backup is not restored."),
     "store": _TEXT,
-    "expires": _about(_TIME, "When retention deletes it, where that is decided. Only a list knows."),
+    "expires": _about(_TIME, "When retention will delete the backup, if that is scheduled. Reported only in lists."),
     "progress": _PROGRESS,
     "watch": _WATCH,
 })  # fmt: skip
 RESTORE = _object({
-    "backupId": _about(_TEXT, "The file's name, once it was looked at."),
-    "backup": _about(_TEXT, "The Backup in Kubernetes."),
-    "name": _about(_SURE, "Of the Restore in Kubernetes."),
+    "backupId": _about(_TEXT, "The backup's file name, once it is resolved."),
+    "backup": _about(_TEXT, "The name of the source Backup resource."),
+    "name": _about(_SURE, "The name of the Restore resource."),
     "namespace": _SURE,
-    "cluster": _about(_SURE, "The one that gets the data."),
-    "inPlace": _about(_FLAG, "Its data is replaced."),
+    "cluster": _about(_SURE, "The target cluster."),
+    "inPlace": _about(_FLAG, "Whether the restore replaces the data of an existing cluster."),
     "state": _STATE,
     "message": _SURE,
     "created": _TIME,
     "started": _TIME,
     "completed": _TIME,
-    "safetyBackup": _about(_TEXT, "The Backup of the data that is replaced."),
+    "safetyBackup": _about(_TEXT, "The Backup that holds the replaced data."),
     "steps": _list(_object({"name": _SURE, "state": _SURE, "message": _TEXT})),
     "progress": _PROGRESS,
     "watch": _WATCH,
@@ -99,7 +99,9 @@ HEALTH = _object({
     ),
     "conditions": _list(_object({"type": _SURE, "status": _SURE, "reason": _SURE, "message": _TEXT})),
 })  # fmt: skip
-PROBLEM = _object({"reason": _about(_SURE, "One word for programs."), "message": _about(_SURE, "One sentence.")})
+PROBLEM = _object(
+    {"reason": _about(_SURE, "A machine-readable code."), "message": _about(_SURE, "A human-readable explanation.")}
+)
 SCHEMAS: Mapping[str, Schema] = {
     "Backup": BACKUP, "Restore": RESTORE, "Backups": BACKUPS, "Health": HEALTH, "Problem": PROBLEM,
 }  # fmt: skip
@@ -129,38 +131,44 @@ def _answer(about: str, *names: str) -> Schema:
 
 
 _REFUSED = {
-    "401": _answer("No token, or one that Kubernetes does not know.", "Problem"),
-    "403": _answer("The caller may not do this in Kubernetes.", "Problem"),
-    "404": _answer("There is no such cluster, backup or restore.", "Problem"),
-    "502": _answer("The API server of Kubernetes does not answer.", "Problem"),
+    "401": _answer("The token is missing, or Kubernetes rejected it.", "Problem"),
+    "403": _answer("The caller lacks the required Kubernetes permission.", "Problem"),
+    "404": _answer("The cluster, backup or restore does not exist.", "Problem"),
+    "502": _answer("The Kubernetes API server is unavailable.", "Problem"),
 }
 
 
 def _watched(about: str, name: str, parameters: list[Schema], wrong: Schema) -> Schema:
-    return {"get": {"summary": about, "parameters": parameters, "responses": {"200": _answer("It.", name), **wrong}}}
+    return {
+        "get": {
+            "summary": about,
+            "parameters": parameters,
+            "responses": {"200": _answer("The current state.", name), **wrong},
+        }
+    }
 
 
 def document() -> Schema:
-    """The whole description."""
+    """Return the OpenAPI document."""
     where = [_parameter(name, one.about) for name, one in requests.WHERE.items()]
-    one = [_parameter("name", "Of the resource.", where="path"), where[1]]
-    wrong = {"400": _answer("The request is wrong, or names several things.", "Problem"), **_REFUSED}
+    one = [_parameter("name", "The name of the resource.", where="path"), where[1]]
+    wrong = {"400": _answer("The request is invalid or ambiguous.", "Problem"), **_REFUSED}
     return {
         "openapi": "3.1.0",
         "info": {
             "title": "Matriarch",
             "version": "v1alpha1",
-            "description": "Backups and restores of database clusters. Tokens, rights and the audit log are those of"
-            " Kubernetes. See docs/rest-api.md.",
+            "description": "Back up and restore database clusters. Kubernetes authenticates, authorizes and audits"
+            " every request. See docs/rest-api.md.",
         },
         "security": [{"token": []}],
         "paths": {
             responses.BACKUPS: {
                 "post": {
-                    "summary": "Make a backup, or restore one",
+                    "summary": "Start a backup or a restore",
                     "parameters": [
                         *where,
-                        _parameter("Idempotency-Key", "A repeated request with it makes nothing new.", where="header"),
+                        _parameter("Idempotency-Key", "A retry with the same key creates nothing new.", where="header"),
                     ],
                     "requestBody": {
                         "required": True,
@@ -171,31 +179,38 @@ def document() -> Schema:
                         },
                     },
                     "responses": {
-                        "202": _answer("It is asked for; Location says where to watch it.", "Backup", "Restore"),
+                        "202": _answer("Accepted. The Location header gives the path to poll.", "Backup", "Restore"),
                         **wrong,
-                        "409": _answer("There is one of that name.", "Problem"),
+                        "409": _answer("A resource with that name already exists.", "Problem"),
                         "413": _answer("The body is too large.", "Problem"),
                         "422": _answer(
-                            "Kubernetes does not take it, or the Idempotency-Key was another request's.", "Problem"
+                            "Kubernetes rejected the resource, or another request used the Idempotency-Key.", "Problem"
                         ),
                     },
                 },
                 "get": {
-                    "summary": "List the backups, or say whether they are well",
+                    "summary": "List the backups, or report backup health",
                     "parameters": [
-                        _parameter("action", "What is asked.", type="string", enum=["list", "health"], default="list"),
+                        _parameter("action", "What to return.", type="string", enum=["list", "health"], default="list"),
                         *where,
-                        _parameter("limit", "So many at most.", type="integer", minimum=1, maximum=MOST, default=100),
+                        _parameter(
+                            "limit",
+                            "The maximum number of backups to list.",
+                            type="integer",
+                            minimum=1,
+                            maximum=MOST,
+                            default=100,
+                        ),
                     ],
                     "responses": {
-                        "200": _answer("The newest first; or: all is well.", "Backups", "Health"),
+                        "200": _answer("The backups, newest first, or a healthy report.", "Backups", "Health"),
                         **wrong,
-                        "503": _answer("Backups are not well: the message says why.", "Health"),
+                        "503": _answer("Backups are unhealthy. The message gives the reason.", "Health"),
                     },
                 },
             },
-            f"{responses.BACKUPS}/{{name}}": _watched("One backup", "Backup", one, wrong),
-            f"{responses.RESTORES}/{{name}}": _watched("One restore", "Restore", one, wrong),
+            f"{responses.BACKUPS}/{{name}}": _watched("Get a backup", "Backup", one, wrong),
+            f"{responses.RESTORES}/{{name}}": _watched("Get a restore", "Restore", one, wrong),
         },
         "components": {
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
@@ -205,7 +220,7 @@ def document() -> Schema:
 
 
 def text() -> str:
-    """The file's content."""
+    """Return the document as JSON text."""
     return json.dumps(document(), indent=2, ensure_ascii=False) + "\n"
 
 

@@ -1,4 +1,4 @@
-"""docs/reference/api.md: every field of every kind, from the same schemas as the definitions."""
+"""Generate docs/reference/api.md, which lists every field of every kind, from the same schemas as the CRDs."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ _TOP = """\
 <!-- Generated from operator/matriarch/api/ by `make generate`. Change it there. -->
 # Resources
 
-All kinds are of `{version}` and live in a namespace. A field marked * is required. An absent field has no value of its
-own in the API server: the operator computes it, and `status.effective` of a DatabaseCluster shows the result.
+All kinds are namespaced and belong to `{version}`. Fields marked * are required. The API server does not fill in
+omitted fields. The operator computes their defaults, and a DatabaseCluster shows the result in `status.effective`.
 """
 
 
 def page(kinds: Iterable[type[Resource]]) -> str:
-    """The whole page."""
+    """Return the page as Markdown."""
     parts = [_TOP.format(version=API_VERSION)]
     for model in kinds:
         names = definition(model)["spec"]["names"]
@@ -28,7 +28,7 @@ def page(kinds: Iterable[type[Resource]]) -> str:
             parts.append(f"\n### {names['kind']}.{section}\n\n| field | type | meaning |\n|---|---|---|\n")
             parts.extend(f"| `{path}`{mark} | {kind} | {text} |\n" for path, mark, kind, text in _rows(schema, section))
         if rules := list(_rules(schema, "")):
-            parts.append(f"\n### Rules of {names['kind']}\n\nThe API server refuses an object that breaks one.\n\n")
+            parts.append(f"\n### Rules of {names['kind']}\n\nThe API server rejects violations of these rules.\n\n")
             parts.extend(f"- {where}{text}\n" for where, text in rules)
     return "".join(parts)
 
