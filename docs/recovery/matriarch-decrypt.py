@@ -1,33 +1,36 @@
 #!/usr/bin/env python3
-"""Turns a downloaded Matriarch store back into plain data, with this file, the key and nothing else of Matriarch.
+"""Decrypt and restore a downloaded Matriarch store. This script needs the key, but no other part of Matriarch.
 
     pip install cryptography zstandard
     aws s3 sync s3://BUCKET/PREFIX/CLUSTER store        # manifests, logical, physical, wal, keys, owner.json
 
-    python3 matriarch-decrypt.py list    KEY store                     what is there, newest first; checks manifests
-    python3 matriarch-decrypt.py verify  KEY store                     reads every byte of everything, writes nothing
-    python3 matriarch-decrypt.py backup  KEY store OUT [--id ID]       a backup, the newest by default:
-                                                                         logical  → OUT/backup.sql; if it was made in
-                                                                           a directory, OUT/before.sql and OUT/DATABASE/
+    python3 matriarch-decrypt.py list    KEY store                     check manifests and list backups, newest first
+    python3 matriarch-decrypt.py verify  KEY store                     read and check all data; write nothing
+    python3 matriarch-decrypt.py backup  KEY store OUT [--id ID]       restore a backup (default: the newest):
+                                                                         logical  → OUT/backup.sql, or for the
+                                                                           directory format OUT/before.sql
+                                                                           and OUT/DATABASE/
                                                                          physical → OUT is a data directory
-    python3 matriarch-decrypt.py wal     KEY store OUT                 every file of the WAL archive into OUT
-    python3 matriarch-decrypt.py object  KEY FILE  > plain             one encrypted object, still compressed
-    python3 matriarch-decrypt.py bundle  BUNDLE                        what a recovery bundle says
+    python3 matriarch-decrypt.py wal     KEY store OUT                 extract the WAL archive into OUT
+    python3 matriarch-decrypt.py object  KEY FILE  > plain             decrypt one object without decompressing it
+    python3 matriarch-decrypt.py bundle  BUNDLE                        show the contents of a recovery bundle
 
-KEY is a file with the key (32 bytes, 64 hex digits, base64, or a line `x25519-private:…`), or a recovery bundle: then
-the passphrase is asked for (or taken from MATRIARCH_PASSPHRASE), or --private FILE opens it. For a store that is not
-encrypted write `-`. `backup --wal FOLDER` lets the physical backup go on with the WAL that `wal` has written to FOLDER.
+KEY is a key file (32 bytes, 64 hex digits, base64, or a line `x25519-private:…`) or a recovery bundle. A bundle is
+opened with --private FILE or with its passphrase, which comes from MATRIARCH_PASSPHRASE or a prompt. Use `-` for an
+unencrypted store. With `backup --wal FOLDER`, a physical backup replays the WAL that `wal` extracted into FOLDER.
+
+To load or start the result:
 
     psql -X -v ON_ERROR_STOP=1 -d postgres -f OUT/backup.sql     logical; psql 17.6, 16.10, 15.14 or later, superuser
-    psql -X -v ON_ERROR_STOP=1 -d postgres -f OUT/before.sql     in a directory: the same, then for each database
+    psql -X -v ON_ERROR_STOP=1 -d postgres -f OUT/before.sql     directory format; then for each database:
     export PGOPTIONS="-c default_transaction_read_only=off -c role=none -c lc_monetary=C"
     ls OUT/app/*.sql | xargs -P 4 -n 1 psql -X -q -v ON_ERROR_STOP=1 -d app -f
     pg_restore --exit-on-error -j 4 -d app OUT/app/after.dump
     postgres -D OUT                                              physical; same major version, not as root
-    psql -h "$PWD/OUT" -U postgres                               … and in, as the same user: nobody else can
+    psql -h "$PWD/OUT" -U postgres                               connect as the same user; others cannot
 
-It follows docs/reference/backup-format.md and shares no code with Matriarch. It ends with 0 only when every check has
-passed; what an unfinished run has written must not be used.
+This script implements docs/reference/backup-format.md and shares no code with Matriarch. It exits with status 0 only
+if every check passed. Do not use the output of a run that did not finish.
 """
 
 import argparse
@@ -55,7 +58,7 @@ SEGMENT, PAGE = 16 << 20, 8192
 
 
 class Bad(Exception):
-    """A check failed; the message is for a person."""
+    """A check failed. The message is shown to the user."""
 
 
 def need(condition, why):
@@ -92,7 +95,7 @@ class Key:
     """`kind` is A256GCM (32 secret bytes) or X25519 (a private key)."""
 
     def __init__(self, kind, secret):
-        need(len(secret) == 32, "a key has 32 bytes")
+        need(len(secret) == 32, "the key must be 32 bytes long")
         self.kind, self.secret = kind, secret
         if kind == "X25519":
             self.public = X25519PrivateKey.from_private_bytes(secret).public_key().public_bytes_raw()
@@ -101,7 +104,7 @@ class Key:
             self.id = hkdf(secret, b"", b"matriarch/kek-id/1", 8).hex()
 
     def unwrap(self, slot, purpose, name):
-        """What is wrapped in `slot`: a data key of a backup, or in a bundle another key. `name` is bound to it."""
+        """Return the key in `slot`: a backup's data key, or a bundle's key. `name` is authenticated with it."""
         aad = f"matriarch/{purpose}/1 {slot['alg']} {name} {self.id}".encode()
         wrapped = bytes.fromhex(slot["wrapped"])
         if self.kind == "X25519":
@@ -124,34 +127,34 @@ def read_key(path, private):
     if text.lstrip().startswith(b"{"):
         return open_bundle(json.loads(text), private)
     text = b"".join(text.split())
-    need(not text.startswith(b"x25519-public:"), "this is a public key: it only writes; give the private one")
+    need(not text.startswith(b"x25519-public:"), "a public key cannot decrypt; use the private key")
     if text.startswith(b"x25519-private:"):
         return Key("X25519", decode_base64(text.partition(b":")[2]))
     return Key("A256GCM", bytes.fromhex(text.decode()) if len(text) == 64 else decode_base64(text))
 
 
 def open_bundle(bundle, private):
-    need(bundle.get("format") == "matriarch-recovery-bundle/1", "this is no recovery bundle of version 1")
+    need(bundle.get("format") == "matriarch-recovery-bundle/1", "the file is not a version 1 recovery bundle")
     held, sealed = bundle["key"], bundle["key"]["sealed"]
-    need(sealed is not None, f"the bundle holds no key: {held['id']} is a public key; give its private key instead")
+    need(sealed is not None, f"the bundle holds no key: {held['id']} is a public key; use its private key instead")
     name = held["id"]
     if sealed["alg"] == "X25519":
-        need(private, f"this bundle is sealed for key {sealed['kek']}: give --private FILE")
+        need(private, f"this bundle is sealed for key {sealed['kek']}; pass --private FILE")
         secret = read_key(private, None).unwrap(sealed, "bundle", name)
     else:
-        need(sealed["alg"] == "SCRYPT-A256GCM", f"the bundle is sealed by {sealed['alg']}, which is not known here")
+        need(sealed["alg"] == "SCRYPT-A256GCM", f"the bundle uses the unsupported algorithm {sealed['alg']}")
         n, r, p = sealed["n"], sealed["r"], sealed["p"]
-        need(n <= 1 << 20 and r <= 32 and p <= 16, "the bundle asks for more work than any of ours")
-        phrase = os.environ.get("MATRIARCH_PASSPHRASE") or getpass.getpass("passphrase of the bundle: ")
+        need(n <= 1 << 20 and r <= 32 and p <= 16, "the bundle's scrypt parameters exceed the supported limits")
+        phrase = os.environ.get("MATRIARCH_PASSPHRASE") or getpass.getpass("Bundle passphrase: ")
         salt = bytes.fromhex(sealed["salt"])
         wrapping = hashlib.scrypt(phrase.encode(), salt=salt, n=n, r=r, p=p, maxmem=256 * n * r, dklen=32)
         aad = f"matriarch/bundle/1 SCRYPT-A256GCM {name} {n} {r} {p}".encode()
         try:
             secret = AESGCM(wrapping).decrypt(bytes.fromhex(sealed["nonce"]), bytes.fromhex(sealed["wrapped"]), aad)
         except InvalidTag:
-            raise Bad("this is not the bundle's passphrase") from None
+            raise Bad("wrong passphrase for the bundle") from None
     key = Key(held["alg"], secret)
-    need(key.id == name, "the bundle holds another key than it says")
+    need(key.id == name, "the bundle's key does not match its key ID")
     return key
 
 
@@ -159,35 +162,35 @@ def open_bundle(bundle, private):
 
 
 class Store:
-    """A downloaded prefix. Names of objects are keys; where a file system holds no `:` it has %3A in its place."""
+    """A downloaded store prefix. File paths are object keys, with %3A for `:` on file systems that forbid it."""
 
     def __init__(self, folder, key):
         self.folder, self.key = Path(folder), key
 
     def path(self, name):
         parts = name.split("/")
-        need(not any(p in ("", ".", "..") or "\0" in p for p in parts), f"{name!r} is no name of an object")
+        need(not any(p in ("", ".", "..") or "\0" in p for p in parts), f"{name!r} is not a valid object name")
         path = self.folder.joinpath(*parts)
         other = self.folder.joinpath(*(p.replace(":", "%3A") for p in parts))
         return other if not path.exists() and other.exists() else path
 
     def data_key(self, dek_id, slots, what):
-        need(self.key is not None, f"{what} is encrypted: give its key")
+        need(self.key is not None, f"{what} is encrypted; provide its key")
         added = self.folder / "keys" / dek_id / f"{self.key.id}.json"
         slots = [*slots, *([json.loads(added.read_bytes())] if added.exists() else [])]
         for slot in slots:
             if slot["alg"] == self.key.kind and slot["kek"] == self.key.id:
                 return self.key.unwrap(slot, "slot", dek_id)
-        raise Bad(f"{what} needs key {' or '.join(s['kek'] for s in slots)}, and this is key {self.key.id}")
+        raise Bad(f"{what} needs key {' or '.join(s['kek'] for s in slots)}, but got key {self.key.id}")
 
     def opened(self, file, what, dek=None, dek_id=None, context=None):
-        """The header's context and object id, then the plaintext in pieces; the end is real when it ends well."""
+        """Yield (context, object ID, data key), then the plaintext chunks. Truncation is detected only at the end."""
         fixed = file.read(98)
-        need(len(fixed) == 98 and fixed[:8] == b"MTRBKUP\0", f"{what} is no encrypted object")
+        need(len(fixed) == 98 and fixed[:8] == b"MTRBKUP\0", f"{what} is not an encrypted object")
         version, suite, flags, length, log2, _, its_dek, oid, salt, prefix, size = struct.unpack(
             ">HHIIBB16s16s32s7sxI", fixed[8:]
         )
-        need((version, suite, flags) == (1, 1, 0), f"{what}: version {version}, suite {suite} is not known here")
+        need((version, suite, flags) == (1, 1, 0), f"{what}: unsupported version {version}, suite {suite} or flags")
         need(length == 98 + size + 32 <= 1 << 20 and 10 <= log2 <= 26, f"{what}: its header is damaged")
         header = fixed + file.read(size + 32)
         (slots_size,) = struct.unpack(">I", file.read(4))
@@ -196,27 +199,27 @@ class Store:
         found, commitment = header[98:-32], header[-32:]
         if dek is None:
             dek = self.data_key(its_dek.hex(), json.loads(slots)["slots"], what)
-        need(dek_id in (None, its_dek.hex()), f"{what} was made with another data key")
+        need(dek_id in (None, its_dek.hex()), f"{what} was encrypted with a different data key")
         keys = hkdf(dek, salt, b"matriarch/object/1" + struct.pack(">H", suite) + found, 64)
         need(hmac.compare_digest(keys[32:], commitment), f"{what}: the key does not belong to this object")
-        need(context is None or found == canonical(context), f"{what} is another object: {found.decode()}")
+        need(context is None or found == canonical(context), f"{what} has an unexpected context: {found.decode()}")
         yield found, oid.hex(), dek
         aead, aad, number, whole = AESGCM(keys[:32]), hashlib.sha256(header).digest(), 0, (1 << log2) + 16
         sealed = file.read(whole)
         while True:
             following = file.read(whole)
             last = not following
-            need(len(sealed) > 16 or (len(sealed) == 16 and not number), f"{what} is cut off after chunk {number}")
+            need(len(sealed) > 16 or (len(sealed) == 16 and not number), f"{what} is truncated after chunk {number}")
             try:
                 yield aead.decrypt(prefix + struct.pack(">IB", number, last), sealed, aad)
             except InvalidTag:
-                raise Bad(f"{what}: chunk {number} is not authentic: altered, moved or cut off") from None
+                raise Bad(f"{what}: chunk {number} failed authentication: altered, moved or truncated") from None
             if last:
                 return
             sealed, number = following, number + 1
 
     def checked(self, wanted, manifest, role, codec):
-        """The plain content of a data object, every digest compared. `wanted`: path, object_id, stored_…"""
+        """Yield a data object's plain content, and check its ID, size and digest against its entry `wanted`."""
         name, body = wanted["path"], manifest["body"]
         path = self.path(name)
         need(path.is_file(), f"{name} is missing")
@@ -231,10 +234,10 @@ class Store:
                 }  # fmt: skip
                 pieces = self.opened(file, name, manifest["dek"], body["encryption"]["dek"], context)
                 _, object_id, _ = next(pieces)
-                need(object_id == wanted["object_id"], f"{name} is another object than the backup names")
+                need(object_id == wanted["object_id"], f"{name} does not have the object ID that the backup records")
             yield from inflate(pieces, codec, name)
             need(file.size == wanted["stored_size"], f"{name} has {file.size} bytes, not {wanted['stored_size']}")
-            need(file.digest.hexdigest() == wanted["stored_sha256"], f"{name} is not as it was stored (SHA-256)")
+            need(file.digest.hexdigest() == wanted["stored_sha256"], f"{name} does not match its stored SHA-256")
 
 
 class HashedFile:
@@ -261,14 +264,14 @@ def inflate(pieces, codec, what):
         elif codec == "gzip":
             stream = zlib.decompressobj(wbits=31)
             for piece in pieces:
-                need(not (stream.eof and piece), f"{what}: bytes follow its gzip stream")
+                need(not (stream.eof and piece), f"{what}: unexpected data after the gzip stream")
                 while piece:
                     yield stream.decompress(piece, 1 << 20)
                     piece = stream.unconsumed_tail
-                need(not stream.unused_data, f"{what}: bytes follow its gzip stream")
+                need(not stream.unused_data, f"{what}: unexpected data after the gzip stream")
             while rest := stream.decompress(b"", 1 << 20):
                 yield rest
-            need(stream.eof, f"{what}: its gzip stream ends too early")
+            need(stream.eof, f"{what}: the gzip stream is truncated")
         else:
             reader = zstandard.ZstdDecompressor(max_window_size=1 << 23).stream_reader(
                 Pieces(pieces), read_across_frames=True
@@ -276,11 +279,11 @@ def inflate(pieces, codec, what):
             while part := reader.read(1 << 20):
                 yield part
     except (zlib.error, zstandard.ZstdError) as error:
-        raise Bad(f"{what} does not decompress: {error}") from None
+        raise Bad(f"{what} cannot be decompressed: {error}") from None
 
 
 class Pieces:
-    """An iterator of bytes as a file."""
+    """A file-like reader over an iterator of bytes."""
 
     def __init__(self, pieces):
         self.pieces, self.held = pieces, b""
@@ -299,7 +302,7 @@ class Pieces:
 
 
 def manifests(store):
-    """Every manifest, oldest first: its body, digest, and the data key where the key opens it (else `error`)."""
+    """Return all manifests, oldest first, each with its raw bytes, body and data key, or with an `error`."""
     found = []
     folder = store.folder / "manifests"
     for path in sorted(folder.glob("*.json")) if folder.exists() else []:
@@ -308,45 +311,45 @@ def manifests(store):
         try:
             outer = json.loads(entry["raw"])
             body = outer["body"]
-            need(canonical(outer) == entry["raw"], "it was altered")
+            need(canonical(outer) == entry["raw"], "the manifest was altered")
             parts = [outer, *([outer["more"]] if "more" in outer else [])]
-            need(all(sha256(canonical(p["body"])) == p["sha256"] for p in parts), "it was altered")
-            need(body["format"] == 1, f"its format is {body['format']}")
-            need(path.name == f"{body['sequence']:010d}-{body['id']}.json", "it lies under another name")
+            need(all(sha256(canonical(p["body"])) == p["sha256"] for p in parts), "the manifest was altered")
+            need(body["format"] == 1, f"unsupported manifest format {body['format']}")
+            need(path.name == f"{body['sequence']:010d}-{body['id']}.json", "the file name does not match the manifest")
             entry["body"] = body
             if (encryption := body["encryption"]) is not None:
                 dek = store.data_key(encryption["dek"], encryption["slots"], path.name)
                 mac_key = hkdf(dek, bytes.fromhex(encryption["dek"]), b"matriarch/manifest/1", 32)
                 for part in parts:
                     mac = hmac.digest(mac_key, canonical(part["body"]), "sha256").hex()
-                    need(hmac.compare_digest(mac, part["hmac"]), "it was not written by a holder of the key")
+                    need(hmac.compare_digest(mac, part["hmac"]), "the manifest's HMAC does not match the key")
                 entry["dek"] = dek
             else:
-                need(store.key is None, "it is not encrypted, so nothing proves who wrote it: use `-` as the key")
+                need(store.key is None, "the backup is unencrypted and cannot be authenticated; use `-` as the key")
         except (Bad, ValueError, KeyError, TypeError, InvalidTag) as error:
             entry["error"] = str(error) or type(error).__name__
     return found
 
 
 def chain(found):
-    """What the chain of manifests says: every one names the one before it, which retention may have removed."""
+    """Yield the breaks in the manifest chain. A missing predecessor is fine, since retention may have deleted it."""
     known = {sha256(m["raw"]): m for m in found}
     for manifest in found:
         body = manifest["body"]
         if body and body["previous"] and body["previous"] not in known:
             earlier = [m for m in found if m["body"] and m["body"]["sequence"] == body["sequence"] - 1]
             if earlier:
-                yield f"{manifest['name']} was built on another {earlier[0]['name']} than the one that is here"
+                yield f"{manifest['name']} refers to a different {earlier[0]['name']} than the one in this store"
 
 
 def restore_logical(store, manifest, out):
-    """Writes OUT/backup.sql, or what is in a directory; with `out` None only checks."""
+    """Write OUT/backup.sql or the files of the directory format. If `out` is None, only verify them."""
     body = manifest["body"]
     if body.get("directory") is None:
         return write_object(store, manifest, body["object"], out and out / "backup.sql")
     size = write_object(store, manifest, body["object"], out and out / "before.sql")
     parts = read_details(store, manifest)["parts"]
-    need(len(parts) == body["directory"]["parts"], "the backup lists another number of objects than it has")
+    need(len(parts) == body["directory"]["parts"], "the number of objects does not match the manifest")
     for part in parts:
         folder = None if out is None else out / quote(part["database"], safe="").replace(".", "%2E")
         if folder is not None:
@@ -361,7 +364,7 @@ def restore_logical(store, manifest, out):
 
 
 def copy_frame(part):
-    """What makes rows a script for psql. Within \\restrict a row can't end them early and go on with commands."""
+    """Return the psql script to put before and after COPY rows. \\restrict stops a row from injecting meta-commands."""
     names = ['"' + name.replace('"', '""') + '"' for name in (part["schema"], part["table"], *part["columns"])]
     key = os.urandom(32).hex()
     head = f"\\restrict {key}\nSET client_encoding = 'UTF8';\nSET xmloption = content;\nSET row_security = off;\n"
@@ -370,7 +373,7 @@ def copy_frame(part):
 
 
 def write_object(store, manifest, wanted, path, before=b"", after=b""):
-    """One object of a logical backup into a file; how many bytes it holds."""
+    """Write one object of a logical backup to `path`, and return its size in bytes."""
     root = wanted.get("text_root")
     digest, size = hashlib.sha256() if root is None else TextRoot(), 0
     file = None if path is None else path.open("xb")
@@ -382,7 +385,7 @@ def write_object(store, manifest, wanted, path, before=b"", after=b""):
         if file is not None:
             file.write(piece)
     fits = (size, digest.hexdigest()) == (wanted["text_size"], root or wanted["text_sha256"])
-    need(fits, f"{wanted['path']} does not hold what was dumped")
+    need(fits, f"{wanted['path']} does not match the size or checksum of the dump")
     if file is not None:
         file.write(after)
         file.flush()
@@ -426,30 +429,30 @@ def read_map(store, manifest):
     body = manifest["body"]
     wanted = body["object"]
     text = b"".join(store.checked(wanted, manifest, "map", "zstd"))
-    need(sha256(text) == wanted["text_sha256"], "the map is not the one of the manifest")
+    need(sha256(text) == wanted["text_sha256"], "the file map does not match the manifest")
     contents = json.loads(text)
     right = contents["version"] in (1, 2) and contents["backup"] == body["id"]
-    need(right, "the map is of another version or backup")
+    need(right, "the file map has an unsupported version or belongs to another backup")
     folders, seen = {d["path"] for d in contents["directories"]}, set()
     for path in [d["path"] for d in contents["directories"]] + [f["path"] for f in contents["files"]]:
         parts = path.split("/")
-        need(path not in seen and not any(p in ("", ".", "..") or "\0" in p for p in parts), f"{path!r} is no path")
-        need(len(parts) == 1 or "/".join(parts[:-1]) in folders, f"{path!r} lies in a folder that is not there")
+        need(path not in seen and not any(p in ("", ".", "..") or "\0" in p for p in parts), f"invalid path {path!r}")
+        need(len(parts) == 1 or "/".join(parts[:-1]) in folders, f"the file map lacks the parent directory of {path!r}")
         seen.add(path)
     for name in ("PG_VERSION", "backup_label", "global/pg_control"):
-        need(name in seen, f"{name} is missing: never start PostgreSQL without it")
+        need(name in seen, f"{name} is missing; PostgreSQL must not be started without it")
     return contents
 
 
 def restore_physical(store, manifest, found, out, wal):
-    """Lays down the full backup and over it each increment, up to this one; with `out` None only reads this one."""
+    """Restore the full backup, then each incremental one up to `manifest`. If `out` is None, only verify `manifest`."""
     links = lineage(manifest, found)
     if out is None:
         return read_packs(store, manifest, read_map(store, manifest), None)
     if wal is not None:
         histories = {int(p.name[:8], 16): p.read_bytes() for p in Path(wal).glob("*.history")}
         lost = missing_after(manifest, [p.name for p in Path(wal).iterdir()], histories)
-        need(not lost, f"{lost}. Take the later files out of {wal} to stop there, or name another backup")
+        need(not lost, f"{lost}. Remove the later files from {wal} to stop at the gap, or choose another backup")
     for link in links:
         contents = read_map(store, link)
         lay_out(out, contents, link is links[0])
@@ -458,30 +461,30 @@ def restore_physical(store, manifest, found, out, wal):
         if file.get("sha256") is not None:
             with (out / place(file)).open("rb") as made:
                 digest = hashlib.file_digest(made, "sha256").hexdigest()
-            need(digest == file["sha256"], f"{file['path']} is not what was backed up")
+            need(digest == file["sha256"], f"{file['path']} does not match its checksum")
     finish_directory(out, contents, wal)
     return sum(file["size"] for file in contents["files"])
 
 
 def lineage(manifest, found):
-    """The manifests that a physical backup is made of, the full one first."""
+    """Return the manifests of a physical backup's chain, starting with the full backup."""
     links = [manifest]
     while (own := links[0]["body"]["physical"].get("lineage")) is not None and own["parent"] is not None:
-        # By the digest of its manifest: nothing else may take its place.
+        # Find the parent by its manifest's digest, so that no other backup can be substituted.
         parents = [m for m in found if sha256(m["raw"]) == own["parent_sha256"]]
         name = links[0]["body"]["name"]
-        need(parents, f"{name} builds on backup {own['parent']}, whose manifest is not here or was replaced")
+        need(parents, f"{name} depends on backup {own['parent']}, whose manifest is missing or was replaced")
         error = parents[0]["error"]
-        need(error is None, f"{name} builds on manifests/{parents[0]['name']}: {error}")
-        need(parents[0]["body"]["id"] == own["parent"], f"{name} builds on another backup than it names")
+        need(error is None, f"{name} depends on manifests/{parents[0]['name']}: {error}")
+        need(parents[0]["body"]["id"] == own["parent"], f"the parent of {name} has an unexpected backup ID")
         links.insert(0, parents[0])
     return links
 
 
 def lay_out(out, contents, first):
-    """Folders, and files in their sizes with what they inherit; what is not listed goes."""
+    """Create the directories and size the files, keeping inherited data. Delete anything that the map does not list."""
     folders, files = {f["path"] for f in contents["directories"]}, {place(f) for f in contents["files"]}
-    for path in sorted(out.rglob("*"), reverse=True):  # what is in a folder comes before it
+    for path in sorted(out.rglob("*"), reverse=True):  # a directory's contents come before the directory
         if path.is_dir() and str(path.relative_to(out)) not in folders:
             path.rmdir()
         elif not path.is_dir() and str(path.relative_to(out)) not in files:
@@ -489,16 +492,16 @@ def lay_out(out, contents, first):
     for folder in contents["directories"]:
         (out / folder["path"]).mkdir(mode=folder["mode"] | 0o700, exist_ok=True)
     for file in contents["files"]:
-        # pg_control comes last, under its own name: without it PostgreSQL starts nothing half restored.
+        # pg_control gets its real name last, so that PostgreSQL cannot start on a partial restore.
         path, inherits = out / place(file), file.get("inherits", 0)
         need(inherits == 0 or (path.exists() and not first), f"{file['path']} inherits from a backup that lacks it")
         with path.open("r+b" if inherits else "wb") as target:
             target.truncate(min(inherits, path.stat().st_size))
-            target.truncate(file["size"])  # zeros from there on
+            target.truncate(file["size"])  # pads with zeros
 
 
 def read_packs(store, manifest, contents, out):
-    """Every piece to its place; how many bytes they are."""
+    """Write each piece of each pack into its file, and return the total size in bytes."""
     by_pack = {}
     for file in contents["files"]:
         for piece in file["pieces"]:
@@ -509,7 +512,7 @@ def read_packs(store, manifest, contents, out):
         held = b""
         at = 0
         for expected, file, piece in sorted(by_pack.get(number, []), key=lambda p: p[0]):
-            need(piece["at"] == at == expected, f"the pieces in {pack['path']} do not follow each other")
+            need(piece["at"] == at == expected, f"the pieces in {pack['path']} are not contiguous")
             digest, target = hashlib.sha256(), None if out is None else (out / place(file)).open("r+b")
             for position, length in stretches(piece, file):
                 left = length
@@ -525,17 +528,17 @@ def read_packs(store, manifest, contents, out):
                     left -= len(part)
             if target is not None:
                 target.close()
-            need(digest.hexdigest() == piece["sha256"], f"{file['path']} is not what was backed up")
+            need(digest.hexdigest() == piece["sha256"], f"{file['path']} does not match its checksum")
             at += piece["size"]
-        need(not held and not next(stream, b"") and at == pack["size"], f"{pack['path']} holds more than its pieces")
+        need(not held and not next(stream, b"") and at == pack["size"], f"{pack['path']} has data after its last piece")
         for _ in stream:
-            raise Bad(f"{pack['path']} holds more than its pieces")
+            raise Bad(f"{pack['path']} has data after its last piece")
         size += at
     return size
 
 
 def stretches(piece, file):
-    """Where a piece goes in its file: offsets and sizes, one after the other in the piece."""
+    """Return the (offset, size) ranges that a piece fills in its file, in the order in which the piece stores them."""
     if piece.get("runs") is None:
         found = [(piece["offset"], piece["size"])]
     else:
@@ -545,8 +548,8 @@ def stretches(piece, file):
             found.append((position, count * PAGE))
             position += count * PAGE
         fits = min(numbers) >= 0 and sum(size for _, size in found) == piece["size"]
-        need(fits, f"the pages of {file['path']} are not as many as its piece says")
-    need(sum(found[-1]) <= file["size"], f"the pieces of {file['path']} are longer than it is")
+        need(fits, f"the page runs of {file['path']} do not match the size of its piece")
+    need(sum(found[-1]) <= file["size"], f"a piece extends past the end of {file['path']}")
     return found
 
 
@@ -561,7 +564,7 @@ def finish_directory(out, contents, wal):
         os.utime(path, (file["mtime"], file["mtime"]))
     fetch, line = "false", "current"
     if wal is not None:
-        # Only 1 means that the archive ends here. Whatever else goes wrong has to stop the recovery: 126 and above do.
+        # Exit status 1 means the end of the archive. Other failures must abort recovery, which takes 126 or above.
         where = shlex.quote(str(Path(wal).absolute()).replace("%", "%%"))
         fetch = f"test -x {where}/. || exit 200; test -e {where}/%f || exit 1; cp {where}/%f %p || exit 200"
         fetch, line = fetch.replace("\\", "\\\\").replace("'", "''"), newest_line(wal)
@@ -580,14 +583,14 @@ def finish_directory(out, contents, wal):
         (out / "pg_hba.conf").rename(out / "pg_hba.conf.source")
     (out / "pg_hba.conf").write_text(RULES)
     (out / "recovery.signal").touch()
-    out.chmod(0o700)  # PostgreSQL starts in no other
+    out.chmod(0o700)  # PostgreSQL refuses a data directory that other users can access
     os.sync()
     (out / "global" / "pg_control.restoring").rename(out / "global" / "pg_control")
     os.sync()
 
 
-# The source's configuration names libraries, certificates, folders, standbys and memory that are not here. These lines
-# count more: the copy starts on any machine, lets in its owner alone, and reaches nothing outside.
+# The source's configuration relies on libraries, certificates, directories, standbys and memory that may be missing.
+# These overrides let the copy start on any machine, admit only its owner, and make no outgoing connections.
 ALONE = {
     "listen_addresses": "", "port": "5432", "unix_socket_directories": ".", "unix_socket_group": "",
     "unix_socket_permissions": "0700", "ssl": "off", "default_transaction_read_only": "off",
@@ -611,19 +614,19 @@ local all all trust
 
 
 def newest_line(wal):
-    """The newest timeline in the folder: numbers have gaps, so PostgreSQL's own search ends too early."""
+    """Return the newest timeline in `wal`. PostgreSQL's own search would stop at a gap in the timeline numbers."""
     lines = [int(p.name[:8], 16) for p in Path(wal).glob("*.history")]
     return str(max(lines)) if lines else "current"
 
 
 def segment(lsn):
-    """The number of the segment in which an LSN lies."""
+    """Return the number of the WAL segment that contains `lsn`."""
     high, low = lsn.split("/")
     return ((int(high, 16) << 32) + int(low, 16)) // SEGMENT
 
 
 def newest_path(histories):
-    """The timelines that lead to the newest one, each with the segment that it begins in, the oldest first."""
+    """Return (timeline, first segment) for the newest timeline and its ancestors, oldest first."""
     if not histories:
         return []
     newest = max(histories)
@@ -633,8 +636,10 @@ def newest_path(histories):
 
 
 def missing_after(manifest, names, histories):
-    """What the newest line lacks between a physical backup's end and the last WAL: a sentence, empty when nothing is.
-    PostgreSQL would take the hole for the end of the archive, and open without what follows."""
+    """Describe the WAL missing between a physical backup and the end of the newest timeline, or return "" if none is.
+
+    PostgreSQL would treat a gap as the end of the archive, and start without the later changes.
+    """
     own = manifest["body"]["physical"]
     path = newest_path(histories) or [(own["timeline"], 0)]
     have = {(int(n[:8], 16), int(n[8:16], 16) * 256 + int(n[16:24], 16)) for n in names if len(n) == 24}
@@ -645,26 +650,26 @@ def missing_after(manifest, names, histories):
     first = segment(own["stop_lsn"])
     last = max((number for line, number in have if line_at(number) == line), default=0)
     if line_at(first) != own["timeline"]:
-        return ""  # it is of a branch that was left
+        return ""  # the backup is on an abandoned timeline
     lost = [number for number in range(first, last + 1) if (line_at(number), number) not in have]
     if not lost:
         return ""
     name = f"{line_at(lost[0]):08X}{lost[0] // 256:08X}{lost[0] % 256:08X}"
-    return f"{name} is missing, and {len(lost) - 1} more: nothing after it can be replayed onto this backup"
+    return f"{name} and {len(lost) - 1} more segments are missing, so later WAL cannot be replayed onto this backup"
 
 
 # The WAL archive
 
 
 def archived(store):
-    """Every archived file, (name, content), checked."""
+    """Verify each archived file and yield (name, content)."""
     system = json.loads((store.folder / "owner.json").read_bytes())["system_identifier"]
     for path in sorted((store.folder / "wal").glob("*/*")) if (store.folder / "wal").exists() else []:
         encrypted = path.name.endswith(".zst.enc")
-        need(encrypted or path.name.endswith(".zst"), f"{path} is nothing of ours")
+        need(encrypted or path.name.endswith(".zst"), f"{path} is not a Matriarch archive file")
         name = path.name.removesuffix(".enc").removesuffix(".zst")
         key = f"wal/{name[:8]}/{path.name}"
-        need(path.parent.name == name[:8], f"{path} lies in another timeline's folder")
+        need(path.parent.name == name[:8], f"{path} is in the wrong timeline's folder")
         limit = SEGMENT if not name.endswith((".history", ".backup")) else 1 << 20
         if encrypted:
             with path.open("rb") as file:
@@ -678,20 +683,26 @@ def archived(store):
                 "format": 1, "role": "wal", "system": system, "timeline": int(name[:8], 16), "name": name,
                 "path": key, "codec": "zstd",
             }  # fmt: skip
-            need(all(context.get(k) == v for k, v in wanted.items()), f"{key} is {context.get('name')}")
-            need(context["packed"] == len(packed), f"{key} has another size than it says")
+            need(
+                all(context.get(k) == v for k, v in wanted.items()),
+                f"{key} has a mismatched header, for {context.get('name')}",
+            )
+            need(context["packed"] == len(packed), f"{key} does not have the size in its header")
         else:
-            need(store.key is None, f"{key} is not encrypted, so nothing proves who wrote it: use `-` as the key")
+            need(store.key is None, f"{key} is unencrypted and cannot be authenticated; use `-` as the key")
             packed = path.read_bytes()
         try:
-            need(0 <= zstandard.get_frame_parameters(packed).content_size <= limit, f"{key} would be too big")
+            need(
+                0 <= zstandard.get_frame_parameters(packed).content_size <= limit,
+                f"{key} declares an invalid uncompressed size",
+            )
             data = zstandard.ZstdDecompressor().decompress(packed, max_output_size=limit, allow_extra_data=False)
         except zstandard.ZstdError as error:
-            raise Bad(f"{key} does not decompress: {error}") from None
+            raise Bad(f"{key} cannot be decompressed: {error}") from None
         if encrypted:
             digest_key = hkdf(dek, dek_id, b"matriarch/wal-digest/1", 32)
             mac = hmac.digest(digest_key, data, "sha256").hex()
-            need(hmac.compare_digest(mac, context["digest"]), f"{key} holds other content than was archived")
+            need(hmac.compare_digest(mac, context["digest"]), f"{key} does not match its digest")
         check_segment(name, data, int(system))
         yield name, data
 
@@ -699,15 +710,15 @@ def archived(store):
 def check_segment(name, data, system):
     if name.endswith((".history", ".backup")):
         return
-    need(len(data) == SEGMENT, f"{name} has {len(data)} bytes")
+    need(len(data) == SEGMENT, f"{name} has {len(data)} bytes, which is not a whole WAL segment")
     magic, info, line, address, _, its_system, size, page = struct.unpack_from("=HHIQI4xQII", data)
     start = int(name[8:16], 16) * (1 << 32) + int(name[16:24], 16) * SEGMENT
     right = magic >> 8 == 0xD1 and info & 2 and its_system == system and address == start and size == SEGMENT
-    need(right and page == 8192 and 1 <= line <= int(name[:8], 16), f"{name} is not the WAL that its name says")
+    need(right and page == 8192 and 1 <= line <= int(name[:8], 16), f"{name} has an unexpected WAL header")
 
 
 def gaps(names):
-    """Stretches of each timeline that are missing between two segments that are there."""
+    """Yield a message for each gap between two segments of the same timeline."""
     by_line = {}
     for name in names:
         if len(name) == 24:
@@ -722,37 +733,39 @@ def gaps(names):
 
 
 def compare_with_bundle(path, found):
-    """A store that was set back, or whose backups were taken away, shows against the bundle."""
+    """Compare the manifests with the bundle's, to detect a store that was rolled back or lost backups."""
     if path == "-" or not Path(path).read_bytes().lstrip().startswith(b"{"):
         return
     here = {f"manifests/{m['name']}": sha256(m["raw"]) for m in found}
     for known in json.loads(Path(path).read_bytes())["newest"]:
         digest = here.get(known["manifest"])
         if digest is None:
-            print(f"note: {known['manifest']} of the bundle is not here (retention, or somebody)", file=sys.stderr)
-        need(digest in (None, known["sha256"]), f"{known['manifest']} is not the one that the bundle knows")
+            print(
+                f"note: {known['manifest']} is in the bundle but not in the store (expired or deleted)", file=sys.stderr
+            )
+        need(digest in (None, known["sha256"]), f"{known['manifest']} does not match the digest in the bundle")
 
 
 def suspect(manifest):
-    """Whether pages of a physical backup were damaged when it was made."""
+    """Return whether a physical backup found damaged pages when it was taken."""
     return ((manifest["body"] or {}).get("physical") or {}).get("pages") == "suspect"
 
 
 def choose(found, wanted, accepts):
     usable = [m for m in found if m["body"] is not None]
-    need(usable, "there is no manifest that can be read: without one nothing is a backup")
+    need(usable, "the store has no readable manifest, so there is no backup to restore")
     if wanted is None:
         broken = [m for m in found if m["body"] is None]
-        need(not broken, f"manifests/{broken[0]['name'] if broken else ''} is damaged: say which backup by --id")
+        need(not broken, f"manifests/{broken[0]['name'] if broken else ''} is damaged; choose a backup with --id")
         good = [m for m in usable if accepts or not suspect(m)]
-        need(good, "pages of every backup were damaged when it was made: take one by --accept-suspect")
+        need(good, "every backup contains damaged pages; pass --accept-suspect to restore one anyway")
         chosen = max(good, key=lambda m: (m["body"]["sequence"], m["body"]["finished"]))
     else:
         some = [m for m in usable if wanted in (m["body"]["id"], m["body"]["name"], m["body"]["file"])]
         need(len(some) == 1, f"{len(some)} backups are named {wanted}")
         chosen = some[0]
     need(chosen["error"] is None, f"manifests/{chosen['name']}: {chosen['error']}")
-    damaged = "pages were damaged when it was made: name another one, or take it by --accept-suspect"
+    damaged = "the backup contains damaged pages; choose another one, or pass --accept-suspect"
     need(accepts or not suspect(chosen), f"{chosen['body']['name']}: {damaged}")
     return chosen
 
@@ -781,7 +794,7 @@ def run(given):
         return
     out = None
     if given.what in ("backup", "wal"):
-        need(given.out, "say where to")
+        need(given.out, "the OUT argument is required")
         out = Path(given.out)
         out.mkdir(mode=0o700, parents=True, exist_ok=True)
         need(not any(out.iterdir()), f"{out} is not empty")
@@ -797,7 +810,7 @@ def run(given):
         try:
             size = one_backup(store, manifest, found, out, given.wal)
         except BaseException:
-            for path in out.iterdir():  # it was empty
+            for path in out.iterdir():  # OUT was empty before, so this deletes only our own output
                 shutil.rmtree(path) if path.is_dir() else path.unlink()
             raise
         print(f"{manifest['body']['name']}: {size} bytes in {out}, every check passed")
@@ -828,7 +841,7 @@ def run(given):
                 name = manifest["body"]["name"]
                 try:
                     size = one_backup(store, manifest, found, None, None)
-                    need(not suspect(manifest), "pages were damaged when it was made")
+                    need(not suspect(manifest), "the backup contains damaged pages")
                     print(f"{name}: {size} bytes, well")
                 except Bad as error:
                     bad.append(f"{name}: {error}")
@@ -836,7 +849,7 @@ def run(given):
             if names and (lost := missing_after(manifest, names, histories)):
                 lost = f"WAL archive: {lost} ({manifest['body']['name']})"
                 if manifest is max(physical, key=lambda m: m["body"]["sequence"]):
-                    bad.append(lost)  # of earlier ones a later backup has what follows
+                    bad.append(lost)  # a gap after an older backup is only a note: a newer one covers it
                 else:
                     print(f"note: {lost}", file=sys.stderr)
         bad += list(gaps(names))
@@ -849,14 +862,14 @@ def main():
     parser.add_argument("key")
     parser.add_argument("store", nargs="?")
     parser.add_argument("out", nargs="?")
-    parser.add_argument("--id", help="of the backup; default: the newest")
-    parser.add_argument("--accept-suspect", action="store_true", help="also a backup with damaged pages")
-    parser.add_argument("--wal", help="folder with the WAL that a physical backup goes on with")
+    parser.add_argument("--id", help="the backup to restore (default: the newest)")
+    parser.add_argument("--accept-suspect", action="store_true", help="allow a backup with damaged pages")
+    parser.add_argument("--wal", help="directory with the WAL to replay after a physical backup")
     parser.add_argument("--private", help="private key that opens a recovery bundle")
     given = parser.parse_args()
-    os.umask(0o077)  # what comes out is for nobody else
+    os.umask(0o077)  # only the owner may read the decrypted data
     if given.what != "bundle" and given.store is None:
-        parser.error("say where the store is")
+        parser.error("the store argument is required")
     try:
         run(given)
     except (Bad, InvalidTag, OSError, ValueError, KeyError, TypeError, struct.error, UnicodeError) as error:

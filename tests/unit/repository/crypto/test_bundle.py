@@ -91,7 +91,7 @@ def test_the_wrong_passphrase_and_a_damaged_bundle(tmp_path: Path, store: LocalD
         bundle.open_bundle(file.read_bytes(), passphrase="wrong" * 3)
     assert error.value.reason == "WrongKey"
     refused = alone(SCRIPT, "list", file, tmp_path / "store", phrase="wrong" * 3)
-    assert (refused.returncode, "not the bundle's passphrase" in refused.stderr) == (1, True)
+    assert (refused.returncode, "wrong passphrase" in refused.stderr) == (1, True)
     held = json.loads(file.read_text())
     for where, value in (
         ("id", "00" * 8),
@@ -112,12 +112,12 @@ def test_a_store_that_was_set_back_shows(tmp_path: Path, store: LocalDirectory) 
     (tmp_path / "store" / newest.key).unlink()
     note = alone(SCRIPT, "list", file, tmp_path / "store")
     assert note.returncode == 0
-    assert f"{newest.key} of the bundle is not here" in note.stderr
+    assert f"{newest.key} is in the bundle but not in the store" in note.stderr
     # Another backup in its place, made by a holder of the key: the bundle knows better.
     again = add(store, 0, sequence=newest.body.sequence, id=newest.body.id, name=newest.body.name)
     assert again.key == newest.key
     refused = alone(SCRIPT, "list", file, tmp_path / "store")
-    assert (refused.returncode, "not the one that the bundle knows" in refused.stderr) == (1, True)
+    assert (refused.returncode, "does not match the digest" in refused.stderr) == (1, True)
     assert older.key not in refused.stderr
 
 
