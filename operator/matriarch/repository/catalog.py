@@ -89,7 +89,7 @@ def whole(store: Store, manifest: Manifest) -> FullManifest:
     if raw is None or hashlib.sha256(raw).hexdigest() != manifest.sha256:
         what = "deleted" if raw is None else "replaced"
         raise Unavailable(
-            f"The manifest {manifest.key} was {what} meanwhile; try again.", reason=Reason.STORE_UNAVAILABLE
+            f"The manifest {manifest.key} was {what} during this operation; try again.", reason=Reason.STORE_UNAVAILABLE
         )
     return FullManifest.parse(raw, where=manifest.key)
 
@@ -126,8 +126,8 @@ def find(store: Store, wanted: str, kind: Kind | None = None) -> FullManifest:
     except Refused as error:
         if error.reason == Reason.BACKUP_NOT_FOUND and _has_object(store, wanted_id):
             raise Refused(
-                f"{wanted} has data in the store but no manifest: it was never completed, or its manifest was deleted. "
-                "It can't be trusted; choose another backup.",
+                f"{wanted} has data in the store but no manifest: it was never completed, or its manifest was "
+                "deleted. It cannot be trusted; choose another backup.",
                 reason=Reason.MANIFEST_MISSING,
             ) from None
         raise
@@ -135,7 +135,7 @@ def find(store: Store, wanted: str, kind: Kind | None = None) -> FullManifest:
     if kind not in (None, manifest.body.kind):
         how = "into an empty directory" if manifest.body.kind == "physical" else "into a running server"
         raise Refused(
-            f"{manifest.body.name} is a {manifest.body.kind} backup: it is restored {how}.", reason=Reason.BAD_SPEC
+            f"{manifest.body.name} is a {manifest.body.kind} backup and must be restored {how}.", reason=Reason.BAD_SPEC
         )
     return whole(store, manifest)
 

@@ -38,7 +38,7 @@ def complete(
     keys = tuple(keys)
     if not is_whole(body):
         raise Unavailable(
-            f"{body.object.path} is not in the store as it was sent; the backup is made again.",
+            f"{body.object.path} in the store does not match what was uploaded; the backup must be retried.",
             reason=Reason.STORE_UNAVAILABLE,
         )
     for _ in range(5):
@@ -66,7 +66,7 @@ def complete(
             store.delete(manifest.key)
         break
     raise Unavailable(
-        "The backup could not be completed: another attempt of the same name interfered.",
+        "The backup could not be completed: another attempt with the same name interfered.",
         reason=Reason.STORE_UNAVAILABLE,
     )
 
@@ -107,7 +107,7 @@ class Marker:
     def check(self) -> None:
         if self._store.get(self._key) != self._token:
             raise Unavailable(
-                "Another attempt of this backup took over, or this one was taken for dead.",
+                "Another attempt of this backup took over, or this attempt was considered abandoned.",
                 reason=Reason.STORE_UNAVAILABLE,
             )
 

@@ -102,7 +102,7 @@ def _doubt(store: Store, known: Catalog, rules: Retention, now: datetime, uid: s
 
 def _what_is_wrong(broken: BrokenManifest) -> str:
     if isinstance(broken.error, Corrupt):
-        return f"{broken.key} is damaged; look at it or remove it by hand."
+        return f"{broken.key} is damaged; inspect it or remove it manually."
     return f"{broken.key} cannot be read: {broken.error}"  # newer format or no access: it may be valid
 
 
@@ -189,14 +189,14 @@ def delete(store: Store, wanted: Iterable[str], keys: Iterable[Kek], *, allow_la
     good = [f.id for f in facts if f.good and f.opened] or [f.id for f in facts if f.good]
     if not allow_last_good and good and chosen.keys() >= set(good):
         raise Refused(
-            "No good backup would be left after this; make one first, or say that the last one may go.",
+            "No good backup would be left; make a new one first, or explicitly allow deleting the last good backup.",
             reason=Reason.LAST_GOOD_BACKUP,
         )
     parents = lineage.parents(known)
     for manifest in known.manifests:
         if manifest.body.id not in chosen and (parent := parents[manifest.body.id]) in chosen:
             raise Refused(
-                f"{manifest.body.name} builds on {parent}: name it too, or leave both.",
+                f"{manifest.body.name} depends on {parent}: delete both or neither.",
                 reason=Reason.NEEDED_BY_INCREMENT,
             )
     ordered = lineage.in_order(chosen, known)

@@ -51,16 +51,16 @@ def links(
     while own is not None and own.parent is not None:
         name, parent = opened.body.name, by_id.get(own.parent)
         if own.parent in broken:
-            raise Corrupt(f"{name} builds on {own.parent}: {broken[own.parent].error}", reason=Reason.MANIFEST_CORRUPT)
+            raise Corrupt(f"{name} depends on {own.parent}: {broken[own.parent].error}", reason=Reason.MANIFEST_CORRUPT)
         if parent is None or own.parent in passed:
             raise Corrupt(
-                f"{name} builds on {own.parent}, which is gone from {store.address}: it can't be restored. Choose a "
-                "backup of another chain.",
+                f"{name} cannot be restored: it depends on {own.parent}, which is missing from "
+                f"{store.address}. Choose a backup from another chain.",
                 reason=Reason.OBJECT_MISSING,
             )
         if parent.sha256 != own.parent_sha256:
             raise Corrupt(
-                f"{name} builds on {own.parent}, whose manifest is not the one that it was made on.",
+                f"{name} depends on {own.parent}, whose manifest has been replaced.",
                 reason=Reason.MANIFEST_CORRUPT,
             )
         opened = manifest_reader.open_manifest(store, parent, keys)
@@ -168,7 +168,7 @@ def delete(store: Store, manifest: Manifest, seen: Container[str] = ()) -> None:
     def look() -> None:
         if (who := needed_by(store, manifest.body.id, seen)) is not None:
             raise Refused(
-                f"{manifest.body.name} stays: {who} builds on it. Delete the increments of it first.",
+                f"Cannot delete {manifest.body.name}: {who} depends on it. Delete its incremental backups first.",
                 reason=Reason.NEEDED_BY_INCREMENT,
             )
 

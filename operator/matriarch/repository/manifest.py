@@ -81,21 +81,26 @@ class FullManifest(Manifest):
         except (ValueError, KeyError, TypeError, AttributeError, UnicodeError, RecursionError):
             intact = False
         if not intact:
-            raise Corrupt(f"The manifest {where} is damaged: it is not as it was written.", reason=_CORRUPT)
+            raise Corrupt(
+                f"The manifest {where} is damaged: its content changed after it was written.", reason=_CORRUPT
+            )
         if body.get("format") != FORMAT:
             raise Refused(
-                f"The manifest {where} has format {body.get('format')}; this program reads {FORMAT}: use a newer one.",
+                f"The manifest {where} has format {body.get('format')}, but this release reads only {FORMAT}; "
+                "use a newer release.",
                 reason=Reason.VERSION_UNSUPPORTED,
             )
         try:
             sha256 = hashlib.sha256(raw).hexdigest()
             parsed = cls(decode(Body, body), sha256, raw, next_xid=next_xid, summaries=told)
         except (ValueError, TypeError) as error:
-            raise Corrupt(f"The manifest {where} is no manifest: {error}.", reason=_CORRUPT) from None
+            raise Corrupt(f"The manifest {where} is invalid: {error}.", reason=_CORRUPT) from None
         if where != parsed.key:
-            raise Corrupt(f"The manifest {where} belongs elsewhere: it is {parsed.key}.", reason=_CORRUPT)
+            raise Corrupt(
+                f"The manifest {where} is stored under the wrong name; it belongs at {parsed.key}.", reason=_CORRUPT
+            )
         if not _is_consistent(parsed.body):
-            raise Corrupt(f"The manifest {where} is made up: its names do not follow from its id.", reason=_CORRUPT)
+            raise Corrupt(f"The manifest {where} is inconsistent: its names do not match its ID.", reason=_CORRUPT)
         return parsed
 
     def open(self, keys: Iterable[Kek], extra_slots: Iterable[Mapping[str, Any]] = ()) -> OpenedManifest:
@@ -116,7 +121,8 @@ class FullManifest(Manifest):
             for part in _parts(outer)
         ):
             raise Corrupt(
-                f"The manifest of {self.body.name} was not written by a holder of its key, or was altered since.",
+                f"The manifest of {self.body.name} failed authentication: it was written without its key, or "
+                "was altered later.",
                 reason=_CORRUPT,
             )
         try:
@@ -128,7 +134,7 @@ class FullManifest(Manifest):
             details = json.loads(isal_zlib.decompress(packed, wbits=31))
         # The payload is authentic but malformed. isal's type stub does not declare its error as a class.
         except (isal_zlib.error, ValueError, RecursionError):  # type: ignore[misc]
-            raise Corrupt(f"The details of {self.body.name} are not readable.", reason=_CORRUPT) from None
+            raise Corrupt(f"Cannot read the details of {self.body.name}.", reason=_CORRUPT) from None
         return OpenedManifest(self, dek, _details(details, self.body.name))
 
     def unread(self) -> OpenedManifest:
@@ -241,7 +247,7 @@ def _details(value: Any, name: str) -> Details:
     try:
         return decode(Details, value)
     except (ValueError, TypeError) as error:
-        raise Corrupt(f"The details of {name} are not readable: {error}.", reason=_CORRUPT) from None
+        raise Corrupt(f"Cannot read the details of {name}: {error}.", reason=_CORRUPT) from None
 
 
 def object_context(*, origin: Origin, backup_id: str, path: str, codec: str, role: str = "logical") -> dict[str, Any]:

@@ -126,7 +126,7 @@ def find(wanted: str, backups: Iterable[BackupCandidate]) -> BackupName:
         case several:
             names = ", ".join(map(str, several[:5]))
             raise Refused(
-                f"{wanted} names {len(several)} backups ({names}); give the full name or the id.",
+                f"{wanted} matches {len(several)} backups ({names}); specify the full name or the ID.",
                 reason=Reason.BACKUP_AMBIGUOUS,
             )
 

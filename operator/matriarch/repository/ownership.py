@@ -38,7 +38,7 @@ def clusters(store: Store) -> list[str]:
     return sorted({match[1] or "" for match in found if match is not None})
 
 
-def only_cluster(store: Store, otherwise: str = "source.store.cluster has to lead to the one that is meant") -> str:
+def only_cluster(store: Store, otherwise: str = "set source.store.cluster to select one of them") -> str:
     """Return the folder of the store's only cluster, or the empty string for the root.
 
     Raises Refused (BackupNotFound) if there are none or several. `otherwise` is the advice given for several.
@@ -51,7 +51,7 @@ def only_cluster(store: Store, otherwise: str = "source.store.cluster has to lea
     if "" not in found and len(found) > 1:
         named = ", ".join(found[:5]) + (f" and {len(found) - 5} more" if len(found) > 5 else "")
         raise Refused(
-            f"{store.address} holds the folders of {len(found)} clusters ({named}): {otherwise}.",
+            f"{store.address} contains directories of {len(found)} clusters ({named}): {otherwise}.",
             reason=Reason.BACKUP_NOT_FOUND,
         )
     return found[0]
@@ -65,8 +65,8 @@ def require_cluster(store: Store) -> None:
     if store.get(OWNER) is None:
         below = ", ".join(folders(store)[:5])
         raise Refused(
-            f"{store.address} is no cluster's folder: it has no {OWNER}."
-            + (f" Name one of those below it: {below}." if below else ""),
+            f"{store.address} is not a cluster's directory: it has no {OWNER}."
+            + (f" Specify one of its subdirectories: {below}." if below else ""),
             reason=Reason.BACKUP_NOT_FOUND,
         )
 
@@ -117,8 +117,8 @@ def _require_refusal(store: Store) -> None:
         store.delete(key)
     if overwrites:
         raise Refused(
-            f"{store.address} replaces objects that are to be written only once (it ignores If-None-Match), so nothing "
-            "is stored there; update that server or use another one.",
+            f"{store.address} ignores If-None-Match and overwrites write-once objects, so nothing is stored "
+            "there; upgrade that server or use another one.",
             reason=Reason.STORE_OVERWRITES,
         )
 
@@ -130,12 +130,13 @@ def check_owner(store: Store, found: bytes | None, system_identifier: str) -> No
         whose = f"cluster {cluster['namespace']}/{cluster['name']}" if cluster else "another server"
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         raise Corrupt(
-            f"{store.address}/{OWNER} is damaged; look whose backups lie there before anything is written.",
+            f"{store.address}/{OWNER} is damaged; check which cluster owns the backups there before writing "
+            "to this store.",
             reason=Reason.MANIFEST_CORRUPT,
         ) from None
     if other != system_identifier:
         raise Refused(
-            f"{store.address} holds the backups of {whose} (system {other}), this is system {system_identifier}; "
-            "give this cluster a prefix of its own.",
+            f"{store.address} holds the backups of {whose} (system {other}), but this is system "
+            f"{system_identifier}; give this cluster a prefix of its own.",
             reason=Reason.PREFIX_OWNED_BY_ANOTHER,
         )

@@ -171,7 +171,7 @@ def unpack(store: Store, wanted: DataObject, dek: Dek | None, context: dict[str,
             yield opener.finish()
             assert opener.header is not None
             if opener.header.object_id != wanted.object_id:
-                raise _corrupt(wanted, "it is another object than the one the manifest names")
+                raise _corrupt(wanted, "its object ID does not match the manifest")
 
     plain = _inflate(pieces(), wanted) if wanted.codec == "gzip" else pieces()
     try:
@@ -187,11 +187,11 @@ def unpack(store: Store, wanted: DataObject, dek: Dek | None, context: dict[str,
         # The manifest is authentic and has the right key and version, so the object must have been altered.
         raise _corrupt(wanted, str(error)) from error
     if stored_size != wanted.stored_size:
-        raise _corrupt(wanted, f"it has {stored_size} bytes in place of {wanted.stored_size}")
+        raise _corrupt(wanted, f"it has {stored_size} bytes instead of {wanted.stored_size}")
     if stored.hexdigest() != wanted.stored_sha256:
-        raise _corrupt(wanted, "its SHA-256 is not the manifest's")
+        raise _corrupt(wanted, "its SHA-256 does not match the manifest")
     if text_size != wanted.text_size or text.hexdigest() != (wanted.text_root or wanted.text_sha256):
-        raise _corrupt(wanted, "its text is not the one the manifest was made of")
+        raise _corrupt(wanted, "its SQL text does not match the manifest")
 
 
 def _inflate(packed: Iterator[bytes], wanted: DataObject) -> Iterator[bytes]:
@@ -199,20 +199,20 @@ def _inflate(packed: Iterator[bytes], wanted: DataObject) -> Iterator[bytes]:
     try:
         for piece in packed:
             if inflate.eof and piece:
-                raise _corrupt(wanted, "bytes follow after the end of its gzip stream")
+                raise _corrupt(wanted, "there is extra data after the end of its gzip stream")
             data = piece
             while data:
                 if out := inflate.decompress(data, _PIECE):
                     yield out
                 data = inflate.unconsumed_tail
             if inflate.unused_data:
-                raise _corrupt(wanted, "bytes follow after the end of its gzip stream")
+                raise _corrupt(wanted, "there is extra data after the end of its gzip stream")
         while out := inflate.flush():
             yield out
     except isal_zlib.error as error:  # type: ignore[misc] # the stub does not declare it as a class
-        raise _corrupt(wanted, f"its gzip stream is broken ({error})") from None
+        raise _corrupt(wanted, f"its gzip stream is corrupt ({error})") from None
     if not inflate.eof:
-        raise _corrupt(wanted, "its gzip stream ends too early")
+        raise _corrupt(wanted, "its gzip stream is truncated")
 
 
 def _corrupt(wanted: DataObject, why: str) -> Corrupt:

@@ -39,7 +39,8 @@ def named(wanted: str, backups: Iterable[Record]) -> Record:
     }
     if not files:
         raise Refused(
-            f"There is no Backup {wanted}, and no complete one that it could name.", reason=Reason.BACKUP_NOT_FOUND
+            f"There is no Backup {wanted}, and no complete Backup that the name could refer to.",
+            reason=Reason.BACKUP_NOT_FOUND,
         )
     chosen = names.find(wanted, [names.BackupCandidate(file, name) for name, file in files.items()])
     return next(found[name] for name, file in files.items() if file == chosen)

@@ -73,7 +73,7 @@ class StoreSpec:
 
     def __post_init__(self) -> None:
         if sum(kind is not None for kind in (self.s3, self.gcs, self.local)) != 1:
-            raise ValueError("a store is exactly one of s3, gcs and local")
+            raise ValueError("a store must have exactly one of s3, gcs and local")
 
     def below(self, folder: str) -> StoreSpec:
         """Return the same store with `folder` appended to its prefix."""

@@ -50,7 +50,7 @@ def test_a_catalogue_does_not_hold_what_every_backup_says_of_its_tables(store: L
     opened = manifest_reader.open_manifest(store, known.manifests[0], [])
     assert len(opened.details.sections) == 2000
     store.put(opened.manifest.key, opened.manifest.raw.replace(b"tenant_7", b"tenant_8"))
-    with pytest.raises(Unavailable, match="replaced meanwhile"):
+    with pytest.raises(Unavailable, match="replaced during"):
         manifest_reader.open_manifest(store, known.manifests[0], [])
 
 
@@ -192,7 +192,7 @@ def test_a_manifest_lies_where_its_number_and_id_say(store: LocalDirectory) -> N
     real = add(store, 1)
     store.put(f"manifests/x/{real.key}", real.raw)
     (broken,) = catalog.read_catalog(store).broken
-    assert "belongs elsewhere" in str(broken.error)
+    assert "under the wrong name" in str(broken.error)
 
 
 @pytest.mark.parametrize("finished", ["", "yesterday", "2026-01-01T00:00:00"])

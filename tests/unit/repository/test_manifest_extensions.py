@@ -32,13 +32,13 @@ def test_it_is_read_and_proven(store: LocalDirectory, key: Kek | None) -> None:
 
     outer, more = json.loads(made.raw), {"next_xid": 7, "later": "a field of another program"}
     outer["more"]["body"] = more
-    with pytest.raises(Corrupt, match="not as it was written"):
+    with pytest.raises(Corrupt, match="changed after it was written"):
         FullManifest.parse(canonical(outer), where=made.key)
     outer["more"]["sha256"] = hashlib.sha256(canonical(more)).hexdigest()
     forged = FullManifest.parse(canonical(outer), where=made.key)
     assert forged.next_xid == 7
     if key is not None:
-        with pytest.raises(Corrupt, match="not written by a holder of its key"):
+        with pytest.raises(Corrupt, match="failed authentication"):
             forged.open([KEY])
 
 

@@ -63,7 +63,7 @@ def test_what_names_none(wanted: str, reason: str) -> None:
 
 def test_two_are_never_guessed_between() -> None:
     twin = BackupName(B.started, "k3vqqqqqqq")
-    with pytest.raises(Refused, match="names 2 backups") as error:
+    with pytest.raises(Refused, match="matches 2 backups") as error:
         find("backup-2024-01-15-k3v", [*ALL, BackupCandidate(twin, None)])
     assert error.value.reason == "BackupAmbiguous"
     with pytest.raises(Refused, match="no complete backup"):

@@ -51,7 +51,7 @@ def test_every_form_finds_its_resource(wanted: str, found: dict[str, Any]) -> No
             "backup-2024-01-15-k3", ALL, "BackupAmbiguous", "k3vq7m2xw4, .*k3aaaaaaaa", id="two: both are said"
         ),
         pytest.param("zzzzzzzzzz", ALL, "BackupNotFound", "the newest is .*k3aaaaaaaa", id="not complete"),
-        pytest.param("latest", [RUNNING, NEW], "BackupNotFound", "no complete one", id="none is complete"),
+        pytest.param("latest", [RUNNING, NEW], "BackupNotFound", "no complete Backup", id="none is complete"),
         pytest.param("other", [], "BackupNotFound", "no Backup other", id="none at all"),
     ],
 )
@@ -85,5 +85,5 @@ def test_a_short_form_names_one_backup_or_is_refused(several: list[BackupName], 
     if len(fitting) == 1:
         assert names.parse(named(short, among.values())["status"]["backupName"]) == meant
     else:
-        with pytest.raises(Refused, match=f"names {len(fitting)} backups"):
+        with pytest.raises(Refused, match=f"matches {len(fitting)} backups"):
             named(short, among.values())

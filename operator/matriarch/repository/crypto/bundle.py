@@ -94,14 +94,16 @@ def secret_of(key: Kek) -> bytes | None:
         return key.secret
     if isinstance(key, PublicKey):
         return None
-    raise Refused(f"Key {key.id} cannot be taken out of its service, so no bundle can hold it.", reason=Reason.BAD_KEY)
+    raise Refused(
+        f"Key {key.id} cannot be exported from its key service, so it cannot be put in a bundle.", reason=Reason.BAD_KEY
+    )
 
 
 def with_passphrase(key_id: str, secret: bytes, passphrase: str) -> dict[str, Any]:
     """Encrypt a secret with a passphrase. Raises Refused (BadKey) if the passphrase is too short."""
     if len(passphrase) < SHORTEST:
         raise Refused(
-            f"The passphrase is shorter than {SHORTEST} characters; take several words.", reason=Reason.BAD_KEY
+            f"The passphrase is shorter than {SHORTEST} characters; use several words.", reason=Reason.BAD_KEY
         )
     salt, nonce = secrets.token_bytes(16), secrets.token_bytes(12)
     wrapping = _scrypt(passphrase, salt, _N, _R, _P)
@@ -121,10 +123,12 @@ def open_bundle(text: bytes, *, passphrase: str | None = None, private: PrivateK
     try:
         held = json.loads(text)
         if held["format"] != FORMAT:
-            raise Refused("This is no recovery bundle of version 1.", reason=Reason.VERSION_UNSUPPORTED)
+            raise Refused("The file is not a version 1 recovery bundle.", reason=Reason.VERSION_UNSUPPORTED)
         key_id, algorithm, sealed = held["key"]["id"], held["key"]["alg"], held["key"]["sealed"]
         if sealed is None:
-            raise Refused(f"The bundle holds no key: {key_id} only writes.", reason=Reason.KEY_MISSING)
+            raise Refused(
+                f"The bundle contains no key: {key_id} is a write-only public key.", reason=Reason.KEY_MISSING
+            )
         secret = _unseal(key_id, sealed, passphrase, private)
         key: Kek = PrivateKey(secret) if algorithm == PrivateKey.algorithm else LocalKey(secret)
         if key.id != key_id:
@@ -138,18 +142,23 @@ def _unseal(key_id: str, sealed: Mapping[str, Any], passphrase: str | None, priv
     try:
         if sealed["alg"] == sealed_box.ALGORITHM:
             if private is None:
-                raise Refused(f"The bundle is sealed for key {sealed['kek']}; give it.", reason=Reason.KEY_MISSING)
+                raise Refused(
+                    f"The bundle is encrypted for key {sealed['kek']}; provide its private key.",
+                    reason=Reason.KEY_MISSING,
+                )
             return sealed_box.unseal(private.secret, sealed, sealed_box.BUNDLE, key_id)
         n, r, p = int(sealed["n"]), int(sealed["r"]), int(sealed["p"])
         if sealed["alg"] != _SCRYPT or any(not 0 < v <= most for v, most in zip((n, r, p), _MOST, strict=True)):
             raise ValueError(sealed["alg"])
         if passphrase is None:
-            raise Refused("The bundle is sealed with a passphrase; give it.", reason=Reason.KEY_MISSING)
+            raise Refused(
+                "The bundle is encrypted with a passphrase; provide the passphrase.", reason=Reason.KEY_MISSING
+            )
         wrapping = _scrypt(passphrase, bytes.fromhex(sealed["salt"]), n, r, p)
         nonce, wrapped = bytes.fromhex(sealed["nonce"]), bytes.fromhex(sealed["wrapped"])
         return AESGCM(wrapping).decrypt(nonce, wrapped, _aad(key_id, n, r, p))
     except InvalidTag:
-        raise Refused("This does not open the bundle; give the right one.", reason=Reason.WRONG_KEY) from None
+        raise Refused("Cannot decrypt the bundle: wrong passphrase or private key.", reason=Reason.WRONG_KEY) from None
 
 
 def _scrypt(passphrase: str, salt: bytes, n: int, r: int, p: int) -> bytes:

@@ -112,20 +112,21 @@ class Header:
         try:
             _, version, suite, flags, length, log2, codec, dek, obj, salt, prefix, text_length = _FIXED.unpack_from(raw)
         except struct.error:
-            raise _corrupt("its header is cut off") from None
+            raise _corrupt("its header is truncated") from None
         if version != VERSION or suite != SUITE or flags or codec not in CODECS.values() or not 10 <= log2 <= 26:
             raise Refused(
-                f"The object has format version {version}, suite {suite}, flags {flags:#x}, codec {codec}, chunks of "
-                f"2^{log2} bytes; this program reads version {VERSION}, suite {SUITE}, no flags: use a newer one.",
+                f"The object has format version {version}, suite {suite}, flags {flags:#x}, codec {codec}, "
+                f"chunks of 2^{log2} bytes, but this release reads only version {VERSION}, suite {SUITE}, no "
+                "flags; use a newer release.",
                 reason=Reason.VERSION_UNSUPPORTED,
             )
         if length != len(raw) or _FIXED.size + text_length + _COMMITMENT != length:
-            raise _corrupt("its header's lengths contradict each other")
+            raise _corrupt("the lengths in its header are inconsistent")
         text = raw[_FIXED.size : _FIXED.size + text_length]
         try:
             context = json.loads(text)
         except (ValueError, RecursionError):
-            raise _corrupt("its context is no JSON") from None
+            raise _corrupt("its context is not valid JSON") from None
         if not isinstance(context, dict) or canonical(context) != text:
             raise _corrupt("its context is not canonical")
         name = next(n for n, c in CODECS.items() if c == codec)
@@ -136,7 +137,8 @@ class Header:
         key, commitment = _object_keys(dek, self.salt, canonical(self.context))
         if dek.id != self.dek_id or not hmac.compare_digest(commitment, self.commitment):
             raise Refused(
-                f"The object was made with data key {self.dek_id} and the given key {dek.id} does not fit its header.",
+                f"The object was encrypted with data key {self.dek_id}, and the given key {dek.id} does not "
+                "match its header.",
                 reason=Reason.WRONG_KEY,
             )
         return _Chunks(AESGCM(key), self.nonce_prefix, hashlib.sha256(self.raw).digest())
@@ -232,25 +234,25 @@ class Opener:
             return self._chunks.aead.decrypt(self._chunks.nonce(last=last), sealed, self._chunks.aad)
         except InvalidTag:
             raise _corrupt(
-                f"chunk {number} is not authentic (altered, moved, cut off or from another object)"
+                f"chunk {number} failed authentication (altered, moved, truncated or from another object)"
             ) from None
 
     def _begin(self) -> bool:
         held = self._held
         if len(held) >= len(MAGIC) and not held.startswith(MAGIC):
-            raise _corrupt("it does not begin as an encrypted backup does")
+            raise _corrupt("it does not start with the magic bytes of an encrypted backup")
         if len(held) < _FIXED.size:
             return False
         (length,) = struct.unpack_from(">I", held, 16)
         if not _FIXED.size + _COMMITMENT <= length <= _LIMIT:
             # Check the version first, because a newer format may have another layout.
             Header.parse(bytes(held[: _FIXED.size]))
-            raise _corrupt("its header has an impossible length")
+            raise _corrupt("its header has an invalid length")
         if len(held) < length + 4:
             return False
         (slots_length,) = struct.unpack_from(">I", held, length)
         if slots_length > _LIMIT:
-            raise _corrupt("its key slots have an impossible length")
+            raise _corrupt("its key slots have an invalid length")
         if len(held) < length + 4 + slots_length:
             return False
         header = Header.parse(bytes(held[:length]))
@@ -258,8 +260,8 @@ class Opener:
         del held[: length + 4 + slots_length]
         if self._context is not None and canonical(self._context) != canonical(header.context):
             raise Corrupt(
-                f"The object is another one than its name says: it is {header.context.get('path')} of backup "
-                f"{header.context.get('backup')}.",
+                f"The object's header does not match its name: the header is for {header.context.get('path')} "
+                f"of backup {header.context.get('backup')}.",
                 reason=Reason.OBJECT_CORRUPT,
             )
         self._chunks = header.cipher(self._dek or _dek_from(header.dek_id, slots, self._keys))
@@ -274,7 +276,7 @@ def _dek_from(dek_id: str, slots: bytes, keys: Iterable[Kek]) -> Dek:
     try:
         found = json.loads(slots)["slots"]
     except (ValueError, KeyError, TypeError, RecursionError):
-        raise _corrupt("its key slots are no JSON") from None
+        raise _corrupt("its key slots are not valid JSON") from None
     return open_slots(dek_id, found, keys, what="The object")
 
 

@@ -89,8 +89,9 @@ class Kek(ABC):
             secret = b""
         if len(secret) != KEY_BYTES or kind not in (b"", b"x25519-public", b"x25519-private"):
             raise Refused(
-                f"{origin} holds no encryption key: 32 bytes are needed, raw, as 64 hex digits or as base64; "
-                "make one with `openssl rand -base64 32`, or a pair with `matriarch keys make`.",
+                f"{origin} does not contain a valid encryption key: expected 32 bytes, raw, as 64 hex digits "
+                "or as base64. Generate one with `openssl rand -base64 32`, or a pair with `matriarch keys "
+                "make`.",
                 reason=Reason.BAD_KEY,
             )
         if kind == b"":
@@ -103,7 +104,7 @@ class Kek(ABC):
             text = path.read_bytes()
         except OSError as error:
             raise Refused(
-                f"The encryption key file {path} can't be read ({error.strerror}).", reason=Reason.KEY_MISSING
+                f"Cannot read the encryption key file {path} ({error.strerror}).", reason=Reason.KEY_MISSING
             ) from None
         return Kek.parse(text, origin=f"The key file {path}")
 
@@ -182,7 +183,7 @@ class PublicKey(Kek):
 
     def unwrap(self, dek_id: str, slot: Mapping[str, Any]) -> Dek:
         raise Refused(
-            f"{self.id} is a public key, which writes and can't read; give its private key.", reason=Reason.WRONG_KEY
+            f"{self.id} is a public key and cannot decrypt; provide its private key.", reason=Reason.WRONG_KEY
         )
 
 
@@ -220,7 +221,7 @@ class PrivateKey(Kek):
 
 def altered(dek_id: str, kek_id: str) -> Corrupt:
     return Corrupt(
-        f"The wrapped key {dek_id} was altered: key {kek_id} does not open it.", reason=Reason.MANIFEST_CORRUPT
+        f"The wrapped key {dek_id} was altered: key {kek_id} cannot decrypt it.", reason=Reason.MANIFEST_CORRUPT
     )
 
 
@@ -256,16 +257,16 @@ def open_slots(dek_id: str, slots: Iterable[Mapping[str, Any]], keys: Iterable[K
     needed = " or ".join(str(s.get("kek")) for s in known) or "unknown"
     if not given:
         raise Refused(
-            f"{what} is encrypted with key {needed}, and no key was given; set {ENVIRONMENT} or give a key file.",
+            f"{what} is encrypted with key {needed}, and no key was given; set {ENVIRONMENT} or provide a key file.",
             reason=Reason.KEY_MISSING,
         )
     if any(not key.opens and str(s.get("kek")) == key.id for s in known for key in given.values()):
         raise Refused(
-            f"{what} is encrypted for key {needed}, of which only the public half was given, and that can't read; give "
-            "its private key.",
+            f"{what} is encrypted for key {needed}, but only the public key was given, which cannot decrypt; "
+            "provide its private key.",
             reason=Reason.WRONG_KEY,
         )
     raise Refused(
-        f"{what} is encrypted with key {needed}, but the given key is {', '.join(given)}; give the right one.",
+        f"{what} is encrypted with key {needed}, but the given key is {', '.join(given)}; provide the matching key.",
         reason=Reason.WRONG_KEY,
     )

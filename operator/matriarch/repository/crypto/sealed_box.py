@@ -28,7 +28,7 @@ def derive(secret: bytes, *, salt: bytes, info: bytes, length: int) -> bytes:
 def unhex(text: str) -> bytes:
     """Decode lowercase hex, or raise ValueError. Accepting uppercase would hide a changed byte."""
     if not isinstance(text, str) or text != text.lower():
-        raise ValueError("hex digits are written in small letters")
+        raise ValueError("hex digits must be lowercase")
     return bytes.fromhex(text)
 
 

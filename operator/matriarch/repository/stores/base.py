@@ -111,10 +111,10 @@ def clock_warnings(store: Store) -> list[str]:
     apart = abs(store.now() - datetime.now(UTC))
     if apart <= CLOCK_WARNED:
         return []
-    said = f"The clock of this machine is {apart // timedelta(minutes=1)} minutes off that of {store.address}"
+    said = f"The clock of this machine differs by {apart // timedelta(minutes=1)} minutes from that of {store.address}"
     if apart > CLOCK_REFUSED:
-        raise Refused(f"{said}; set it right.", reason=Reason.CLOCK_SKEWED)
-    return [f"{said}: set it right, for backups are refused from {CLOCK_REFUSED // timedelta(minutes=1)} on."]
+        raise Refused(f"{said}; synchronize the clock.", reason=Reason.CLOCK_SKEWED)
+    return [f"{said}; synchronize it. Backups fail beyond {CLOCK_REFUSED // timedelta(minutes=1)} minutes."]
 
 
 def beginning(store: Store, key: str, size: int) -> bytes:

@@ -125,7 +125,7 @@ class Gcs:
         raise_unless(answer, 200)
         found = answer.json()
         if not isinstance(found, dict) or "kind" not in found:
-            raise ConnectionError("the answer is not whole")
+            raise ConnectionError("the response is incomplete")
         return found, answer.headers.get("Date")
 
     def get(self, key: str) -> bytes | None:
@@ -135,11 +135,13 @@ class Gcs:
                 for piece in answer.iter_content(_PIECE):
                     data += piece
                     if max(size, len(data)) > SMALL:
-                        raise Corrupt(f"{self.address}/{key} is too big for what it is.", reason=Reason.OBJECT_CORRUPT)
+                        raise Corrupt(
+                            f"{self.address}/{key} is too large for a metadata object.", reason=Reason.OBJECT_CORRUPT
+                        )
                 if len(data) != size:
-                    raise ConnectionError(f"the answer ended at byte {len(data)} of {size}")
+                    raise ConnectionError(f"the response ended at byte {len(data)} of {size}")
                 if (told := stored_crc(answer)) is not None and told != Crc.of(bytes(data)):
-                    raise ConnectionError("what arrived was altered on its way")
+                    raise ConnectionError("the data was corrupted in transit")
                 return bytes(data)
 
         return self._unless_missing(key, once)
@@ -168,12 +170,14 @@ class Gcs:
                         failing_since = 0.0
                         yield piece
                 if done < total:
-                    raise ConnectionError(f"the answer ended at byte {done} of {total}")
+                    raise ConnectionError(f"the response ended at byte {done} of {total}")
             except MatriarchError:
                 raise
             except Exception as error:
                 if self._is_gone(error, key):
-                    raise Corrupt(f"The object {self.address}/{key} is gone.", reason=Reason.OBJECT_MISSING) from None
+                    raise Corrupt(
+                        f"The object {self.address}/{key} is missing.", reason=Reason.OBJECT_MISSING
+                    ) from None
                 if is_taken(error):
                     raise self._replaced(key) from None
                 explained = explain(error, self.address)
@@ -184,10 +188,12 @@ class Gcs:
                     raise explained from error
                 self._stop.sleep(1.0)
         if told is not None and told != crc.value():
-            raise unavailable(self.address, f"{key} was altered on its way")
+            raise unavailable(self.address, f"{key} was corrupted in transit")
 
     def _replaced(self, key: str) -> Corrupt:
-        return Corrupt(f"The object {self.address}/{key} was replaced while it was read.", reason=Reason.OBJECT_CORRUPT)
+        return Corrupt(
+            f"The object {self.address}/{key} was replaced while it was being read.", reason=Reason.OBJECT_CORRUPT
+        )
 
     @contextmanager
     def _opened(self, key: str, more: dict[str, str]) -> Iterator[Any]:
@@ -243,7 +249,7 @@ class Gcs:
         def once() -> dict[str, Any]:
             found, _ = self._described(self._object(key), fields="kind,size,metadata")
             if "size" not in found:
-                raise ConnectionError("the answer has no size")
+                raise ConnectionError("the response has no size")
             return found
 
         return self._unless_missing(key, once)
@@ -296,7 +302,7 @@ class Gcs:
                 if self._is_gone(error, key):
                     return None
                 if is_missing(error):
-                    raise ConnectionError(f"{key} was not found, and is in the list") from error
+                    raise ConnectionError(f"{key} is listed but was not found") from error
                 raise
 
         return self.call(quiet)
@@ -427,7 +433,7 @@ class ResumableUpload:
                     if ended and not asked:  # the 404 may come from a proxy, so query the upload's status
                         raise ConnectionError("the store did not find the upload") from error
                     if ended:
-                        raise UploadSessionExpired("the store does not know the upload any more") from error
+                        raise UploadSessionExpired("the upload session no longer exists") from error
                     lost = lost or may_have_worked(error)
                     raise
                 unsure = False
@@ -435,14 +441,14 @@ class ResumableUpload:
                     return
                 if at < start:  # a 308 response with cut-off headers also looks like this
                     unsure = True
-                    raise ConnectionError(f"the store has {at} bytes of {start} that it had acknowledged")
+                    raise ConnectionError(f"the store reports {at} bytes but had acknowledged {start}")
                 if at > end:
-                    raise UploadSessionExpired(f"the store has {at} bytes of an upload of {end}")
+                    raise UploadSessionExpired(f"the store reports {at} bytes but only {end} were sent")
 
         try:
             self._store.call(once)
         except UploadSessionExpired as error:
-            raise unavailable(self._store.address, f"the upload of {self._key} can't go on: {error}") from error
+            raise unavailable(self._store.address, f"the upload of {self._key} cannot continue: {error}") from error
 
     def _send(self, session: str, at: int | None, body: bytes, total: int | None) -> tuple[bool, int]:
         """Send one request. Return whether the object is complete and how many bytes the store has.
@@ -465,7 +471,7 @@ class ResumableUpload:
             known = str(answer.headers.get("Range") or "")  # absent if the store has no bytes
             stands = int(known.rpartition("-")[2]) + 1 if known else 0
             if at is not None and stands <= at:
-                raise ConnectionError(f"the store took nothing of what came after byte {at}")
+                raise ConnectionError(f"the store accepted no data after byte {at}")
             return False, stands
         raise_unless(answer, 200, 201)
         self._compare(answer.json(), total)
@@ -474,16 +480,16 @@ class ResumableUpload:
     def _compare(self, made: Any, total: int | None) -> None:
         """Check the size and CRC-32C that the store reports against what was sent."""
         if "size" not in made or "crc32c" not in made:
-            raise ConnectionError("the answer ended before size and checksum")
+            raise ConnectionError("the response ended before the size and checksum")
         if total is None:
-            raise UploadSessionExpired("the store takes a part for all of it")
+            raise UploadSessionExpired("the store completed the object before its last part")
         if int(made["size"]) != total or made["crc32c"] != self._crc.value():
             generation = int(made.get("generation") or 0)
             with suppress(Exception):  # no manifest refers to it, so `catalog.sweep` removes it otherwise
                 self._store.blob(self._key).delete(
                     if_generation_match=generation, timeout=self._store.timeout, retry=None
                 )
-            raise UploadSessionExpired("what arrived was altered on its way")
+            raise UploadSessionExpired("the data was corrupted in transit")
 
     def _is_there(self) -> bool:
         """Return whether this upload's object exists. Size is not enough, because another writer's could match."""

@@ -42,7 +42,7 @@ def make_client(spec: GcsStore, url: str, connections: int, where: str) -> Any:
     """Create a client without connecting. Raises MatriarchError."""
     parts = urlsplit(url)
     if parts.scheme not in ("http", "https") or not parts.hostname:
-        raise Refused(f"{url} is no address of a store; write https://host:port.", reason=Reason.STORE_REFUSED)
+        raise Refused(f"{url} is not a valid store endpoint; use https://host:port.", reason=Reason.STORE_REFUSED)
     # Otherwise the library fetches bucket metadata for tracing, which needs a permission that backups do not.
     os.environ.setdefault("DISABLE_GCS_PYTHON_CLIENT_OTEL_BUCKET_METADATA", "true")
     try:
@@ -75,6 +75,6 @@ def _credentials(spec: GcsStore, url: str, where: str) -> Any:
     except (ValueError, KeyError, TypeError, AttributeError, MalformedError):
         # Omit the cause, which may quote the key file.
         raise Refused(
-            f"The key file for {where} is not one of a service account; store the JSON that Google gave as {KEY_FILE}.",
+            f"The key file for {where} is not a service account key; store the JSON key from Google as {KEY_FILE}.",
             reason=Reason.CREDENTIALS_REFUSED,
         ) from None

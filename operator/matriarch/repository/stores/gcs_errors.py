@@ -33,7 +33,7 @@ def explain(error: BaseException, where: str) -> MatriarchError:
     if isinstance(error, requests.exceptions.RequestException):
         # An invalid URL is a ValueError. So is invalid JSON, but that means a cut-off response.
         if isinstance(error, ValueError) and not isinstance(error, requests.exceptions.InvalidJSONError):
-            return Refused(f"The settings of {where} are not usable: {text}", reason=Reason.STORE_REFUSED)
+            return Refused(f"The settings of {where} are invalid: {text}", reason=Reason.STORE_REFUSED)
         return unavailable(where, text)
     if isinstance(error, OSError) or type(error).__module__.startswith(("urllib3", "http.client")):
         return unavailable(where, text)
@@ -43,12 +43,14 @@ def explain(error: BaseException, where: str) -> MatriarchError:
 
 
 def unavailable(where: str, text: str) -> Unavailable:
-    return Unavailable(f"The store {where} does not answer ({text}).", reason=Reason.STORE_UNAVAILABLE)
+    return Unavailable(f"The store {where} is unavailable ({text}).", reason=Reason.STORE_UNAVAILABLE)
 
 
 def bucket_missing(where: str) -> Refused:
     bucket = where.removeprefix("gs://").split("/")[0]
-    return Refused(f"The bucket {bucket} does not exist; create it or name another one.", reason=Reason.BUCKET_MISSING)
+    return Refused(
+        f"The bucket {bucket} does not exist; create it or specify another one.", reason=Reason.BUCKET_MISSING
+    )
 
 
 def _reasons(error: BaseException) -> set[str]:
@@ -63,19 +65,19 @@ def _explain_answer(status: int, reasons: set[str], text: str, where: str) -> Ma
         return unavailable(where, text)
     if status == 401:
         return Refused(
-            f"{where} refuses the credentials ({text}); check the service account's key.",
+            f"{where} rejected the credentials ({text}); check the service account's key.",
             reason=Reason.CREDENTIALS_REFUSED,
         )
     if status == 403 and ("retentionPolicyNotMet" in reasons or "retention" in text.lower()):
         return Refused(
-            f"{where} does not let objects be replaced or deleted ({text}); markers have to be: use a bucket without "
-            "a retention policy.",
+            f"{where} does not allow replacing or deleting objects ({text}), which marker objects require; "
+            "use a bucket without a retention policy.",
             reason=Reason.STORE_REFUSED,
         )
     if status == 403:
         return Refused(
-            f"The credentials may not do this in {where} ({text}); grant storage.objects.list, get, create and delete "
-            "there (role Storage Object User).",
+            f"Access to {where} was denied ({text}); grant storage.objects.list, get, create and delete there "
+            "(role Storage Object User).",
             reason=Reason.CREDENTIALS_REFUSED,
         )
     if status == 404 and "bucket" in text.lower():
@@ -83,8 +85,8 @@ def _explain_answer(status: int, reasons: set[str], text: str, where: str) -> Ma
     if status == 404:  # a proxy cannot find the store at the moment
         return unavailable(where, text)
     if status == 400 and any(word in text.lower() for word in _ALTERED):
-        return unavailable(where, f"what arrived was altered on its way: {text}")
-    return Refused(f"{where} refuses the request ({status}: {text}).", reason=Reason.STORE_REFUSED)
+        return unavailable(where, f"the data was corrupted in transit: {text}")
+    return Refused(f"{where} rejected the request ({status}: {text}).", reason=Reason.STORE_REFUSED)
 
 
 def _explain_credentials(error: BaseException, text: str, where: str) -> MatriarchError:
@@ -92,19 +94,19 @@ def _explain_credentials(error: BaseException, text: str, where: str) -> Matriar
 
     if isinstance(error, auth.DefaultCredentialsError):
         return Refused(
-            f"There are no credentials for {where}; set GOOGLE_APPLICATION_CREDENTIALS to a service account's key "
-            "file, or run where Google gives an identity (workload identity, instance).",
+            f"There are no credentials for {where}; set GOOGLE_APPLICATION_CREDENTIALS to a service account's "
+            "key file, or use Workload Identity or the instance's service account.",
             reason=Reason.CREDENTIALS_MISSING,
         )
     if isinstance(error, auth.TransportError) or getattr(error, "retryable", False):
         return unavailable(where, text)
     if "short-lived token" in text:  # the token service's message when the clock is hours off
         return Refused(
-            f"The clock of this machine differs too much from that of {where}; set it right.",
+            f"The clock of this machine differs too much from that of {where}; synchronize the clock.",
             reason=Reason.CLOCK_SKEWED,
         )
     return Refused(
-        f"{where} gives no access to these credentials ({text}); check the service account and its key.",
+        f"Authentication to {where} failed ({text}); check the service account and its key.",
         reason=Reason.CREDENTIALS_REFUSED,
     )
 
@@ -113,6 +115,6 @@ def _tls(where: str, text: str) -> MatriarchError:
     if "CERTIFICATE" not in text.upper():  # the connection broke during the handshake
         return unavailable(where, text)
     return Refused(
-        f"The certificate of {where} is not trusted ({text}); give its CA (REQUESTS_CA_BUNDLE or ca.crt).",
+        f"The certificate of {where} is not trusted ({text}); provide its CA (REQUESTS_CA_BUNDLE or ca.crt).",
         reason=Reason.STORE_REFUSED,
     )

@@ -41,7 +41,7 @@ def raise_unless(answer: Any, *wanted: int) -> None:
     if answer.status_code in wanted:
         return
     if answer.status_code < 400:
-        raise ConnectionError(f"the answer has the status {answer.status_code}")
+        raise ConnectionError(f"unexpected response status {answer.status_code}")
     from google.api_core.exceptions import from_http_response
 
     raise from_http_response(answer)
@@ -51,7 +51,7 @@ def header(answer: Any, name: str) -> str:
     """Return a required header. Raises ConnectionError, because a cut-off response just lacks headers."""
     found: str | None = answer.headers.get(name)
     if found is None:
-        raise ConnectionError(f"the answer ended before its {name}")
+        raise ConnectionError(f"the response ended before its {name}")
     return found
 
 

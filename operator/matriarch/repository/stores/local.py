@@ -41,7 +41,7 @@ class LocalDirectory:
     def check(self) -> None:
         if not self._root.is_dir():
             raise Refused(
-                f"The folder {self._root} does not exist; create it, or mount the volume it stands for.",
+                f"The directory {self._root} does not exist; create it, or mount its volume.",
                 reason=Reason.BUCKET_MISSING,
             )
         with _explained(self._base), contextlib.suppress(FileNotFoundError):
@@ -62,7 +62,7 @@ class LocalDirectory:
             try:
                 file = path.open("rb", buffering=0)
             except (FileNotFoundError, NotADirectoryError):
-                raise Corrupt(f"The object {path} is gone.", reason=Reason.OBJECT_MISSING) from None
+                raise Corrupt(f"The object {path} is missing.", reason=Reason.OBJECT_MISSING) from None
 
         def pieces() -> Iterator[bytes]:
             with _explained(path):
@@ -161,7 +161,7 @@ class LocalDirectory:
     def _path(self, key: str) -> Path:
         parts = key.split("/")
         if any(part in ("", ".", "..") for part in parts):
-            raise Refused(f"{key!r} is no key of a store.", reason=Reason.STORE_REFUSED)
+            raise Refused(f"{key!r} is not a valid object key.", reason=Reason.STORE_REFUSED)
         if ":" in key and not self._holds_colons():
             parts = [part.replace(":", "%3A") for part in parts]
         return self._base.joinpath(*parts)
@@ -264,13 +264,13 @@ def _explain(error: OSError, path: Path) -> MatriarchError:
     why = os.strerror(error.errno) if error.errno else str(error)
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         return Unavailable(
-            f"The store is full at {path} ({why}): make its volume larger (`local.size`), or delete backups with "
+            f"The store is full at {path} ({why}): expand its volume (`local.size`), or delete backups with "
             "`matriarch delete-backup`; retention deletes only after a good backup.",
             reason=Reason.STORE_FULL,
         )
     if error.errno in (errno.EACCES, errno.EPERM, errno.EROFS):
         return Refused(
-            f"The store does not let us work at {path} ({why}); give this user the right to write there.",
+            f"Cannot access the store at {path} ({why}); give this user write permission there.",
             reason=Reason.CREDENTIALS_REFUSED,
         )
-    return Unavailable(f"The store fails at {path} ({why}).", reason=Reason.STORE_UNAVAILABLE)
+    return Unavailable(f"I/O error in the store at {path} ({why}).", reason=Reason.STORE_UNAVAILABLE)

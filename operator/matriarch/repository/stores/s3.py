@@ -114,10 +114,10 @@ class S3:
             with answer["Body"] as body:
                 data = body.read(SMALL + 1)
             if len(data) > SMALL:
-                raise Corrupt(f"{self.address}/{key} is too big for what it is.", reason=Reason.OBJECT_CORRUPT)
+                raise Corrupt(f"{self.address}/{key} is too large for a metadata object.", reason=Reason.OBJECT_CORRUPT)
             # A size-limited read does not report a connection that ended early.
             if len(data) < (size := part_of(answer, "ContentLength")):
-                raise ConnectionError(f"the answer ended at byte {len(data)} of {size}")
+                raise ConnectionError(f"the response ended at byte {len(data)} of {size}")
             return data
 
         return self._unless_missing(once, key)
@@ -143,14 +143,17 @@ class S3:
                         failures_since = 0.0
                         yield piece
                 if done < total:
-                    raise ConnectionError(f"the answer ended at byte {done} of {total}")
+                    raise ConnectionError(f"the response ended at byte {done} of {total}")
                 return
             except Exception as error:
                 if self._is_gone(error, key):
-                    raise Corrupt(f"The object {self.address}/{key} is gone.", reason=Reason.OBJECT_MISSING) from None
+                    raise Corrupt(
+                        f"The object {self.address}/{key} is missing.", reason=Reason.OBJECT_MISSING
+                    ) from None
                 if is_taken(error):
                     raise Corrupt(
-                        f"The object {self.address}/{key} was replaced while it was read.", reason=Reason.OBJECT_CORRUPT
+                        f"The object {self.address}/{key} was replaced while it was being read.",
+                        reason=Reason.OBJECT_CORRUPT,
                     ) from None
                 explained = explain(error, self.address)
                 if not isinstance(explained, Unavailable):
@@ -311,8 +314,9 @@ def _client(spec: S3Store, connections: int) -> S3Client:
         if not found.isprintable() or (name != "secret-key" and " " in found):
             # Everything but the secret key is sent in a header, and the error for a bad header would quote it.
             raise Refused(
-                f"{name} of the credentials for s3://{spec.bucket} is more than a word or a line: a Secret has the "
-                "access key's id in one entry and the secret key in another, each alone.",
+                f"{name} in the credentials for s3://{spec.bucket} contains a space, line break or control "
+                "character; put the access key ID and the secret key in separate entries of the Secret, with "
+                "nothing else.",
                 reason=Reason.CREDENTIALS_REFUSED,
             )
         return found

@@ -49,7 +49,7 @@ def explain(error: BaseException, where: str) -> MatriarchError:
     )
     text = " ".join(str(error).split())[:300]
     if "header value" in text:  # http.client quotes the value, which may be a credential
-        text = "a value can't be sent as a header"
+        text = "a value is not valid in an HTTP header"
     for kind, make in table:
         if isinstance(error, kind):
             return make(where, text)
@@ -65,13 +65,13 @@ def explain_lock(error: Exception | None, where: str) -> MatriarchError:
     bucket = where.removeprefix("s3://").split("/")[0]
     if error is None or code in (*without, "InvalidBucketState", "MethodNotAllowed", "InvalidRequest"):
         return Refused(
-            f"objectLock is asked for, and the bucket {bucket} has none, so nothing is written: make a bucket with "
-            "object lock enabled, or leave objectLock out.",
+            f"objectLock is set, but the bucket {bucket} does not have Object Lock, so nothing is written; "
+            "create a bucket with object lock enabled, or remove objectLock.",
             reason=Reason.BUCKET_NOT_LOCKED,
         )
     if code in _DENIED:
         return Refused(
-            f"The credentials may not ask whether the bucket {bucket} has object lock; grant "
+            f"Access to the Object Lock configuration of the bucket {bucket} was denied; grant "
             "s3:GetBucketObjectLockConfiguration.",
             reason=Reason.CREDENTIALS_REFUSED,
         )
@@ -86,57 +86,57 @@ def _explain_answer(error: Exception, where: str) -> MatriarchError:
     bucket = where.removeprefix("s3://").split("/")[0]
     if code == "NoSuchBucket":
         return Refused(
-            f"The bucket {bucket} does not exist; create it or name another one.", reason=Reason.BUCKET_MISSING
+            f"The bucket {bucket} does not exist; create it or specify another one.", reason=Reason.BUCKET_MISSING
         )
     if code == "RequestTimeTooSkewed":
         return Refused(
-            f"The clock of this machine differs too much from that of {where}; set it right.",
+            f"The clock of this machine differs too much from that of {where}; synchronize the clock.",
             reason=Reason.CLOCK_SKEWED,
         )
     if code in _REFUSED_KEYS:
         return Refused(
-            f"{where} refuses the credentials ({code}); check access key, secret key and region.",
+            f"{where} rejected the credentials ({code}); check the access key, secret key and region.",
             reason=Reason.CREDENTIALS_REFUSED,
         )
     if code in _DENIED or status in (401, 403):
         return Refused(
-            f"The credentials may not do this in {where} ({code}: {text}); grant list, get, put and delete there.",
+            f"Access to {where} was denied ({code}: {text}); grant list, get, put and delete there.",
             reason=Reason.CREDENTIALS_REFUSED,
         )
     if code in ("QuotaExceeded", "InsufficientStorage", "XMinioStorageFull", "507"):
         return Unavailable(f"The store {where} is full ({code}).", reason=Reason.STORE_FULL)
     if code in _AGAIN or status >= 500:
         return _unavailable(where, f"{code or status}: {text}")
-    return Refused(f"{where} refuses the request ({code or status}: {text}).", reason=Reason.STORE_REFUSED)
+    return Refused(f"{where} rejected the request ({code or status}: {text}).", reason=Reason.STORE_REFUSED)
 
 
 def _no_credentials(where: str, _: str) -> MatriarchError:
     return Refused(
-        f"There are no credentials for {where}; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the Pod's "
-        "account a role.",
+        f"There are no credentials for {where}; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the "
+        "Pod's ServiceAccount an IAM role.",
         reason=Reason.CREDENTIALS_MISSING,
     )
 
 
 def _no_region(where: str, _: str) -> MatriarchError:
-    return Refused(f"The region of {where} is not known; set AWS_REGION.", reason=Reason.STORE_REFUSED)
+    return Refused(f"The region of {where} is unknown; set AWS_REGION.", reason=Reason.STORE_REFUSED)
 
 
 def _tls(where: str, text: str) -> MatriarchError:
     if "CERTIFICATE" not in text.upper():  # the connection broke during the handshake
         return _unavailable(where, text)
     return Refused(
-        f"The certificate of {where} is not trusted ({text}); give its CA (AWS_CA_BUNDLE or ca.crt).",
+        f"The certificate of {where} is not trusted ({text}); provide its CA (AWS_CA_BUNDLE or ca.crt).",
         reason=Reason.STORE_REFUSED,
     )
 
 
 def _refused(where: str, text: str) -> MatriarchError:
-    return Refused(f"The settings of {where} are not usable: {text}", reason=Reason.STORE_REFUSED)
+    return Refused(f"The settings of {where} are invalid: {text}", reason=Reason.STORE_REFUSED)
 
 
 def _unavailable(where: str, text: str) -> MatriarchError:
-    return Unavailable(f"The store {where} does not answer ({text}).", reason=Reason.STORE_UNAVAILABLE)
+    return Unavailable(f"The store {where} is unavailable ({text}).", reason=Reason.STORE_UNAVAILABLE)
 
 
 def code_of(error: BaseException) -> str:
@@ -156,7 +156,7 @@ def may_have_worked(error: BaseException) -> bool:
 def part_of(answer: Any, name: str) -> Any:
     """Return a required response field. Raises ConnectionError, because a cut-off response just lacks headers."""
     if name not in answer:
-        raise ConnectionError(f"the answer ended before its {name}")
+        raise ConnectionError(f"the response ended before its {name}")
     return answer[name]
 
 

@@ -56,9 +56,11 @@ class AsOf:
         try:
             self._when = datetime.fromisoformat(moment)
         except ValueError:
-            raise Refused(f"{moment!r} is no time; write 2026-03-01T14:05:00Z.", reason=Reason.BAD_SPEC) from None
+            raise Refused(
+                f"{moment!r} is not a valid time; use the form 2026-03-01T14:05:00Z.", reason=Reason.BAD_SPEC
+            ) from None
         if self._when.tzinfo is None:
-            raise Refused(f"{moment!r} does not say its zone; append Z for UTC.", reason=Reason.BAD_SPEC)
+            raise Refused(f"{moment!r} has no time zone; append Z for UTC.", reason=Reason.BAD_SPEC)
         self._known: dict[str, Version | None] = {}
 
     @property
@@ -69,7 +71,7 @@ class AsOf:
         self._bucket.check()
         if not self._bucket.is_versioned():
             raise Refused(
-                f"The bucket of {self._bucket.address} keeps no versions, so it has no earlier state to read.",
+                f"The bucket of {self._bucket.address} is not versioned, so it has no earlier state to read.",
                 reason=Reason.NOT_VERSIONED,
             )
 
@@ -95,13 +97,13 @@ class AsOf:
         if (version := self._of(key)) is None:
             return None
         if version.size > SMALL:
-            raise Corrupt(f"{self.address}/{key} is too big for what it is.", reason=Reason.OBJECT_CORRUPT)
+            raise Corrupt(f"{self.address}/{key} is too large for a metadata object.", reason=Reason.OBJECT_CORRUPT)
         return b"".join(self._bucket.pieces(key, VersionId=version.id))
 
     @contextmanager
     def read(self, key: str) -> Iterator[Iterator[bytes]]:
         if (version := self._of(key)) is None:
-            raise Corrupt(f"The object {self.address}/{key} is gone.", reason=Reason.OBJECT_MISSING)
+            raise Corrupt(f"The object {self.address}/{key} is missing.", reason=Reason.OBJECT_MISSING)
         yield self._bucket.pieces(key, VersionId=version.id)
 
     def size(self, key: str) -> int | None:
@@ -135,6 +137,6 @@ class AsOf:
 
     def _refuse(self) -> NoReturn:
         raise Refused(
-            f"{self.address} is the past, which is only read; leave the time out to change the store.",
+            f"{self.address} is a read-only view of an earlier state; omit the time to modify the store.",
             reason=Reason.BAD_SPEC,
         )

@@ -124,7 +124,7 @@ def test_a_store_that_was_set_back_shows(tmp_path: Path, store: LocalDirectory) 
 def test_a_public_key_makes_a_bundle_without_a_key(tmp_path: Path, store: LocalDirectory) -> None:
     file = made(tmp_path, OFFLINE.public.text)
     assert json.loads(file.read_text())["key"] == {"id": OFFLINE.id, "alg": "X25519", "sealed": None}
-    with pytest.raises(Refused, match="holds no key"):
+    with pytest.raises(Refused, match="contains no key"):
         bundle.open_bundle(file.read_bytes(), passphrase=PHRASE)
 
 

@@ -99,18 +99,18 @@ def test_chunks_stay_in_their_places(order: list[int]) -> None:
 def test_a_chunk_of_another_object_of_the_same_backup_is_refused() -> None:
     other = sealed(bytes(5) * 700)
     mixed = WHOLE[:BODY] + other[BODY : BODY + SIZE + 16] + WHOLE[BODY + SIZE + 16 :]
-    with pytest.raises(Corrupt, match="chunk 0 is not authentic"):
+    with pytest.raises(Corrupt, match="chunk 0 failed authentication"):
         opened([mixed])
 
 
 def test_another_object_in_its_place_is_named() -> None:
     other = sealed(b"x", context={**CONTEXT, "path": "logical/y", "backup": "other"})
-    with pytest.raises(Corrupt, match="it is logical/y of backup other"):
+    with pytest.raises(Corrupt, match="is for logical/y of backup other"):
         opened([other])
 
 
 def test_another_key_is_told_from_damage_before_anything_is_decrypted() -> None:
-    with pytest.raises(Refused, match="does not fit") as error:
+    with pytest.raises(Refused, match="does not match its header") as error:
         opened([WHOLE], Opener(Dek(bytes(32), DEK.id)))
     assert error.value.reason == "WrongKey"
 

@@ -30,7 +30,7 @@ def test_the_forms_of_a_key(secret: bytes) -> None:
     "text", [b"", b"short", b"a" * 31, b"=" * 44, b"g" * 64, base64.b64encode(bytes(31)), b"\xff" * 33]
 )
 def test_what_is_no_key_is_not_quoted(text: bytes) -> None:
-    with pytest.raises(Refused, match="x holds no encryption key") as error:
+    with pytest.raises(Refused, match="x does not contain a valid encryption key") as error:
         Kek.parse(text, origin="x")
     assert error.value.reason == "BadKey"
     assert not text or text.decode("latin-1") not in str(error.value)

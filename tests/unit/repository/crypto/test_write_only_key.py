@@ -56,7 +56,7 @@ def test_only_the_private_half_opens(secret: bytes) -> None:
     for writer in (pair.public, pair):
         slot = writer.wrap(dek)
         assert open_slots(dek.id, [slot], [KEY, pair], what="it") == dek
-        with pytest.raises(Refused, match="only the public half") as error:
+        with pytest.raises(Refused, match="only the public key") as error:
             open_slots(dek.id, [slot], [pair.public], what="it")
         assert error.value.reason == "WrongKey"
         with pytest.raises(Refused, match="is encrypted with key"):
@@ -92,13 +92,13 @@ def test_the_forms_of_a_pair() -> None:
     assert PAIR.text[15:] not in repr(PAIR) + str(PAIR)
     assert Kek.parse(KEY.secret, origin="x") == LocalKey(KEY.secret)
     for text in (b"x25519-public:", b"x25519-private:AAAA", b"rsa:" + base64.b64encode(bytes(32)), b":" * 5):
-        with pytest.raises(Refused, match="holds no encryption key"):
+        with pytest.raises(Refused, match="does not contain a valid encryption key"):
             Kek.parse(text, origin="x")
 
 
 def test_a_writer_of_backups_reads_none(store: LocalDirectory) -> None:
     made = add(store, 1, key=PAIR.public)
-    with pytest.raises(Refused, match="only the public half"):
+    with pytest.raises(Refused, match="only the public key"):
         manifest_reader.open_manifest(store, made, [PAIR.public])
     assert manifest_reader.open_manifest(store, made, [PAIR]).dek is not None
     # A second attempt of the same Job may say that the first one is there, and no more.
@@ -173,5 +173,5 @@ def test_the_stand_alone_reader_opens_both_kinds(tmp_path: Path, key: PrivateKey
 
 
 def test_a_public_key_opens_nothing_by_itself() -> None:
-    with pytest.raises(Refused, match="writes and can't read"):
+    with pytest.raises(Refused, match="is a public key and cannot decrypt"):
         PublicKey(PAIR.public.public).unwrap(DEK.id, SLOT)

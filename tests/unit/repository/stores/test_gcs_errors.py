@@ -42,7 +42,7 @@ def answer(status: int, message: str = "", reason: str = "") -> Exception:
     [
         (answer(401, "Invalid Credentials", "authError"), Refused, "CredentialsRefused", "service account's key"),
         (answer(403, "x has no storage.objects.list", "forbidden"), Refused, "CredentialsRefused", "role"),
-        (answer(403, "Rate Limit Exceeded", "rateLimitExceeded"), Unavailable, "StoreUnavailable", "does not answer"),
+        (answer(403, "Rate Limit Exceeded", "rateLimitExceeded"), Unavailable, "StoreUnavailable", "is unavailable"),
         (answer(403, "Object is subject to bucket's retention policy", "retentionPolicyNotMet"), Refused,
          "StoreRefused", "without a retention policy"),
         (answer(404, "The specified bucket does not exist.", "notFound"), Refused, "BucketMissing", "bucket backups"),
@@ -51,7 +51,7 @@ def answer(status: int, message: str = "", reason: str = "") -> Exception:
         (answer(500), Unavailable, "StoreUnavailable", ""),
         (answer(503, "backendError"), Unavailable, "StoreUnavailable", "backendError"),
         (answer(400, "Invalid argument.", "invalid"), Refused, "StoreRefused", "400"),
-        (answer(400, "Provided CRC32C does not match", "invalid"), Unavailable, "StoreUnavailable", "altered"),
+        (answer(400, "Provided CRC32C does not match", "invalid"), Unavailable, "StoreUnavailable", "corrupted"),
         (auth.DefaultCredentialsError("none"), Refused, "CredentialsMissing", "GOOGLE_APPLICATION_CREDENTIALS"),
         (auth.RefreshError("invalid_grant: Invalid JWT Signature."), Refused, "CredentialsRefused", "Signature"),
         (auth.RefreshError("away", retryable=True), Unavailable, "StoreUnavailable", "away"),

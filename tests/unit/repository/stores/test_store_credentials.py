@@ -19,7 +19,7 @@ def test_a_value_that_is_no_access_key_is_refused_and_not_quoted(tmp_path: Path,
     for name in ("access-key", "secret-key"):
         (tmp_path / name).write_text(KEY if name == entry else "word\n")
     spec = S3Store(bucket="backups", endpoint="http://127.0.0.1:1", credentials=str(tmp_path))
-    with pytest.raises(Refused, match="more than a word or a line") as error:
+    with pytest.raises(Refused, match="contains a space, line break") as error:
         open_store(StoreSpec(s3=spec)).check()
     assert error.value.reason == "CredentialsRefused"
     assert "MIGH" not in str(error.value)
