@@ -133,7 +133,7 @@ def version() -> None:
 def main() -> None:
     # An empty argument would select a default: the current directory, any replica or all clusters.
     if "" in sys.argv[1:]:
-        usage("An argument is empty: is a variable unset?")
+        usage("An argument is empty. Check for an unset shell variable.")
     try:
         app()
     except MatriarchError as error:  # raised before the command's main work, for example by a bad store URL or key file

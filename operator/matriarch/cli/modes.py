@@ -13,18 +13,18 @@ import typer
 from matriarch.cli.terminal import usage
 
 _STORE = {
-    "endpoint": "--endpoint is for a store by its address: in Kubernetes the cluster's spec.backup.stores has it.",
-    "key_file": "--key-file is for a store by its address: in Kubernetes the key is in the cluster's Secret.",
+    "endpoint": "--endpoint requires a store URL. In Kubernetes, the cluster's spec.backup.stores sets the endpoint.",
+    "key_file": "--key-file requires a store URL. In Kubernetes, the key comes from the cluster's Secret.",
 }
 
 BACKUP: Mapping[str, str] = {
     **_STORE,
-    "pgdata": "--pgdata goes with --url: in Kubernetes the instance knows its files, --method physical is enough.",
-    "database": "--database goes with --url: a Backup in Kubernetes is always of all databases; leave it out.",
-    "unencrypted": "--unencrypted goes with --url: in Kubernetes the cluster's spec.backup.encryption decides.",
-    "compress": "--compress and --no-compress go with --url: in Kubernetes the cluster's spec.backup.compression"
-    " decides about it.",
-    "level": "--level goes with --url: in Kubernetes the level of a physical backup is fixed; leave it out.",
+    "pgdata": "--pgdata requires --url. In Kubernetes, --method physical is enough: the instance uses its own data "
+    "directory.",
+    "database": "--database requires --url. In Kubernetes, a Backup always includes all databases.",
+    "unencrypted": "--unencrypted requires --url. In Kubernetes, set the cluster's spec.backup.encryption.",
+    "compress": "--compress and --no-compress require --url. In Kubernetes, set the cluster's spec.backup.compression.",
+    "level": "--level requires --url. In Kubernetes, the compression level of a physical backup is fixed.",
 }
 """Options that `matriarch backup NAME` rejects."""
 
@@ -33,36 +33,36 @@ BACKUPS: Mapping[str, str] = _STORE
 
 RESTORE: Mapping[str, str] = {
     **_STORE,
-    "database": "--database goes with --store and --to: a Restore in Kubernetes replaces all databases; take --as NEW"
-    " and copy the one you need from there.",
-    "backup_id": "--backup goes with --store: in Kubernetes --from says which Backup it is.",
-    "to": "--to goes with --store: in Kubernetes the data goes into a cluster, by --as NEW or --in-place.",
-    "to_directory": "--to-directory goes with --store: in Kubernetes the data goes into a cluster, by --as NEW or"
-    " --in-place.",
-    "drop_old": "--drop-old goes with --store and --to: in Kubernetes the safety backup has what was replaced, which"
-    " is dropped after the switch; leave it out.",
-    "amcheck": "--amcheck and --no-amcheck go with --store and --to: in Kubernetes the data is always checked before it"
-    " takes its place; leave them out.",
-    "allow_unencrypted": "--allow-unencrypted goes with --store: in Kubernetes the cluster's spec.backup.encryption"
-    " decides about it.",
-    "trust_source": "--trust-source goes with --store and --to: in Kubernetes no dump of an old pg_dump is taken;"
-    " restore that one by --store and --to.",
-    "accept_suspect": "--accept-suspect goes with --store: in Kubernetes no backup is taken whose pages were bad;"
-    " restore that one by --store and --to-directory.",
-    "restore_command": "--restore-command goes with --to-directory: in Kubernetes instances fetch the archived WAL by"
-    " themselves; leave it out.",
-    "jobs": "--jobs goes with --store: a Restore in Kubernetes takes as many as its Backup had; leave it out.",
+    "database": "--database requires --store and --to. In Kubernetes, a Restore replaces all databases: restore with "
+    "--as NEW and copy the database from there.",
+    "backup_id": "--backup requires --store. In Kubernetes, select the Backup with --from.",
+    "to": "--to requires --store. In Kubernetes, restore into a cluster with --as NEW or --in-place.",
+    "to_directory": "--to-directory requires --store. In Kubernetes, restore into a cluster with --as NEW or "
+    "--in-place.",
+    "drop_old": "--drop-old requires --store and --to. In Kubernetes, the replaced databases are dropped after the "
+    "switch, and the safety backup keeps their data.",
+    "amcheck": "--amcheck and --no-amcheck require --store and --to. In Kubernetes, restored data is always checked "
+    "before it is used.",
+    "allow_unencrypted": "--allow-unencrypted requires --store. In Kubernetes, set the cluster's "
+    "spec.backup.encryption.",
+    "trust_source": "--trust-source requires --store and --to. Dumps made by an old pg_dump are not accepted in "
+    "Kubernetes; restore them with those options.",
+    "accept_suspect": "--accept-suspect requires --store. Backups with page checksum failures are not accepted in "
+    "Kubernetes; restore them with --store and --to-directory.",
+    "restore_command": "--restore-command requires --to-directory. In Kubernetes, instances fetch archived WAL "
+    "themselves.",
+    "jobs": "--jobs requires --store. In Kubernetes, a Restore uses as many jobs as its Backup did.",
 }
 """Options that `matriarch restore NAME` rejects."""
 
-_MOMENT = "is for a physical backup, by --to-directory: a logical one is restored as it was made; leave it out."
+_MOMENT = "requires a physical backup and --to-directory. A logical backup has no point-in-time recovery."
 
 RESTORE_TO: Mapping[str, str] = {
-    "new": "--as goes with NAME and --from in Kubernetes: with --store, --to says where the data goes.",
-    "skip_safety_backup": "--skip-safety-backup goes with NAME and --from in Kubernetes: with --to no safety backup is"
-    " made; what is replaced is kept without --drop-old.",
-    "application": "--application goes with NAME and --from in Kubernetes: with --to nothing stops an application; stop"
-    " it before.",
+    "new": "--as requires NAME and --from, in Kubernetes. With --store, --to sets the destination.",
+    "skip_safety_backup": "--skip-safety-backup requires NAME and --from, in Kubernetes. With --to, no safety backup "
+    "is made, and replaced databases are kept unless you add --drop-old.",
+    "application": "--application requires NAME and --from, in Kubernetes. With --to, stop the application yourself "
+    "first.",
     **{
         name: f"--{name.replace('_', '-')} {_MOMENT}"
         for name in ("target", "target_time", "target_lsn", "target_xid", "target_name", "wal_archive")
@@ -71,29 +71,29 @@ RESTORE_TO: Mapping[str, str] = {
 """Options that `matriarch restore --store S --to URL` rejects."""
 
 RESTORE_DIRECTORY: Mapping[str, str] = {
-    "new": "--as goes with NAME and --from in Kubernetes: with --store, --to-directory says where the data goes.",
-    "database": "--database goes with --to: a physical backup is the files of all databases; leave it out.",
+    "new": "--as requires NAME and --from, in Kubernetes. With --store, --to-directory sets the destination.",
+    "database": "--database requires --to. A physical backup contains the files of all databases.",
     **{
-        name: f"--{name.replace('_', '-')} is for data that is replaced: --to-directory fills an empty directory; leave"
-        " it out."
+        name: f"--{name.replace('_', '-')} applies only when data is replaced. --to-directory restores into an "
+        "empty directory."
         for name in ("in_place", "drop_old", "skip_safety_backup", "application")
     },
-    "amcheck": "--amcheck and --no-amcheck go with --to: what --to-directory fills is checked by digests alone; leave"
-    " them out.",
-    "trust_source": "--trust-source goes with --to: a physical backup holds no dump; leave it out.",
+    "amcheck": "--amcheck and --no-amcheck require --to. With --to-directory, the files are checked only against their "
+    "digests.",
+    "trust_source": "--trust-source requires --to. A physical backup contains no dump.",
 }
 """Options that `matriarch restore --store S --to-directory DIR` rejects."""
 
 DRILL: Mapping[str, str] = {
     **_STORE,
-    "backup_id": "--backup goes with --store: a drill in Kubernetes is of the schedule's newest good backup; leave it"
-    " out.",
+    "backup_id": "--backup requires --store. In Kubernetes, a drill restores the schedule's newest good backup.",
     **{
-        name: f"--{name.replace('_', '-')} goes with --store: in Kubernetes the schedule's spec.drill decides about it."
+        name: f"--{name.replace('_', '-')} requires --store. In Kubernetes, the schedule's spec.drill configures "
+        "the drill."
         for name in ("wal_archive", "folder", "query", "database", "heapallindexed")
     },
-    "allow_unencrypted": "--allow-unencrypted goes with --store: in Kubernetes the cluster's spec.backup.encryption"
-    " decides about it.",
+    "allow_unencrypted": "--allow-unencrypted requires --store. In Kubernetes, set the cluster's "
+    "spec.backup.encryption.",
 }
 """Options that `matriarch drill SCHEDULE` rejects."""
 

@@ -53,7 +53,7 @@ Timeout = Annotated[float, typer.Option("--timeout", help="Maximum time to wait,
 
 def wants_json(output: str) -> bool:
     if output not in ("text", "json"):
-        usage(f"--output is text or json, not {output}.")
+        usage(f"--output must be text or json, not {output}.")
     return output == "json"
 
 
@@ -68,5 +68,5 @@ def bytes_a_second(text: str | None) -> int | None:
     found = re.fullmatch(r"(\d{1,15})([kMG]|[KMG]i|)", text)
     rate = int(found[1]) * _UNITS[found[2]] if found is not None else 0
     if rate < _LEAST:
-        usage(f"--max-rate is in bytes a second and at least 1Mi, such as 20Mi, not {text}.")
+        usage(f"--max-rate must be at least 1Mi, in bytes per second (such as 20Mi), not {text}.")
     return rate

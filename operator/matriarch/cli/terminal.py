@@ -65,7 +65,7 @@ def confirm(question: str, *, yes: bool) -> None:
     if yes:
         return
     if not sys.stdin.isatty():
-        usage(f"{question} Nobody can be asked here: add --yes.")
+        usage(f"{question} Cannot ask for confirmation without a terminal: add --yes.")
     typer.confirm(question, abort=True, err=True)
 
 
@@ -126,7 +126,7 @@ def run(
     *,
     line: Callable[[], str] | None = None,
     stop: Callable[[], None] | None = None,
-    interrupted: str = "nothing half done is left behind",
+    interrupted: str = "no partial results were left behind",
 ) -> T:
     """Run `work` to completion, showing `line()` as progress after 2 s.
 
@@ -146,7 +146,7 @@ async def _watched(work: Coroutine[Any, Any, T], line: Callable[[], str] | None,
 
     def interrupt() -> None:
         if task.cancelling():  # second signal: the clean-up may be blocked on an unresponsive store
-            note("interrupted again: what is half done stays")
+            note("interrupted again: exiting without cleaning up")
             os._exit(Exit.INTERRUPTED)
         if stop is not None:
             stop()

@@ -27,7 +27,7 @@ terminal.run(work())
 """
 
 
-@pytest.mark.parametrize(("again", "said"), [(False, "nothing half done"), (True, "what is half done stays")])
+@pytest.mark.parametrize(("again", "said"), [(False, "no partial results"), (True, "without cleaning up")])
 def test_it_says_what_is_left(again: bool, said: str) -> None:
     env, pipe = {**os.environ, "PYTHONPATH": str(PROJECT / "operator")}, subprocess.PIPE
     words = [sys.executable, "-c", COMMAND]

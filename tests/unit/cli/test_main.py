@@ -43,7 +43,7 @@ def matriarch(*arguments: str, **environment: str) -> subprocess.CompletedProces
 @pytest.mark.parametrize(
     ("arguments", "code", "says"),
     [
-        pytest.param(("backup",), Exit.USAGE, "Say what to back up", id="nothing to back up"),
+        pytest.param(("backup",), Exit.USAGE, "Specify what to back up", id="nothing to back up"),
         pytest.param(("backup", "--url", "postgresql://x"), Exit.USAGE, "--url and --store", id="no store"),
         pytest.param(("backups",), Exit.USAGE, "either NAME", id="nothing to list"),
         pytest.param(("backups", "a", "--store", "b"), Exit.USAGE, "either NAME", id="both"),
@@ -70,27 +70,27 @@ def matriarch(*arguments: str, **environment: str) -> subprocess.CompletedProces
         pytest.param(
             ("restore", "a", "--from", "b", "--in-place", "--application", "app"), Exit.USAGE, "labels", id="no label"
         ),
-        pytest.param(("backups", "--store", "s3://"), Exit.USAGE, "names no bucket", id="no bucket"),
-        pytest.param(("backups", "--store", "ftp://x/y"), Exit.USAGE, "is no store", id="no store of ours"),
-        pytest.param(("backups", "--store", "gs:///x"), Exit.USAGE, "names no bucket", id="no bucket at Google"),
+        pytest.param(("backups", "--store", "s3://"), Exit.USAGE, "no bucket name", id="no bucket"),
+        pytest.param(("backups", "--store", "ftp://x/y"), Exit.USAGE, "not a valid store", id="no store of ours"),
+        pytest.param(("backups", "--store", "gs:///x"), Exit.USAGE, "no bucket name", id="no bucket at Google"),
         pytest.param(
-            ("backups", "--store", "gs://b/p?as-of=2026-03-01T14:05:00Z"), Exit.USAGE, "S3 buckets only", id="no past"
+            ("backups", "--store", "gs://b/p?as-of=2026-03-01T14:05:00Z"), Exit.USAGE, "only for S3", id="no past"
         ),
-        pytest.param(("backups", "--store", "gs://b?x=1"), Exit.USAGE, "what no store has", id="no such wish"),
+        pytest.param(("backups", "--store", "gs://b?x=1"), Exit.USAGE, "unsupported query", id="no such wish"),
         pytest.param(("backups", "--store", "/no/such/folder"), Exit.NOT_FOUND, "does not exist", id="no folder"),
         pytest.param(("backups", "--store", ".", "-o", "yaml"), Exit.USAGE, "text or json", id="output"),
         pytest.param(
-            ("verify", "--store", ".", "--recovery", "--backup", "x"), Exit.USAGE, "leave --backup", id="one or all"
+            ("verify", "--store", ".", "--recovery", "--backup", "x"), Exit.USAGE, "Omit --backup", id="one or all"
         ),
         pytest.param(
-            ("verify", "--store", ".", "--all", "--backup", "x"), Exit.USAGE, "leave --backup", id="all or one"
+            ("verify", "--store", ".", "--all", "--backup", "x"), Exit.USAGE, "Omit --backup", id="all or one"
         ),
         pytest.param(
-            ("verify", "--store", ".", "--recovery", "--max-rate", "9Mi"), Exit.USAGE, "none is read", id="no reading"
+            ("verify", "--store", ".", "--recovery", "--max-rate", "9Mi"), Exit.USAGE, "no backup data", id="no reading"
         ),
         pytest.param(("expire", "--store", "/no/such/folder"), Exit.NOT_FOUND, "does not exist", id="no archive"),
         pytest.param(
-            ("keys", "rotate", "--store", ".", "--new-key", "/no/such/key"), Exit.USAGE, "can't be read", id="no key"
+            ("keys", "rotate", "--store", ".", "--new-key", "/no/such/key"), Exit.USAGE, "Cannot read", id="no key"
         ),
         pytest.param(
             ("keys", "make", "--private", "/no/such/a", "--public", "/no/such/b"),
@@ -99,17 +99,19 @@ def matriarch(*arguments: str, **environment: str) -> subprocess.CompletedProces
             id="no room",
         ),
         pytest.param(
-            ("keys", "make", "--private", "a", "--public", "README.md"), Exit.USAGE, "written over", id="there already"
+            ("keys", "make", "--private", "a", "--public", "README.md"), Exit.USAGE, "overwritten", id="there already"
         ),
-        pytest.param(("wal", "--store", "foo://x", "--directory", "."), Exit.USAGE, "is no store", id="wal of none"),
         pytest.param(
-            ("wal", "--store", ".", "--directory", "/no/such"), Exit.USAGE, "no data directory", id="wal for none"
+            ("wal", "--store", "foo://x", "--directory", "."), Exit.USAGE, "not a valid store", id="wal of none"
+        ),
+        pytest.param(
+            ("wal", "--store", ".", "--directory", "/no/such"), Exit.USAGE, "not a data directory", id="wal for none"
         ),
         pytest.param(("list",), Exit.DEGRADED, "no file /nonexistent", id="no Kubernetes"),
         pytest.param(("nonsense",), Exit.USAGE, "No such command", id="no command"),
-        pytest.param(("backups", "--store", ""), Exit.USAGE, "is a variable unset?", id="an unset variable"),
-        pytest.param(("status", ""), Exit.USAGE, "is a variable unset?", id="no name"),
-        pytest.param(("backups", "--store", "s3://[bad"), Exit.USAGE, "is no store", id="no address"),
+        pytest.param(("backups", "--store", ""), Exit.USAGE, "unset shell variable", id="an unset variable"),
+        pytest.param(("status", ""), Exit.USAGE, "unset shell variable", id="no name"),
+        pytest.param(("backups", "--store", "s3://[bad"), Exit.USAGE, "not a valid store", id="no address"),
         pytest.param(("backup", "--url", "mysql://x", "--store", "."), Exit.USAGE, "postgresql://", id="no url"),
     ],
 )
@@ -386,5 +388,5 @@ async def test_a_command_that_waits_has_an_end(monkeypatch: pytest.MonkeyPatch) 
             raise Unavailable("Connection refused")
 
     restore = {"kind": "Restore", "metadata": {"name": "undo", "namespace": "prod"}}
-    with pytest.raises(Unavailable, match="goes on without this command"):
+    with pytest.raises(Unavailable, match="continues in Kubernetes"):
         await commands.wait_for(Kube(), restore, 0.1)  # type: ignore[arg-type]

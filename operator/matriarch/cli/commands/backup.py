@@ -66,26 +66,30 @@ def backup(
     """
     as_json = wants_json(output)
     if method not in ("logical", "physical"):
-        usage(f"--method is logical or physical, not {method}.")
+        usage(f"--method must be logical or physical, not {method}.")
     if form not in ("plain", "directory") or (form == "directory" and method != "logical"):
-        usage(f"--format is plain or directory, of a logical backup, not {form}.")
+        usage(
+            f"Cannot use --format {form}: the format must be plain or directory, and directory requires a logical "
+            "backup."
+        )
     if name is not None and url is None:
         modes.refuse(context, modes.BACKUP)
         if form != "directory" and modes.given(context, "jobs"):
-            usage(
-                "--jobs goes with --format directory: in Kubernetes all other backups are made without; leave it out."
-            )
+            usage("In Kubernetes, --jobs requires --format directory. Omit it for other backups.")
     by_hand = method == "physical" and name is None
     if by_hand != (pgdata is not None) or (by_hand and url is None) or (method == "physical" and database):
-        usage("A physical backup is of all of a server, where its files are: --method physical --url U --pgdata DIR.")
+        usage(
+            "A physical backup covers the whole server and, outside Kubernetes, must run where its files are: "
+            "use --method physical --url U --pgdata DIR, without --database."
+        )
     if incremental and method != "physical":
-        usage("Only physical backups are incremental: --method physical --incremental.")
+        usage("Only physical backups can be incremental: use --method physical --incremental.")
     if not incremental and modes.given(context, "max_increments"):
-        usage("--max-increments goes with --incremental: a full backup builds on none.")
+        usage("--max-increments requires --incremental.")
     increments, rate = max_increments if incremental else None, bytes_a_second(max_rate)
     if url is not None:
         if name is not None or store is None:
-            usage("Say either NAME, for a cluster in Kubernetes, or --url and --store.")
+            usage("Specify either NAME, for a cluster in Kubernetes, or --url and --store.")
         if pgdata is not None:
             from matriarch.cli.standalone import physical
 
@@ -120,7 +124,7 @@ def backup(
         )
         return
     if name is None:
-        usage("Say what to back up: NAME of a cluster, or --url and --store.")
+        usage("Specify what to back up: the NAME of a cluster, or --url and --store.")
     from matriarch.cli.kubernetes import cluster
 
     cluster.make_backup(
@@ -149,7 +153,7 @@ def backups(
     """List the backups of a cluster (NAME) or a store (--store)."""
     as_json = wants_json(output)
     if (name is None) == (store is None):
-        usage("Say either NAME, for a cluster in Kubernetes, or --store.")
+        usage("Specify either NAME, for a cluster in Kubernetes, or --store.")
     if store is not None:
         from matriarch.cli.standalone import listing
 
@@ -193,19 +197,21 @@ def verify(
     """
     rate = bytes_a_second(max_rate)
     if rate is not None and (recovery or against is not None):
-        usage("--max-rate is for reading backups: with --recovery and --against none is read.")
+        usage("--max-rate cannot be combined with --recovery or --against, which read no backup data.")
     if recovery:
         if against is not None or backup_id is not None or quick or everything:
-            usage("--recovery looks at all backups and reads none: leave --backup, --against, --quick and --all out.")
+            usage(
+                "--recovery covers all backups without reading their data. Omit --backup, --against, --quick and --all."
+            )
         from matriarch.cli.standalone import archive
 
         archive.show_recovery(store, endpoint=endpoint, key_files=key_file or [], as_json=wants_json(output))
         return
     only_one = quick or against is not None or backup_id is not None
     if everything and only_one:
-        usage("--all reads every backup of the store: leave --backup, --against and --quick out.")
+        usage("--all reads every backup in the store. Omit --backup, --against and --quick.")
     if quick and (against is not None or backup_id is not None):
-        usage("--quick reads the newest backup: leave --backup and --against out.")
+        usage("--quick reads the newest backup. Omit --backup and --against.")
     if not only_one:
         from matriarch.cli.standalone import verify as standalone_verify
 

@@ -30,7 +30,7 @@ def make_pair(private: Path, public: Path) -> None:
     key = PrivateKey(sealed_box.generate())
     for path in (private, public):
         if path.exists():
-            raise Refused(f"{path} is there already; a key is never written over.", reason=Reason.BAD_KEY)
+            raise Refused(f"{path} already exists, and key files are never overwritten.", reason=Reason.BAD_KEY)
     _write(private, key.text + "\n")
     try:
         _write(public, key.public.text + "\n")
@@ -38,7 +38,10 @@ def make_pair(private: Path, public: Path) -> None:
         private.unlink()  # a leftover private key would block the next attempt
         raise
     show(key.id)
-    note(f"{public} goes to the writer (the cluster's Secret); keep {private} where restores are made, and a copy.")
+    note(
+        f"Put {public} in the cluster's Secret for writing backups. Keep {private} where you run restores, and "
+        "make a copy of it."
+    )
 
 
 def make_bundle(
@@ -48,7 +51,7 @@ def make_bundle(
     async def work() -> tuple[str, Kek, list[str]]:
         keys = read_keys(key_files)
         if len(keys) != 1:
-            raise Refused("A bundle holds one key; give exactly one with --key-file.", reason=Reason.KEY_MISSING)
+            raise Refused("A bundle holds one key. Specify exactly one with --key-file.", reason=Reason.KEY_MISSING)
         where = open_store(parse_store(store, endpoint))
         await asyncio.to_thread(where.check)
         known = await asyncio.to_thread(_known, where, endpoint)
@@ -57,15 +60,21 @@ def make_bundle(
         return text, key, bundle.check_opens(known.manifests, key)
 
     if out.exists():
-        usage(f"{out} is there already; name a new file.")
+        usage(f"{out} already exists. Choose another file name.")
     text, key, others = terminal.run(work(), line=lambda: "reading manifests")
     _write(out, text)
     show(f"{out}: key {key.id}")
     if not key.opens:
-        note("Only a public key was given, so the bundle holds no key: keep the private one beside it.")
+        note("Only a public key was given, so the bundle contains no key. Keep the private key with it.")
     for name in others:
-        note(f"not with this key by its manifest: {name} (a later slot may open it: `matriarch keys list`)")
-    note("Keep it outside this Kubernetes cluster and outside the store, and try it: docs/recovery/README.md.")
+        note(
+            f"the manifest of {name} does not list this key (a key slot added later may decrypt it; see "
+            "`matriarch keys list`)"
+        )
+    note(
+        "Keep the bundle outside this Kubernetes cluster and outside the store, and test it: see "
+        "docs/recovery/README.md."
+    )
 
 
 def _sealed(key: Kek, passphrase: str | None, recipient: Path | None) -> dict[str, object] | None:
@@ -77,7 +86,7 @@ def _sealed(key: Kek, passphrase: str | None, recipient: Path | None) -> dict[st
         if isinstance(public, PrivateKey):
             public = public.public
         if not isinstance(public, PublicKey):
-            raise Refused(f"{recipient} holds no public key.", reason=Reason.BAD_KEY)
+            raise Refused(f"{recipient} does not contain a public key.", reason=Reason.BAD_KEY)
         return bundle.for_public_key(key.id, secret, public)
     assert passphrase is not None
     return bundle.with_passphrase(key.id, secret, passphrase)
@@ -109,4 +118,4 @@ def _write(path: Path, text: str) -> None:
             file.flush()
             os.fsync(file.fileno())
     except OSError as error:
-        raise Refused(f"{path} can't be written: {error.strerror}.", reason=Reason.BAD_SPEC) from None
+        raise Refused(f"Cannot write {path}: {error.strerror}.", reason=Reason.BAD_SPEC) from None

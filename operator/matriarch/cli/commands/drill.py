@@ -35,12 +35,12 @@ def drill(name: str, namespace: str | None, *, wait: bool, timeout: float, as_js
     async def work(kube: Kube, here: str) -> Mapping[str, Any] | None:
         if await kube.get("BackupSchedule", here, name) is None:
             raise Refused(
-                f"There is no BackupSchedule {name} in namespace {here}: a drill restores the newest backup of one.",
+                f"There is no BackupSchedule {name} in namespace {here}. A drill restores a schedule's newest backup.",
                 reason="NotFound",
             )
         wish = f"{time.time_ns() // 1_000_000}"  # unique for each request
         await kube.patch("BackupSchedule", here, name, {"metadata": {"annotations": {ANNOTATION: wish}}})
-        note(f"a drill of {name} is requested")
+        note(f"requested a drill of {name}")
         return await _wait(kube, here, name, wish, timeout) if wait else None
 
     found = call(work, namespace)
@@ -69,10 +69,10 @@ async def _wait(kube: Kube, namespace: str, name: str, wish: str, timeout: float
             return record
         active = ((found.get("status") or {}).get("drill") or {}).get("active")
         if active and not said:
-            note(f"Job {active['job']} restores Backup {active['backup']}")
+            note(f"Job {active['job']} is restoring Backup {active['backup']}")
             said = True
         await asyncio.sleep(_EVERY)
-    raise Unavailable(f"The drill of {name} is not done after {timeout:.0f} s; it goes on without this command.")
+    raise Unavailable(f"The drill of {name} did not finish within {timeout:.0f} s. It continues in Kubernetes.")
 
 
 def record_of(schedule: Object, wish: str) -> Mapping[str, Any] | None:

@@ -37,15 +37,15 @@ def promote(name: str, instance: str, namespace: str | None, *, yes: bool) -> No
 
     found = cluster.call(look, namespace)
     note(printable(losses(found)))
-    confirm(f"Make {instance} the primary of {name} and give that up?", yes=yes)
+    confirm(f"Make {instance} the primary of {name} and accept this data loss?", yes=yes)
 
     async def ask(kube: Kube, here: str) -> str:
         # The timestamp makes a repeated request for the same epoch distinct.
         wish = f"{instance}@{found.epoch}@{int(time.time())}"
         told = await asked(kube, here, name, TAKEOVER, wish)
         if told.get("state") != "done":
-            raise Refused(f"Not done: {told.get('message')}", reason="TakeoverRefused")
-        return f"{told.get('message')} What may be lost is in its condition PossibleLoss."
+            raise Refused(f"The promotion failed: {told.get('message')}", reason="TakeoverRefused")
+        return f"{told.get('message')} The cluster's PossibleLoss condition shows what may have been lost."
 
     show(printable(cluster.call(ask, namespace, interrupted=goes_on(name, TAKEOVER))))
 
@@ -55,14 +55,18 @@ def choice(obj: Object, instance: str, lease: LeaseState | None) -> TakeoverChoi
     name, status = obj["metadata"]["name"], obj.get("status", {})
     if status.get("primary"):
         raise Refused(
-            f"{status['primary']} takes writes: leave --force out, and nothing is lost.", reason="PrimaryServes"
+            f"The primary {status['primary']} accepts writes. Omit --force to switch over without data loss.",
+            reason="PrimaryServes",
         )
     known = {i["name"]: i for i in status.get("instanceStatuses") or ()}
     if instance not in known:
-        raise Refused(f"{name} has no instance {instance}; it has {', '.join(known) or 'none yet'}.", reason="NotFound")
+        raise Refused(
+            f"{name} has no instance {instance}. Its instances are: {', '.join(known) or 'none yet'}.",
+            reason="NotFound",
+        )
     lead = status.get("leadership") or {}
     if not lead.get("epoch"):
-        raise Refused(f"{name} never had a primary.", reason="NoPrimary")
+        raise Refused(f"{name} has never had a primary.", reason="NoPrimary")
     wal = lease.wal if lease is not None and lease.epoch == lead["epoch"] else None
     lsn = parse_lsn(known[instance].get("lsn") or "0/0")
     return TakeoverChoice(
@@ -73,15 +77,15 @@ def choice(obj: Object, instance: str, lease: LeaseState | None) -> TakeoverChoi
 def losses(c: TakeoverChoice) -> str:
     """Describe the possible data loss for the confirmation prompt."""
     if c.known is None:
-        how = f"how much {c.holder} and lost replicas had beyond that is not known"
+        how = f"it is unknown how much more {c.holder} and any lost replicas had"
     elif c.known > c.lsn:
         lost = _size(c.known - c.lsn)
-        how = f"{c.holder} was at {format_lsn(c.known)} when it last said so, so at least {lost} are lost"
+        how = f"{c.holder} last reported {format_lsn(c.known)}, so at least {lost} will be lost"
     else:
-        how = f"{c.holder} had no more when it last said so, up to 10 s before it was lost"
+        how = f"{c.holder} had no more at its last report, up to 10 s before it failed"
     return (
-        f"{c.instance} has the writes up to {format_lsn(c.lsn)}; {how}. If {c.holder} still runs where nobody sees it,"
-        " what clients write there is lost too: make sure that it does not."
+        f"{c.instance} has the writes up to {format_lsn(c.lsn)}; {how}. If {c.holder} is unreachable but "
+        "still running, anything that clients write to it will also be lost. Make sure that it has stopped."
     )
 
 

@@ -76,8 +76,8 @@ async def _keep_keys(kube: Kube, namespace: str, made: list[Object]) -> None:
         given = obj["stringData"][KEY].encode()
         if there is not None and _key_id(base64.b64decode(there), name) != _key_id(given, name):
             raise Refused(
-                f"Secret {name} has another key than BACKUP_ENCRYPTION_KEY, and the backups made with it need it, so "
-                "nothing was changed. `matriarch keys rotate` gives the backups a new key.",
+                f"Nothing was changed: the key in Secret {name} differs from BACKUP_ENCRYPTION_KEY, and "
+                "existing backups need it. Use `matriarch keys rotate` to change their key.",
                 reason="KeyThere",
             )
 
@@ -92,12 +92,14 @@ def _print(made: list[Object], namespace: str | None) -> None:
     import yaml
 
     if sys.stdout.isatty() and any(obj["kind"] == "Secret" for obj in made):
-        raise Refused("This writes Secrets, which a terminal would show: send it to a file.", reason="Secret")
+        raise Refused(
+            "The output contains Secrets and is not printed to a terminal. Redirect it to a file.", reason="Secret"
+        )
     for obj in made:
         if namespace is not None:
             obj["metadata"]["namespace"] = namespace
         if obj["kind"] == "DatabaseCluster":
-            show("---\n# A part of the DatabaseCluster: put it into yours.")
+            show("---\n# A partial DatabaseCluster. Merge it into your own.")
         else:
             show("---")
         show(yaml.safe_dump(obj, sort_keys=False).rstrip())
@@ -119,17 +121,20 @@ def resources(
     given = {k: v.strip() for k, v in variables.items() if k.startswith("BACKUP_") and v.strip()}
     if unknown := sorted(given.keys() - _KNOWN):
         raise Refused(
-            f"{', '.join(unknown)}: no such setting. Known are {', '.join(sorted(_KNOWN))}.", reason="Unknown"
+            f"Unknown settings: {', '.join(unknown)}. The supported settings are {', '.join(sorted(_KNOWN))}.",
+            reason="Unknown",
         )
     days = given.get("BACKUP_RETENTION_DAYS", "30")
     if not days.isdecimal() or not 1 <= int(days) <= 36_500:
-        raise Refused(f"BACKUP_RETENTION_DAYS is a number of days, not {days!r}.", reason="BadValue")
+        raise Refused(
+            f"BACKUP_RETENTION_DAYS must be a number of days from 1 to 36500, not {days!r}.", reason="BadValue"
+        )
     made: list[Object] = []
     stores = [*_s3(cluster, given, made, say), *_gcs(cluster, given, made, read, say)]
     if _switch(given, "BACKUP_LOCAL"):
         stores.append({"name": "local", "local": {"size": volume}})
     if not stores:
-        raise Refused("BACKUP_LOCAL is off and no bucket is named, so there is no place for backups.", reason="NoStore")
+        raise Refused("No backup store is configured: BACKUP_LOCAL is off and no bucket is set.", reason="NoStore")
     backup: Object = {"stores": stores}
     if (encryption := _encryption(cluster, given, made)) is not None:
         backup["encryption"] = encryption
@@ -159,11 +164,15 @@ def _s3(cluster: str, given: Mapping[str, str], made: list[Object], say: Callabl
         s3["credentials"] = {"secretName": secret}
     elif access or key:
         raise Refused(
-            "Of BACKUP_S3_ACCESS_KEY and BACKUP_S3_SECRET_KEY one is set: set both, or none where Pods have a role.",
+            "Only one of BACKUP_S3_ACCESS_KEY and BACKUP_S3_SECRET_KEY is set. Set both, or neither if the "
+            "Pods have an IAM role.",
             reason="BadValue",
         )
     else:
-        say(f"No BACKUP_S3_ACCESS_KEY is set, so the role of the Pods' accounts is to open the bucket {bucket}.")
+        say(
+            "BACKUP_S3_ACCESS_KEY is not set, so the Pods' ServiceAccounts need an IAM role with access to the "
+            f"bucket {bucket}."
+        )
     if region := given.get("BACKUP_S3_REGION"):
         s3["region"] = region
     return [{"name": "s3", "s3": s3}]
@@ -186,7 +195,7 @@ def _gcs(
         try:
             content = read(Path(file))
         except (OSError, ValueError) as error:
-            raise Refused(f"BACKUP_GCS_KEY_FILE can't be read: {error}", reason="BadValue") from None
+            raise Refused(f"Cannot read BACKUP_GCS_KEY_FILE: {error}", reason="BadValue") from None
         secret = f"{cluster}-backup-gcs"
         made.append(_object("Secret", secret, stringData={"key.json": content}))
         gcs["credentials"] = {"secretName": secret}
@@ -200,9 +209,7 @@ def _encryption(cluster: str, given: Mapping[str, str], made: list[Object]) -> O
     key = given.get(ENVIRONMENT)
     if not _switch(given, "BACKUP_ENCRYPTION"):
         if key:
-            raise Refused(
-                f"BACKUP_ENCRYPTION is off, and {ENVIRONMENT} is set: take one of them out.", reason="BadValue"
-            )
+            raise Refused(f"BACKUP_ENCRYPTION is off, but {ENVIRONMENT} is set. Unset one of them.", reason="BadValue")
         return {"disabled": "i-accept-plaintext-backups"}
     if not key:
         return None
@@ -221,16 +228,16 @@ def _bucket(given: Mapping[str, str], name: str, place: str, say: Callable[[str]
     if name not in given:
         alone = sorted(k for k in given if k.startswith(name.removesuffix("BUCKET")))
         if keys := [k for k in alone if k != place]:
-            raise Refused(f"{keys[0]} is set, and {name} is not: name the bucket.", reason="BadValue")
+            raise Refused(f"{keys[0]} is set, but {name} is not. Set it to the bucket's name.", reason="BadValue")
         if alone:
-            say(f"{place} was left out: {name} is not set, so no backups go there.")
+            say(f"{place} is ignored: {name} is not set, so no backups are stored there.")
     return given.get(name)
 
 
 def _switch(given: Mapping[str, str], name: str) -> bool:
     value = given.get(name, "true")
     if value.lower() not in _SWITCH:
-        raise Refused(f"{name} is true or false, not {value!r}.", reason="BadValue")
+        raise Refused(f"{name} must be true or false, not {value!r}.", reason="BadValue")
     return _SWITCH[value.lower()]
 
 

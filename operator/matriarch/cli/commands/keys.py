@@ -93,7 +93,7 @@ def keys_bundle(
         passphrase = os.environ.get("MATRIARCH_PASSPHRASE")
         if passphrase is None:
             if not sys.stdin.isatty():
-                usage("Give the passphrase in MATRIARCH_PASSPHRASE, or a public key with --for.")
+                usage("Set the passphrase in MATRIARCH_PASSPHRASE, or specify a public key with --for.")
             passphrase = typer.prompt("Passphrase (12 characters or more)", hide_input=True, confirmation_prompt=True)
     bundle.make_bundle(
         store, out, endpoint=endpoint, key_files=key_file or [], passphrase=passphrase, recipient=recipient

@@ -119,14 +119,17 @@ def restore(
     as_json, rate = wants_json(output), bytes_a_second(max_rate)
     points = {"time": target_time, "lsn": target_lsn, "xid": target_xid, "name": target_name}
     if reuse is not None and to_directory is None:
-        usage("Files are taken from a data directory for another one: --reuse goes with --to-directory DIR.")
+        usage("--reuse copies files into a new data directory and requires --to-directory DIR.")
     if store is not None:
         if (to is None) == (to_directory is None) or name is not None or source is not None:
-            usage("From a store, say where to: --store S and --to URL, or --to-directory DIR for a physical backup.")
+            usage(
+                "--store takes no NAME or --from and requires one destination: --to URL, or --to-directory DIR "
+                "for a physical backup."
+            )
         if to_directory is not None:
             modes.refuse(context, modes.RESTORE_DIRECTORY)
             if restore_command is not None and not wal_archive:
-                usage("--restore-command brings WAL from an archive: it goes with --wal-archive.")
+                usage("--restore-command fetches archived WAL and requires --wal-archive.")
             from matriarch.cli.standalone import physical
 
             physical.restore(
@@ -158,7 +161,7 @@ def restore(
             server = terminal.checked(lambda: Server.from_url(to))
             if not database and server.database not in (None, "postgres"):
                 database = [str(server.database)]  # the same rule as for `backup --url`
-            what = f"database {', '.join(database)}" if database else "all databases of the backup"
+            what = f"database {', '.join(database)}" if database else "all databases in the backup"
             confirm(f"Replace {what} at {server.address}?", yes=yes)
 
         logical_restore.restore_to(
@@ -179,18 +182,18 @@ def restore(
         )
         return
     if name is None or source is None:
-        usage("Say NAME and --from BACKUP for Kubernetes, or --store S and --to URL.")
+        usage("Specify NAME and --from BACKUP for Kubernetes, or --store S and --to URL.")
     if in_place == (new is not None):
-        usage("Say either --as NEW, for a new cluster, or --in-place.")
+        usage("Specify either --as NEW, for a new cluster, or --in-place.")
     modes.refuse(context, modes.RESTORE)
     moment = _target(target, points, wal_archive=wal_archive)
     if skip_safety_backup and not in_place:
-        usage("--skip-safety-backup goes with --in-place: a new cluster replaces nothing.")
+        usage("--skip-safety-backup requires --in-place: a restore into a new cluster replaces nothing.")
     if application is not None and not in_place:
-        usage("--application goes with --in-place: a new cluster has no application yet.")
+        usage("--application requires --in-place: a new cluster has no application to stop.")
     labels = dict(part.partition("=")[::2] for part in (application or "").split(",") if part)
     if application is not None and (not labels or not all(labels) or any("=" not in p for p in application.split(","))):
-        usage("--application is one or more labels, such as app=shop,tier=web.")
+        usage("--application must be one or more labels, such as app=shop,tier=web.")
     if in_place:
         confirm(f"Replace all databases of {name}?", yes=yes)
     from matriarch.cli.kubernetes import cluster
@@ -242,7 +245,7 @@ def drill(
     from matriarch.cli.commands import drill as drills
 
     if (schedule is None) == (store is None):
-        usage("Say either SCHEDULE, for a BackupSchedule in Kubernetes, or --store.")
+        usage("Specify either SCHEDULE, for a BackupSchedule in Kubernetes, or --store.")
     if store is not None:
         drills.by_hand(
             store,
@@ -285,11 +288,11 @@ def _target(plain: str, points: dict[str, str | None], *, wal_archive: bool) -> 
 
     given = {kind: value for kind, value in points.items() if value is not None}
     if plain not in ("latest", "immediate"):
-        usage(f"--target is latest or immediate, not {plain}.")
+        usage(f"--target must be latest or immediate, not {plain}.")
     if len(given) > 1 or (given and plain != "latest"):
-        usage("Say one target: --target, --target-time, --target-lsn, --target-xid or --target-name.")
+        usage("Specify only one target: --target, --target-time, --target-lsn, --target-xid or --target-name.")
     if given and not wal_archive:
-        usage("The backup's own WAL ends with it; a point after it is in the archive: add --wal-archive.")
+        usage("A recovery target after the end of the backup needs archived WAL: add --wal-archive.")
     try:
         return Target(*next(iter(given.items()), (plain,)))
     except ValueError as error:

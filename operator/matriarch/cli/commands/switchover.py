@@ -34,7 +34,7 @@ def switchover(name: str, to: str | None, namespace: str | None) -> None:
         wish = f"{target}@{int(time.time())}"
         told = await asked(kube, here, name, SWITCHOVER, wish)
         if told.get("state") != "done":
-            raise Refused(f"Not done: {told.get('message')}", reason="SwitchoverRefused")
+            raise Refused(f"The switchover failed: {told.get('message')}", reason="SwitchoverRefused")
         return str(told.get("message") or f"{target} is primary.")
 
     show(printable(cluster.call(work, namespace, interrupted=goes_on(name, SWITCHOVER))))
@@ -43,8 +43,8 @@ def switchover(name: str, to: str | None, namespace: str | None) -> None:
 def goes_on(name: str, annotation: str) -> str:
     """Return the message for Ctrl-C, which explains that the request stays in effect."""
     return printable(
-        f"the operator carries it out once it was asked; `kubectl annotate dbc {name} {annotation}-` takes the wish"
-        f" back where it has not begun, and `matriarch status {name}` tells"
+        f"the operator still carries out a submitted request; `kubectl annotate dbc {name} {annotation}-` "
+        f"withdraws it if it has not started, and `matriarch status {name}` shows the result"
     )
 
 
@@ -54,13 +54,13 @@ async def asked(kube: Kube, namespace: str, name: str, annotation: str, wish: st
     Raises Unavailable on timeout, after withdrawing the request if the operator has not started it.
     """
     await _annotate(kube, namespace, name, annotation, wish)
-    note(printable(f"{wish.partition('@')[0]} is asked to take over"))
+    note(printable(f"requested the promotion of {wish.partition('@')[0]}"))
     try:
         return await outcome(kube, namespace, name, _HANDLED[annotation], wish)
     except RequestIgnored as error:
         # Otherwise the primary could change, or writes be lost, hours later when the operator returns.
         await _annotate(kube, namespace, name, annotation, None)
-        raise Unavailable(f"{error} Is it running? The wish is taken back.") from None
+        raise Unavailable(f"{error} Check that the operator is running. The request was withdrawn.") from None
 
 
 async def _annotate(kube: Kube, namespace: str, name: str, annotation: str, wish: str | None) -> None:
@@ -72,13 +72,16 @@ def obstacle(obj: Object, target: str) -> Refused | None:
     name, status = obj["metadata"]["name"], obj.get("status", {})
     known = [i["name"] for i in status.get("instanceStatuses") or ()]
     if target not in known:
-        return Refused(f"{name} has no instance {target}; it has {', '.join(known) or 'none yet'}.", reason="NotFound")
+        return Refused(
+            f"{name} has no instance {target}. Its instances are: {', '.join(known) or 'none yet'}.", reason="NotFound"
+        )
     if status.get("primary") == target:
-        return Refused(f"{target} is the primary already.", reason="AlreadyPrimary")
+        return Refused(f"{target} is already the primary.", reason="AlreadyPrimary")
     for part in NEVER_PRIMARY:
         if target in _named(obj, part):
             return Refused(
-                f"{target} is never primary, on purpose: spec.replication.{part} names it.", reason="NeverPrimary"
+                f"{target} cannot become the primary, because it is listed in spec.replication.{part}.",
+                reason="NeverPrimary",
             )
     return None
 
@@ -135,5 +138,7 @@ async def outcome(kube: Kube, namespace: str, name: str, kind: str, wish: str) -
             heard = True
         await asyncio.sleep(LOOK_EVERY)
     if heard:
-        raise Unavailable(f"It is not over after {ANSWER_WITHIN:.0f} s and goes on; see `matriarch status {name}`.")
-    raise RequestIgnored(f"The operator has not answered within {ANSWER_WITHIN:.0f} s; see `matriarch status {name}`.")
+        raise Unavailable(
+            f"The promotion is still in progress after {ANSWER_WITHIN:.0f} s; see `matriarch status {name}`."
+        )
+    raise RequestIgnored(f"The operator did not respond within {ANSWER_WITHIN:.0f} s; see `matriarch status {name}`.")

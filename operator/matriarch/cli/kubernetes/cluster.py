@@ -43,7 +43,7 @@ def call(
     work: Callable[[Kube, str], Awaitable[T]],
     namespace: str | None,
     *,
-    interrupted: str = "what was asked of Kubernetes before goes on there",
+    interrupted: str = "any request already sent to Kubernetes stays in effect",
 ) -> T:
     """Connect to Kubernetes, run `work`, and report API errors in one sentence. Print `interrupted` on Ctrl-C."""
 
@@ -52,11 +52,15 @@ def call(
         try:
             return await work(kube, namespace or kube.namespace)
         except NotFound as error:
-            raise Refused(f"Kubernetes does not have it: {error} Is Matriarch installed?", reason="NotFound") from error
+            raise Refused(
+                f"Kubernetes resource not found: {error} Is Matriarch installed?", reason="NotFound"
+            ) from error
         except Forbidden as error:
-            raise Refused(f"You may not do this in Kubernetes: {error}", reason="Forbidden") from error
+            raise Refused(f"Kubernetes denied permission: {error}", reason="Forbidden") from error
         except Conflict as error:
-            raise Refused(f"Somebody else changed it at the same time: {error}", reason="Conflict") from error
+            raise Refused(
+                f"Another client changed the resource at the same time: {error}", reason="Conflict"
+            ) from error
         finally:
             await kube.close()
 
@@ -227,7 +231,7 @@ def make_backup(
         await named(kube, here, name)
         obj["metadata"]["namespace"] = here
         made = await kube.create(obj)
-        note(f"backup {made['metadata']['name']} is requested")
+        note(f"requested backup {made['metadata']['name']}")
         return await wait_for(kube, made, timeout) if wait else made
 
     _conclude(call(work, namespace, interrupted=_deletable(obj)), wait=wait, as_json=as_json)
@@ -236,7 +240,9 @@ def make_backup(
 def _deletable(obj: Object) -> str:
     """Return the message for Ctrl-C, which explains how to cancel the Backup or Restore."""
     kind, name = obj["kind"], obj["metadata"]["name"]
-    return f"{kind} {name} goes on in Kubernetes if it was made; `kubectl delete {kind.lower()} {name}` cancels it"
+    return (
+        f"if {kind} {name} was created, it continues in Kubernetes; `kubectl delete {kind.lower()} {name}` cancels it"
+    )
 
 
 def recovery_target(moment: Target) -> Object:
@@ -279,12 +285,13 @@ def make_restore(
             note(f"{wanted} is Backup {chosen}")
         if not in_place and await kube.get("DatabaseCluster", here, to) is not None:
             raise Refused(
-                f"DatabaseCluster {to} exists: give another name by --as, or --in-place to replace its data.",
+                f"DatabaseCluster {to} already exists. Choose another name with --as, or use --in-place to "
+                "replace its data.",
                 reason="TargetNotEmpty",
             )
         obj["metadata"]["namespace"] = here
         made = await kube.create(obj)
-        note(f"restore {made['metadata']['name']} is requested")
+        note(f"requested restore {made['metadata']['name']}")
         return await wait_for(kube, made, timeout) if wait else made
 
     _conclude(call(work, namespace, interrupted=_deletable(obj)), wait=wait, as_json=as_json)
@@ -303,7 +310,7 @@ async def wait_for(kube: Kube, obj: Object, timeout: float) -> Object:
         except Unavailable as error:
             if said != str(error):
                 said = str(error)
-                note(terminal.printable(f"{said}; it goes on without this command, which looks again"))
+                note(terminal.printable(f"{said}; retrying, the operation continues in Kubernetes"))
             await asyncio.sleep(WAIT_EVERY)
             continue
         if found is None:
@@ -315,7 +322,7 @@ async def wait_for(kube: Kube, obj: Object, timeout: float) -> Object:
             said = text
             note(text)
         await asyncio.sleep(WAIT_EVERY)
-    raise Unavailable(f"{kind} {meta['name']} is not done after {timeout:.0f} s; it goes on without this command.")
+    raise Unavailable(f"{kind} {meta['name']} did not finish within {timeout:.0f} s. It continues in Kubernetes.")
 
 
 def progress_line(obj: Object) -> str:
@@ -350,4 +357,4 @@ def restart(name: str, namespace: str | None) -> None:
         await kube.patch("DatabaseCluster", here, name, {"metadata": {"annotations": wish}})
 
     call(work, namespace)
-    show(printable(f"{name} restarts, one instance after the other; see `matriarch status {name}`."))
+    show(printable(f"Requested a rolling restart of {name}; see `matriarch status {name}`."))

@@ -30,7 +30,7 @@ def expire(
             return looked, looked.turn
         return looked, await asyncio.to_thread(engine.carry_out, where, looked)
 
-    looked, turn = terminal.run(work(), line=lambda: "looking at the archive")
+    looked, turn = terminal.run(work(), line=lambda: "inspecting the WAL archive")
     plan, going = looked.plan, turn.gone or looked.plan.gone
     if as_json:
         show_json(
@@ -51,23 +51,31 @@ def expire(
         note(f"warning: {plan.frozen}")
         return
     if not going:
-        show(f"Nothing goes: every backup and the window need all {len(looked.archive.files)} files.")
+        show(f"Nothing to delete: the backups and the recovery window need all {len(looked.archive.files)} files.")
         return
     if dry_run:
         for name in going:
             show(name)
     show(f"{len(going)} files, {size(looked.size(going))}, {_said(turn, dry_run=dry_run)}")
     if window is not None and not any(b.finished <= looked.archive.now - window for b in looked.archive.backups):
-        note(f"warning: no physical backup is {window_days} days old, so the archive reaches back to the oldest only")
+        note(
+            f"warning: no physical backup is {window_days} days old, so the recovery window starts at the oldest backup"
+        )
 
 
 def _said(turn: ExpiryAction, *, dry_run: bool) -> str:
-    when = "" if turn.until is None else f" Run it again after {turn.until:%Y-%m-%d %H:%M:%S} UTC, and they go."
+    when = (
+        ""
+        if turn.until is None
+        else f" Run this command again after {turn.until:%Y-%m-%d %H:%M:%S} UTC to delete them."
+    )
     if turn.step is Step.DELETE:
-        return "would be deleted now." if dry_run else "are deleted."
+        return "would be deleted now." if dry_run else "were deleted."
     if turn.step is Step.MARK:
-        return "would be marked." if dry_run else f"are marked: nothing needs them.{when}"
-    return f"are marked.{when}"
+        return (
+            "would be marked for deletion." if dry_run else f"are no longer needed and were marked for deletion.{when}"
+        )
+    return f"are marked for deletion.{when}"
 
 
 def show_recovery(store: str, *, endpoint: str | None, key_files: list[Path], as_json: bool) -> None:
@@ -75,7 +83,7 @@ def show_recovery(store: str, *, endpoint: str | None, key_files: list[Path], as
         where = open_store(await asyncio.to_thread(cluster_store, store, endpoint))
         return await asyncio.to_thread(restorable, where, read_keys(key_files))
 
-    found = terminal.run(work(), line=lambda: "looking at the archive")
+    found = terminal.run(work(), line=lambda: "inspecting the WAL archive")
     if as_json:
         show_json(recovery_json(found))
     else:

@@ -39,15 +39,15 @@ def parse_store(text: str, endpoint: str | None) -> StoreSpec:
     try:
         parts = urlsplit(text)
     except ValueError as error:
-        raise Refused(f"{text} is no store: {error}.", reason=Reason.BAD_SPEC) from None
+        raise Refused(f"{text} is not a valid store URL: {error}.", reason=Reason.BAD_SPEC) from None
     if parts.scheme == "s3":
         if not parts.netloc:
-            raise Refused(f"{text} names no bucket; write s3://bucket/prefix.", reason=Reason.BAD_SPEC)
+            raise Refused(f"{text} has no bucket name. Use s3://bucket/prefix.", reason=Reason.BAD_SPEC)
         endpoint = endpoint or os.environ.get("AWS_ENDPOINT_URL_S3") or os.environ.get("AWS_ENDPOINT_URL")
         prefix = unquote(parts.path).strip("/")
         asked = parse_qs(parts.query, keep_blank_values=True)
         if set(asked) - {"as-of"}:
-            raise Refused(f"{text} asks for what no store has; write s3://bucket/prefix.", reason=Reason.BAD_SPEC)
+            raise Refused(f"{text} has an unsupported query parameter. Use s3://bucket/prefix.", reason=Reason.BAD_SPEC)
         moment = asked["as-of"][0].replace(" ", "+") if asked else None
         where = S3Store(bucket=parts.netloc, prefix=prefix, endpoint=endpoint, credentials="", as_of=moment)
         return StoreSpec(s3=where)
@@ -55,7 +55,8 @@ def parse_store(text: str, endpoint: str | None) -> StoreSpec:
         return StoreSpec(gcs=_gcs(text, endpoint))
     if parts.scheme not in ("", "file"):
         raise Refused(
-            f"{text} is no store; write s3://bucket/prefix, gs://bucket/prefix or a folder.", reason=Reason.BAD_SPEC
+            f"{text} is not a valid store URL. Use s3://bucket/prefix, gs://bucket/prefix or a directory.",
+            reason=Reason.BAD_SPEC,
         )
     path = unquote(parts.path) if parts.scheme == "file" else text
     return StoreSpec(local=LocalStore(path=str(Path(path).expanduser().absolute())))
@@ -64,15 +65,15 @@ def parse_store(text: str, endpoint: str | None) -> StoreSpec:
 def _gcs(text: str, endpoint: str | None) -> GcsStore:
     parts = urlsplit(text)
     if not parts.netloc:
-        raise Refused(f"{text} names no bucket; write gs://bucket/prefix.", reason=Reason.BAD_SPEC)
+        raise Refused(f"{text} has no bucket name. Use gs://bucket/prefix.", reason=Reason.BAD_SPEC)
     if "as-of" in parse_qs(parts.query, keep_blank_values=True):
         raise Refused(
-            "An earlier state is read from S3 buckets only; leave as-of out, and see docs/backup.md for what Google "
-            "Cloud Storage keeps of deleted objects.",
+            "as-of is supported only for S3 buckets. Omit it, and see docs/stores.md for how to recover "
+            "deleted objects in Google Cloud Storage.",
             reason=Reason.BAD_SPEC,
         )
     if parts.query:
-        raise Refused(f"{text} asks for what no store has; write gs://bucket/prefix.", reason=Reason.BAD_SPEC)
+        raise Refused(f"{text} has an unsupported query parameter. Use gs://bucket/prefix.", reason=Reason.BAD_SPEC)
     return GcsStore(
         bucket=parts.netloc,
         prefix=unquote(parts.path).strip("/"),
@@ -136,7 +137,7 @@ def backup(
         return
     show(body.file)
     note(
-        f"{body.tables} tables, {body.rows} rows, {size(body.size)} of SQL in {size(body.stored_size)}, "
+        f"{body.tables} tables, {body.rows} rows, {size(body.size)} of SQL stored as {size(body.stored_size)} "
         f"in {where.address}"
     )
 
@@ -189,5 +190,5 @@ def cluster_store(text: str, endpoint: str | None, stop: StopFlag | None = None)
     spec = parse_store(text, endpoint)
     store = open_store(spec, stop)
     store.check()
-    folder = only_cluster(store, "add the one that is meant to the address")
+    folder = only_cluster(store, "append one of them to the store URL")
     return spec.below(folder) if folder else spec

@@ -30,18 +30,18 @@ def delete(
     chosen = terminal.run(look(), line=lambda: "reading manifests")
     if not yes:
         for manifest in chosen.values():
-            note(f"{manifest.body.file}, {size(manifest.body.stored_size)}, made {ago(manifest.body.finished)}")
-    terminal.confirm(f"Delete this from {where.address} for good?", yes=yes)
+            note(f"{manifest.body.file}, {size(manifest.body.stored_size)}, finished {ago(manifest.body.finished)}")
+    terminal.confirm(f"Permanently delete the selected backups from {where.address}?", yes=yes)
 
     async def work() -> tuple[str, ...]:
         # Use the IDs, because another backup may have become the latest.
         return await asyncio.to_thread(expire.delete, where, tuple(chosen), keys, allow_last_good=last_good)
 
-    said = "a backup whose deletion had begun is gone; `matriarch backups` lists the others"
+    said = "any backup whose deletion had started is lost; `matriarch backups` lists the remaining ones"
     done = terminal.run(work(), line=lambda: "deleting", interrupted=said)
     gone = [chosen[backup_id].body.file for backup_id in done]
     if as_json:
         show_json({"deleted": gone})
         return
     for name in gone:
-        show(f"{name} is deleted.")
+        show(f"{name} was deleted.")

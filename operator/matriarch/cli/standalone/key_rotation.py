@@ -61,10 +61,16 @@ def rotate(
             }
         )
     else:
-        show(f"Key {new.id} opens {len(found) - len(left)} of {len(found)} data keys, each tried.")
+        show(f"Verified that key {new.id} opens {len(found) - len(left)} of {len(found)} data keys.")
         for holder in left:
-            note(f"not with the new key: {holder.what} (needs {' or '.join(holder.keys) or 'unknown'}): {holder.error}")
+            note(
+                f"the new key cannot decrypt {holder.what} (needs {' or '.join(holder.keys) or 'unknown'}): "
+                f"{holder.error}"
+            )
         if not left:
-            note("The old key is needed by nothing here once nothing writes with it; it still opens what it opened.")
+            note(
+                "Once all writers use the new key, this store no longer needs the old key. The old key can still "
+                "decrypt everything that it could before."
+            )
     if left:
         raise SystemExit(Exit.DEGRADED)

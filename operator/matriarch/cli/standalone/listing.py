@@ -61,7 +61,7 @@ def backups(store: str, *, endpoint: str | None, key_files: list[Path], as_json:
         ]  # fmt: skip
         show(terminal.table(("BACKUP", "TYPE", "FINISHED", "SIZE", "STORED", "CLUSTER", "POSTGRESQL", "STATE"), rows))
     elif elsewhere:
-        note("No backups lie here, but clusters have them below; choose one:")
+        note("There are no backups directly under this prefix. Choose one of these clusters:")
         for folder in elsewhere:
             show(f"{store.rstrip('/')}/{folder}")
         raise SystemExit(Exit.NOT_FOUND)
@@ -119,7 +119,8 @@ def verify(
         if opened.body.kind == "physical":
             if against is not None:
                 raise Refused(
-                    f"{opened.body.name} is a physical backup: it can't be compared with a server's rows; restore it.",
+                    f"{opened.body.name} is a physical backup and cannot be compared with a server's rows. "
+                    "Restore it to check them.",
                     reason=Reason.BAD_SPEC,
                 )
             from matriarch.engines.postgresql.recovery.unpacking import verify as verify_physical
@@ -135,7 +136,7 @@ def verify(
         opened, differences = await check()
         if against is not None:
             return opened, differences, None
-        tracker.step("Looking at the WAL")
+        tracker.step("Checking the WAL")
         return (
             opened,
             differences,
@@ -154,18 +155,18 @@ def verify(
         show_json({**describe(opened.manifest), "differences": found, "tables": tables, **recovery})
     elif against is None:
         what = "SQL" if opened.body.physical is None else "files"
-        show(f"{opened.body.name} is whole: every byte is as it was written, {size(opened.body.size)} of {what}.")
+        show(f"{opened.body.name} is intact: verified every byte of {size(opened.body.size)} of {what}.")
         if below:
-            note(f"so is all that it builds on: {', '.join(below)}")
+            note(f"the backups that it depends on are also intact: {', '.join(below)}")
         if opened.body.suspect:
-            note("Suspect: pages failed their checksum when it was made, so it does not count as good")
-        note("No other backup of the store was read, and no WAL; without --backup and --quick all is.")
+            note("Suspect: pages failed their checksums during the backup, so it does not count as a good backup")
+        note("No other backup and no WAL was read. Omit --backup and --quick to verify the whole store.")
         if reach is not None:
             tell_recovery(reach)
     elif not found:
         show(
-            f"The database is equal to {opened.body.name}: {opened.body.tables} tables with {opened.body.rows} rows, "
-            "every count and hash."
+            f"The database matches {opened.body.name}: all row counts and hashes are equal in "
+            f"{opened.body.tables} tables with {opened.body.rows} rows."
         )
     for name, some in found.items():
         for difference in some:

@@ -58,10 +58,10 @@ def restore_to(
         show_json(encode(done))
         return
     show(
-        f"{done.backup_name} is restored: {', '.join(map(terminal.printable, done.databases))}; "
-        f"{done.tables} tables with {done.rows} rows are equal to the backup's."
+        f"{done.backup_name} is restored: {', '.join(map(terminal.printable, done.databases))}; {done.tables} "
+        f"tables with {done.rows} rows match the backup."
     )
     for name in done.kept:
-        note(f"the replaced database is kept as {terminal.printable(name)}; drop it when you are sure")
+        note(f"the replaced database is kept as {terminal.printable(name)}; drop it when you no longer need it")
     for warning in subscriptions.warnings(done.subscriptions, own=done.own, left=done.left):
         note(f"warning: {terminal.printable(warning)}")

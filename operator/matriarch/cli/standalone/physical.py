@@ -66,13 +66,16 @@ def backup(
     else:
         show(body.file)
         if lineage is not None and lineage.parent is not None:
-            note(f"incremental, number {lineage.increments} after {lineage.full}, of {size(lineage.whole_size)} in all")
+            note(
+                f"incremental backup {lineage.increments} since the full backup {lineage.full}; total data size "
+                f"{size(lineage.whole_size)}"
+            )
         elif lineage is not None:
             note(f"full: {lineage.because}")
         note(
-            f"{body.physical.files} files, {size(body.size)} in {size(body.stored_size)}, "
-            f"WAL {body.physical.start_lsn} "
-            f"to {body.physical.stop_lsn} on timeline {body.physical.timeline}, pages: {body.physical.pages}"
+            f"{body.physical.files} files, {size(body.size)} stored as {size(body.stored_size)}, WAL "
+            f"{body.physical.start_lsn} to {body.physical.stop_lsn} on timeline {body.physical.timeline}, "
+            f"pages: {body.physical.pages}"
         )
     if body.suspect:
         raise SystemExit(Exit.DEGRADED)
@@ -127,15 +130,17 @@ def restore(
         taken = {} if reuse is None else {"bytesTaken": tracker.reused}
         show_json(describe(opened.manifest) | taken)
         return
-    show(f"{opened.body.name} is in {directory}: {size(opened.body.size)}, every digest as in the backup.")
+    show(f"{opened.body.name} is restored into {directory}: {size(opened.body.size)}; all digests match the backup.")
     if reuse is not None:
-        note(f"{tracker.reused:,} bytes ({size(tracker.reused)}) were taken from {reuse}; the rest was fetched")
-    what = "the WAL of the backup" if restore_command is None else f"WAL by `{restore_command}`, up to its target,"
+        note(f"{tracker.reused:,} bytes ({size(tracker.reused)}) were copied from {reuse}; the rest was downloaded")
+    what = (
+        "the backup's own WAL" if restore_command is None else f"WAL from `{restore_command}` up to the recovery target"
+    )
     if restore_command is not None:
-        note(f"first, beside it: matriarch wal --store {store} --directory {directory}")
-    note(f"start PostgreSQL there (postgres -D {directory}): it replays {what} and begins a new timeline")
-    note(f"only you get in, by its socket: psql -h {directory} -U postgres")
-    note("to keep the server, do what the last lines of its postgresql.auto.conf say")
+        note(f"first, run this in another terminal: matriarch wal --store {store} --directory {directory}")
+    note(f"start PostgreSQL (postgres -D {directory}): it replays {what} and starts a new timeline")
+    note(f"only your user can connect, through the Unix socket: psql -h {directory} -U postgres")
+    note("to keep the server, follow the instructions at the end of its postgresql.auto.conf")
 
 
 def _newest_good(
@@ -154,7 +159,7 @@ def _newest_good(
     if choice:
         note(choice)
     if found.body.suspect:
-        note(f"{found.body.name} is Suspect and accepted: pages failed their checksum when it was made")
+        note(f"{found.body.name} is Suspect and accepted: pages failed their checksums during the backup")
     return found.body
 
 
@@ -178,8 +183,8 @@ def serve_wal(store: str, directory: Path, *, endpoint: str | None, key_files: l
             system = WalDirectory(directory).system_identifier()
         except Unavailable:
             raise Refused(
-                f"{directory} is no data directory; fill it first: matriarch restore --store {store} "
-                f"--to-directory {directory} --wal-archive",
+                f"{directory} is not a data directory. Restore into it first: matriarch restore --store "
+                f"{store} --to-directory {directory} --wal-archive",
                 reason=Reason.BAD_SPEC,
             ) from None
         stop = StopFlag()
@@ -190,8 +195,8 @@ def serve_wal(store: str, directory: Path, *, endpoint: str | None, key_files: l
             stop.set()
         return found
 
-    config = terminal.run(look(), line=lambda: "looking at the archive")
-    note(f"start PostgreSQL in {directory} now; end this with Ctrl-C when it takes writes")
+    config = terminal.run(look(), line=lambda: "inspecting the WAL archive")
+    note(f"start PostgreSQL in {directory} now; stop this command with Ctrl-C once it accepts writes")
     try:
         terminal.run(archive.amain(config, keys))
     finally:

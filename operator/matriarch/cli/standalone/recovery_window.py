@@ -30,20 +30,20 @@ def tell_recovery(found: Restorable) -> None:
         ]
         show(terminal.table(head, rows))
         note(
-            "FROM is when the backup ended, TO when the store received the last segment, by its clock: what was "
-            "committed in it is older, by the archive's delay."
+            "FROM is when the backup ended. TO is when the store received the last segment, by the store's "
+            "clock; the last commit in that segment is older by the archiving delay."
         )
     elif found.segments:
         note(f"There is no physical backup: the archive's {found.segments} segments cannot be restored by themselves.")
     for first, last in windows(found):
-        show(f"Every moment from {_time(first)} to {_time(last)} can be restored.")
+        show(f"Any point in time from {_time(first)} to {_time(last)} can be restored.")
     for gap in found.recovery.gaps:
         note(f"gap: {gap}")
     if found.recovery.reaches:
         for timeline in found.recovery.unreachable:
-            note(f"no backup leads to the WAL of timeline {timeline}")
+            note(f"no backup can be recovered to timeline {timeline}")
     for key in found.strange[:10]:
-        note(f"not understood, and never deleted: {key}")
+        note(f"unrecognized object, never deleted: {key}")
 
 
 def windows(found: Restorable) -> list[tuple[datetime, datetime]]:
@@ -60,17 +60,17 @@ def windows(found: Restorable) -> list[tuple[datetime, datetime]]:
 def lost_with(name: WalName, found: Restorable) -> str:
     """Describe what cannot be restored because this archived file is damaged."""
     if name.kind == "history":
-        return f"timeline {name.timeline} cannot be followed, unless a backup was made on it"
+        return f"recovery cannot follow timeline {name.timeline}, except from a backup made on it"
     if name.kind != "segment":
-        return "no restore reads it"
+        return "no restore needs this file"
     cut = [r for r in found.recovery.reaches if r.gap_start == name.text]
     if not cut:
-        return "no backup that is here leads to it, or WAL before it is missing or damaged already"
+        return "recovery from the stored backups does not reach this file, or earlier WAL is already missing or damaged"
     until = max(r.last_time for r in cut)
     backups = list(dict.fromkeys(r.backup for r in cut))
     more = f" and {len(backups) - 3} more" if len(backups) > 3 else ""
     lsn = format_lsn(max(r.last for r in cut))
-    return f"points after {_time(until)} ({lsn}) of backup {', '.join(backups[:3])}{more} can't be reached"
+    return f"recovery from backup {', '.join(backups[:3])}{more} cannot continue past {_time(until)} ({lsn})"
 
 
 def recovery_json(found: Restorable) -> dict[str, Any]:

@@ -41,7 +41,7 @@ class _Reading:
         backups = tuple(self._backups(store, known))
         self.doing = f"{store.address}: "
         wal = self._wal(store, system)
-        self.tracker.step("Looking at the WAL")
+        self.tracker.step("Checking the WAL")
         spoilt = {one.manifest.body.id for one in backups if one.fault is not None}
         reach = restorable(store, self.keys, damaged=wal.damaged.keys(), spoilt=spoilt, system=system or 0)
         return StoreVerification(
@@ -60,7 +60,7 @@ class _Reading:
         files = read_listing(store).files
         if system is None:
             return ArchiveVerification(
-                len(files), {}, {s.key: "of a database system that nothing names" for s in files}, 0
+                len(files), {}, {s.key: "from an unidentified database system" for s in files}, 0
             )
         return reread(
             store, files, self.keys, system, self.tracker, self.stop, allow_unencrypted=self.allow_unencrypted

@@ -53,10 +53,10 @@ def tell(found: StoreVerification, *, named: bool) -> None:
         whole = [one for one in found.backups if one.whole]
         read = size(sum(one.manifest.body.stored_size for one in whole))
         total = len(found.backups) + len(found.broken)
-        show(f"{len(whole)} of {total} backups are whole: every byte of them was read, {read}.")
+        show(f"{len(whole)} of {total} backups are intact: verified every byte of them, {read}.")
     if found.wal.files:
         whole_files = found.wal.files - len(found.wal.damaged.keys() | found.wal.unopened.keys())
-        show(f"{whole_files} of {found.wal.files} WAL files are whole: every byte of them was read.")
+        show(f"{whole_files} of {found.wal.files} WAL files are intact: verified every byte of them.")
     _tell_unopened(found)
     for key, why, means in _damaged(found):
         note(f"damaged: {key}: {why} {means[0].upper()}{means[1:]}.")
@@ -65,30 +65,30 @@ def tell(found: StoreVerification, *, named: bool) -> None:
 
 def _state(one: BackupVerification) -> str:
     if one.fault is not None:
-        return f"damaged, can't be restored: {one.fault}"
+        return f"damaged, cannot be restored: {one.fault}"
     if one.unopened is not None:
         return f"not read: {one.unopened}"
-    return "Suspect: pages were bad when it was made" if one.manifest.body.suspect else "whole"
+    return "Suspect: pages failed their checksums during the backup" if one.manifest.body.suspect else "intact"
 
 
 def _tell_unopened(found: StoreVerification) -> None:
     for why, count in Counter(one.unopened for one in found.backups if one.unopened).items():
         note(
-            f"not checked: the content of {count} backups is {why}. The first object of each has the digest that its "
-            "manifest names, and the others have their sizes."
+            f"not checked: the content of {count} backups is {why}. For each, the first object matches the "
+            "digest in the manifest, and the other objects have the expected sizes."
         )
     for why, count in Counter(found.wal.unopened.values()).items():
         note(f"not checked: the content of {count} WAL files is {why}.")
     if found.wal.unproven:
         note(
-            f"not checked in full: {found.wal.unproven} WAL files are in the clear and from before they had "
-            "a checksum. They could be decompressed and begin as they have to."
+            f"not checked in full: {found.wal.unproven} unencrypted WAL files were archived before checksums "
+            "were added. They decompress and have valid headers."
         )
 
 
 def _damaged(found: StoreVerification) -> list[tuple[str, str, str]]:
     """Return the key, error and impact of each damaged object, except the backups already in the table."""
-    all_of_it = [(one.key, str(one.error), "what it stood for can't be restored") for one in found.broken]
+    all_of_it = [(one.key, str(one.error), "its backup cannot be restored") for one in found.broken]
     all_of_it += [(key, _sentence(why), _means(key)) for key, why in sorted(found.small.items())]
     for key, why in sorted(found.wal.damaged.items()):
         name = _wal_name(key)
@@ -104,10 +104,13 @@ def _wal_name(key: str) -> WalName:
 
 def _means(key: str) -> str:
     if key == OWNER:
-        return "all can be restored by hand, but nothing is written here, and no WAL read, before it is mended"
+        return (
+            "manual restores still work, but nothing is written to this store and no WAL is read until the file "
+            "is repaired"
+        )
     if key.startswith("keys/"):
-        return "the key that it was added for opens nothing by it; add it again with `matriarch keys rotate`"
-    return "it is of a deleted backup, and nothing is lost that can be restored"
+        return "the added key cannot decrypt anything through this slot; add it again with `matriarch keys rotate`"
+    return "it belongs to a deleted backup, so no restorable data is lost"
 
 
 def _sentence(why: str) -> str:

@@ -36,7 +36,7 @@ def delete(store: LocalDirectory, *words: str) -> subprocess.CompletedProcess[st
 
 def test_the_named_one_goes_and_leaves_a_tombstone(store: LocalDirectory, made: list[Manifest]) -> None:
     done = delete(store, made[0].body.name, "--yes")
-    assert (done.returncode, done.stdout) == (0, f"{made[0].body.file} is deleted.\n")
+    assert (done.returncode, done.stdout) == (0, f"{made[0].body.file} was deleted.\n")
     assert sorted(ids(store)) == sorted(m.body.id for m in made[1:])
     assert store.size(made[0].body.object.path) is None
     assert store.get(catalog.tombstone_key(made[0])) is not None
@@ -63,4 +63,4 @@ def test_the_last_good_one_stays_unless_it_is_said(store: LocalDirectory, made: 
 
 def test_a_folder_that_is_no_clusters_is_refused(tmp_path: Path) -> None:
     done = matriarch("delete-backup", "latest", "--yes", "--store", str(tmp_path))
-    assert (done.returncode, "is no cluster's folder" in done.stderr) == (Exit.NOT_FOUND, True)
+    assert (done.returncode, "is not a cluster's directory" in done.stderr) == (Exit.NOT_FOUND, True)

@@ -73,12 +73,12 @@ def test_it_says_what_is_lost_asks_for_this_epoch_and_tells_the_outcome(
     assert asked is not None
     assert asked.startswith("orders-2@7@")
     told = capsys.readouterr()
-    assert "orders-1 was at 0/5000000 when it last said so, so at least 32 MiB of WAL are lost" in told.err
-    assert "orders-2 is primary. What may be lost" in told.out
+    assert "orders-1 last reported 0/5000000, so at least 32 MiB of WAL will be lost" in told.err
+    assert "orders-2 is primary. The cluster's PossibleLoss" in told.out
 
 
 def test_a_refusal_is_told_in_the_instance_s_words(monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(Refused, match="Not done: orders-1 answers"):
+    with pytest.raises(Refused, match="failed: orders-1 answers"):
         promote(Kubernetes("aborted", "orders-1 answers"), monkeypatch)
 
 
@@ -86,7 +86,7 @@ def test_an_operator_that_is_away_loses_no_writes_on_a_later_day(monkeypatch: py
     monkeypatch.setattr(switchover, "ANSWER_WITHIN", 0.0)
     kubernetes = Kubernetes()
     kubernetes.away = True
-    with pytest.raises(Unavailable, match="taken back"):
+    with pytest.raises(Unavailable, match="withdrawn"):
         promote(kubernetes, monkeypatch)
     assert len(kubernetes.asked) == 2
     assert kubernetes.asked[-1] is None
@@ -107,11 +107,11 @@ def test_without_a_yes_nothing_is_asked_for(
 @pytest.mark.parametrize(
     ("lease", "says"),
     [
-        (None, "beyond that is not known"),
-        (replace(LEASE, epoch=6), "beyond that is not known"),
-        (replace(LEASE, wal=None), "beyond that is not known"),
-        (replace(LEASE, wal=WalPosition(1, 0x3000000)), "had no more when it last said so"),
-        (replace(LEASE, wal=WalPosition(1, 0x3000001)), "at least 1 KiB of WAL are lost"),
+        (None, "unknown how much more"),
+        (replace(LEASE, epoch=6), "unknown how much more"),
+        (replace(LEASE, wal=None), "unknown how much more"),
+        (replace(LEASE, wal=WalPosition(1, 0x3000000)), "had no more at its last report"),
+        (replace(LEASE, wal=WalPosition(1, 0x3000001)), "at least 1 KiB of WAL will be lost"),
     ],
 )
 def test_what_is_known_of_the_loss(lease: LeaseState | None, says: str) -> None:
@@ -122,7 +122,7 @@ def test_what_is_known_of_the_loss(lease: LeaseState | None, says: str) -> None:
 @pytest.mark.parametrize(
     ("status", "why"),
     [
-        ({**LOST, "primary": "orders-1"}, "leave --force out"),
+        ({**LOST, "primary": "orders-1"}, "Omit --force"),
         ({**LOST, "leadership": {}}, "never had a primary"),
         ({}, "no instance orders-2"),
     ],

@@ -83,14 +83,14 @@ def test_encryption_is_switched_off_in_so_many_words() -> None:
 @pytest.mark.parametrize(
     ("variables", "says"),
     [
-        ({"BACKUP_S3_BUCKET": "acme", "BACKUP_S3_SECRET_KEY": "b"}, "set both, or none"),
-        ({"BACKUP_S3_ACCESS_KEY": "a", "BACKUP_S3_REGION": "r"}, "KEY is set, and BACKUP_S3_BUCKET is not"),
-        ({"BACKUP_LOCAL": "false"}, "no place for backups"),
-        ({"BACKUP_LOCAL": "maybe"}, "BACKUP_LOCAL is true or false"),
+        ({"BACKUP_S3_BUCKET": "acme", "BACKUP_S3_SECRET_KEY": "b"}, "Set both, or neither"),
+        ({"BACKUP_S3_ACCESS_KEY": "a", "BACKUP_S3_REGION": "r"}, "KEY is set, but BACKUP_S3_BUCKET is not"),
+        ({"BACKUP_LOCAL": "false"}, "No backup store"),
+        ({"BACKUP_LOCAL": "maybe"}, "BACKUP_LOCAL must be true or false"),
         ({"BACKUP_RETENTION_DAYS": "a week"}, "number of days"),
-        ({"BACKUP_ENCRYPTION_KEY": "short"}, "BACKUP_ENCRYPTION_KEY holds no encryption key"),
-        ({"BACKUP_ENCRYPTION": "false", "BACKUP_ENCRYPTION_KEY": KEY}, "take one of them out"),
-        ({"BACKUP_BUCKET": "x"}, "BACKUP_BUCKET: no such setting"),
+        ({"BACKUP_ENCRYPTION_KEY": "short"}, "BACKUP_ENCRYPTION_KEY does not contain a valid encryption key"),
+        ({"BACKUP_ENCRYPTION": "false", "BACKUP_ENCRYPTION_KEY": KEY}, "Unset one of them"),
+        ({"BACKUP_BUCKET": "x"}, "Unknown settings: BACKUP_BUCKET"),
     ],
 )
 def test_what_is_wrong_is_named(variables: dict[str, str], says: str) -> None:
@@ -104,7 +104,7 @@ def test_a_bucket_without_keys_is_opened_by_the_role_of_the_pods() -> None:
     assert found["DatabaseCluster", "orders"]["spec"]["backup"]["stores"] == [{"name": "s3", "s3": {"bucket": "acme"}}]
     assert not any(kind == "Secret" for kind, _ in found)
     (line,) = said
-    assert "role of the Pods' accounts" in line
+    assert "IAM role" in line
 
 
 @pytest.mark.parametrize("place", ["BACKUP_S3_REGION", "BACKUP_GCS_PROJECT_ID"])
@@ -112,7 +112,7 @@ def test_a_region_without_a_bucket_is_left_out(place: str) -> None:
     said: list[str] = []
     assert made(said, **{place: "eu-central-1"}) == made()
     (line,) = said
-    assert f"{place} was left out" in line
+    assert f"{place} is ignored" in line
 
 
 def test_it_writes_them_for_git() -> None:

@@ -79,14 +79,14 @@ def test_a_refusal_is_a_failure_with_its_reason(before: tuple[dict[str, str], ..
 
 def test_without_an_operator_the_wish_does_not_stay(monkeypatch: pytest.MonkeyPatch) -> None:
     kubernetes = Kubernetes()
-    with pytest.raises(Unavailable, match="taken back"):
+    with pytest.raises(Unavailable, match="withdrawn"):
         ask(kubernetes, monkeypatch)
     assert kubernetes.asked[1:] == [None]
 
 
 def test_what_has_begun_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
     kubernetes = Kubernetes(RUNNING)
-    with pytest.raises(Unavailable, match="goes on"):
+    with pytest.raises(Unavailable, match="still in progress"):
         ask(kubernetes, monkeypatch)
     assert len(kubernetes.asked) == 1
 
@@ -161,4 +161,4 @@ def test_a_restart_is_an_annotation_that_the_pods_do_not_have_yet(
     ((kind, namespace, name, change),) = asked
     assert (kind, namespace, name) == ("DatabaseCluster", "prod", "orders")
     assert change["metadata"]["annotations"][RESTART]
-    assert "orders restarts" in capsys.readouterr().out
+    assert "rolling restart of orders" in capsys.readouterr().out
