@@ -63,7 +63,7 @@ def of_cluster(facts: ClusterSnapshot, verdict: Verdict, now: datetime) -> list[
     elif facts.serving and (stuck := not_committing(facts)) is not None:
         found.append(Condition("Available", "False", stuck.reason, stuck.message))
     elif facts.serving:
-        found.append(Condition("Available", "True", "PrimaryServes", f"{facts.holder} takes writes."))
+        found.append(Condition("Available", "True", "PrimaryServes", f"{facts.holder} accepts writes."))
     else:
         found.append(Condition("Available", "False", verdict.reason, verdict.message))
     lease = facts.lease
@@ -102,10 +102,10 @@ def _throttled(facts: ClusterSnapshot) -> str:
     if not limits:
         return ""
     return (
-        f"The namespace gives {', '.join(limits)} a CPU limit of {next(iter(limits.values()))}, which stops an"
-        " instance in the middle of its heartbeats and can cause failovers: take cpu out of the default limits of its"
-        " LimitRange, or of the webhook that sets it, and restart the cluster: by any new value of its annotation"
-        " matriarch.dev/restart."
+        f"The namespace gives {', '.join(limits)} a CPU limit of {next(iter(limits.values()))}. CPU "
+        "throttling delays heartbeats and can cause failovers. Remove cpu from the default limits of the "
+        "LimitRange, or from the webhook that sets it, then restart the cluster by setting its annotation "
+        "matriarch.dev/restart to a new value."
     )
 
 
@@ -116,16 +116,16 @@ def _lost(facts: ClusterSnapshot, lease: LeaseState) -> Condition | None:
         return None
     how = "by force" if loss.forced else "without waiting for its replicas"
     if loss.wal == UNKNOWN:
-        what = f"The next primary went on from {loss.position}; what it lacked is lost, and nobody knows how much."
+        what = f"The new primary continued from {loss.position}. An unknown amount of later WAL is lost."
     else:
-        known = f"at least {_bytes(loss.missing)} of WAL are missing" if loss.missing else "nothing of that is missing"
+        known = f"at least {_bytes(loss.missing)} of WAL are missing" if loss.missing else "none of that WAL is missing"
         what = (
-            f"When it last said so its WAL ended at {loss.wal}, and the next primary went on from {loss.position}:"
-            f" {known}; what was written after that is lost too."
+            f"Its last reported WAL position was {loss.wal}, and the new primary continued from "
+            f"{loss.position}: {known}. Any writes after that report are lost."
         )
     message = (
-        f"{loss.holder.instance} was replaced {how} at epoch {loss.epoch}. {what} Annotate the cluster with"
-        f" {LOSS_SEEN}={loss.epoch} when that was looked at."
+        f"{loss.holder.instance} was replaced {how} at epoch {loss.epoch}. {what} After reviewing the loss, "
+        f"annotate the cluster with {LOSS_SEEN}={loss.epoch} to clear this condition."
     )
     return Condition("PossibleLoss", "True", "ForcedTakeover" if loss.forced else "AsyncFailover", message)
 
@@ -138,12 +138,11 @@ def _kept(facts: ClusterSnapshot) -> Condition | None:
     kept = [(i.name, uid) for i in facts.instances if i.agent is not None for uid in i.agent.kept_data]
     if not kept:
         return None
-    where = ", ".join(f"{name}: that of before Restore {uid}" for name, uid in kept)
+    where = ", ".join(f"{name}: data from before Restore {uid}" for name, uid in kept)
     uids = ",".join(dict.fromkeys(uid for _, uid in kept))
     message = (
-        f"Replaced data is kept and takes room ({where}). Annotate the cluster with "
-        f"{terminating_pvcs.FORGET_REPLACED}={uids} "
-        "when nobody needs it any more."
+        f"Replaced data is kept and uses disk space ({where}). Annotate the cluster with "
+        f"{terminating_pvcs.FORGET_REPLACED}={uids} when it is no longer needed."
     )
     return Condition("ReplacedDataKept", "True", "NotConfirmed", message[:1024])
 
@@ -174,30 +173,32 @@ def _synchronous(facts: ClusterSnapshot) -> Condition:
     lease = facts.lease
     assert lease is not None
     if lease.mode == "alone" and facts.wish.asynchronous:
-        message = f"No replica has come near enough yet to take over from {facts.holder}."
+        message = f"No replica has caught up enough yet to take over from {facts.holder}."
         return Condition("SyncDegraded", "True", "Alone", message)
     if lease.mode == "alone" and not facts.wish.number:
-        message = "No commit waits for a replica: all of them are delayed or cascade, and never take over."
+        message = "Commits do not wait for replicas: all replicas are delayed or cascading, and never take over."
         return Condition("SyncDegraded", "False", "NoneVotes", message)
     if lease.mode == "alone":
-        enough = f"{facts.wish.number} have" if facts.wish.required and facts.wish.number > 1 else "one has"
+        enough = (
+            f"{facts.wish.number} replicas have" if facts.wish.required and facts.wish.number > 1 else "one replica has"
+        )
         message = (
-            f"{facts.holder} acknowledges writes alone, so a failure of it could lose them. "
-            f"It waits for replicas again as soon as {enough} caught up."
+            f"{facts.holder} acknowledges writes alone, so they could be lost if it fails. Synchronous "
+            f"replication resumes as soon as {enough} caught up."
         )
         return Condition("SyncDegraded", "True", "Alone", message)
     streaming = len(facts.streaming_voters)
     if lease.mode == "async" and facts.wish.asynchronous:
-        message = f"No commit waits for a replica, as the spec says; {streaming} replicas stream."
+        message = f"Replication is asynchronous, as the spec requests; {streaming} replicas are streaming."
         return Condition("SyncDegraded", "False", "Asynchronous", message)
     if lease.mode == "async":
-        message = "Commits do not wait for replicas yet: too few have caught up for what the spec asks."
+        message = "Commits do not wait for replicas yet: fewer have caught up than the spec requires."
         return Condition("SyncDegraded", "True", "Asynchronous", message)
     if facts.serving and streaming < lease.k:
-        message = f"{streaming} of {lease.k} needed replicas stream; writes wait for the others."
+        message = f"{streaming} of {lease.k} required replicas are streaming; writes wait for the others."
         return Condition("SyncDegraded", "True", "TooFewReplicas", message)
     if lease.k < facts.wish.number:
-        message = f"Commits wait for {lease.k} of the {facts.wish.number} replicas asked for, until more catch up."
+        message = f"Commits wait for {lease.k} of the {facts.wish.number} requested replicas until more catch up."
         return Condition("SyncDegraded", "True", "FewerReplicas", message)
     return Condition(
         "SyncDegraded", "False", "Synchronous", f"Commits wait for {lease.k} of {len(lease.voters)} replicas."
@@ -207,11 +208,11 @@ def _synchronous(facts: ClusterSnapshot) -> Condition:
 def _pooler(facts: ClusterSnapshot) -> Condition:
     none = [n for n in facts.wish.poolers if not any(p.name == n and p.ready for p in facts.poolers)]
     if none:
-        return Condition("PoolerAvailable", "False", "NoPod", f"No Pod of {', '.join(none)} lets clients in.")
-    message = poolers_short(facts) or f"{', '.join(facts.wish.poolers)} let clients in."
+        return Condition("PoolerAvailable", "False", "NoPod", f"No Pod of {', '.join(none)} accepts connections.")
+    message = poolers_short(facts) or f"Connections are accepted by {', '.join(facts.wish.poolers)}."
     readers = [n for n in facts.wish.poolers if n.endswith("-ro")]
     if readers and not any(fine(i) and i.name != facts.holder for i in facts.instances):
-        message += f" {readers[0]} has nobody to lead them to: no replica is ready."
+        message += f" {readers[0]} cannot serve queries: no replica is ready."
     return Condition("PoolerAvailable", "True", "PodsReady", message)
 
 

@@ -100,14 +100,14 @@ def lacking(need: Need) -> Verdict | None:
         return Verdict(
             Readiness.WORKING,
             f"Missing{'Claim' if need.kind == 'PersistentVolumeClaim' else need.kind}",
-            f"{need.kind} {need.name} does not exist, and it should hold {need.holds}. Create it in this namespace.",
+            f"{need.kind} {need.name} does not exist; it must hold {need.holds}. Create it in this namespace.",
         )
     missing = [key for key in need.keys if key not in need.found]
     if missing:
         return Verdict(
             Readiness.WORKING,
             "MissingSecretKey",
-            f"Secret {need.name} has no {' and no '.join(missing)}, and it should hold {need.holds}. Add "
+            f"Secret {need.name} has no {' and no '.join(missing)}, but must hold {need.holds}. Add "
             f"{'it' if len(missing) == 1 else 'them'}, or name other keys in the cluster's spec.backup.",
         )
     if need.problem:
@@ -128,18 +128,22 @@ def why_failed(job: JobFacts, result: Result | None, what: str) -> tuple[str, st
     if job.reason == "DeadlineExceeded":
         return (
             job.reason,
-            f"The {what} took longer than its Job may; see the log of Job {job.name}, and whether the store is slow.",
+            (
+                f"The {what} exceeded its Job's deadline; see the log of Job {job.name}, and check whether the "
+                "store is slow."
+            ),
         )
     message = (
-        f"The {what}'s pods were killed or failed without a word too often; see `kubectl describe job {job.name}`."
+        f"The Pods of the {what} were killed or failed too often without reporting a result; see `kubectl "
+        f"describe job {job.name}`."
     )
     return job.reason or "JobFailed", message
 
 
 def too_little(what: str) -> str:
     return (
-        f"The {what}'s pod was killed because it needed more memory than its limit. Set a larger spec.backup.jobMemory "
-        "in the DatabaseCluster: Jobs that are made after that have it."
+        f"The Pod of the {what} was killed because it exceeded its memory limit. Set a larger "
+        "spec.backup.jobMemory in the DatabaseCluster; it applies to new Jobs."
     )
 
 
@@ -195,16 +199,20 @@ def _waited(job: JobFacts, *, physical: bool) -> str:
 
 def another(job: JobFacts, *, physical: bool) -> str:
     """Return the message that explains why this Job is replaced."""
-    follows = " beside the member to read: one is chosen again." if physical else ": another one is tried."
-    return f"Its pod did not begin for {_waited(job, physical=physical)}{follows} {job.waiting}".strip()
+    follows = (
+        " on the source instance's node; choosing the instance again." if physical else "; retrying with a new Job."
+    )
+    return f"The Job's Pod did not start within {_waited(job, physical=physical)}{follows} {job.waiting}".strip()
 
 
 def given_up(job: JobFacts, *, physical: bool) -> str:
     """Return the message that explains why no further Job is created, and what to do."""
-    where = " beside the member to read" if physical else ""
+    where = " on the source instance's node" if physical else ""
     advice = (
-        "Make room on the member's node, or make a logical backup." if physical else "Mend that, then back up anew."
+        "Free up resources on that node, or take a logical backup."
+        if physical
+        else "Fix that, then create a new Backup."
     )
     waited = _waited(job, physical=physical)
-    said = f"Its pod did not begin for {waited}{where}, {MAX_JOBS} times. {job.waiting} {advice}"
+    said = f"The Job's Pod did not start within {waited}{where} in {MAX_JOBS} attempts. {job.waiting} {advice}"
     return " ".join(said.split())

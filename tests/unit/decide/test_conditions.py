@@ -145,7 +145,8 @@ def test_an_operator_that_reaches_nobody_does_not_call_the_primary_lost(count: i
 
 
 @pytest.mark.parametrize(
-    ("instances", "required", "enough"), [(2, False, "one has"), (5, False, "one has"), (5, True, "2 have")]
+    ("instances", "required", "enough"),
+    [(2, False, "one replica has"), (5, False, "one replica has"), (5, True, "2 replicas have")],
 )
 def test_a_primary_that_acknowledges_alone_is_told(instances: int, required: bool, enough: str) -> None:
     w = ready(instances, required=required)
@@ -277,8 +278,8 @@ def test_a_volume_that_may_not_grow_is_told_with_the_way_back_and_hides_nothing(
     said = "only dynamically provisioned pvc can be resized and the storageclass ... must support resize"
     told = not_grown(facts, stands, "orders-1", "slow", said)
     assert (told.standing, told.reason) == (Readiness.STALLED, "VolumeNotGrown")
-    assert "class slow does not let volumes grow" in told.message
-    assert f"Put {size_text(claimed)} back" in told.message
+    assert "class slow does not allow volume expansion" in told.message
+    assert f"Set it back to {size_text(claimed)}" in told.message
     assert {c.type: c.status for c in of_cluster(facts, told, w.now)}["Available"] == "True"
     first = facts.instances[0]
     assert first.claim is not None
@@ -328,7 +329,7 @@ def test_a_replica_that_the_primary_does_not_reach_is_told() -> None:
     verdict = assess(facts, w.memory, None, w.now)
     assert (verdict.reason, verdict.message) == (
         "InstancesNotReady",
-        f"orders-3: it has got no WAL since {since:%Y-%m-%dT%H:%M:%SZ}",
+        f"orders-3: it has received no WAL since {since:%Y-%m-%dT%H:%M:%SZ}",
     )
     found = {c.type: c for c in of_cluster(facts, verdict, w.now)}["ReplicasHealthy"]
     assert (found.status, found.reason) == ("False", "NoStream")
@@ -391,7 +392,7 @@ def test_what_replicas_say_of_an_election_is_in_the_status() -> None:
     )
     verdict = assess(replace(facts, instances=told), w.memory, None, w.now)
     assert verdict.reason == "FailingOver"
-    assert f"orders-3 says: {said}." in verdict.message
+    assert f"orders-3 reports: {said}." in verdict.message
     few = tuple(replace(i, agent=None) if i.name == "orders-2" else i for i in told)
     lost = assess(replace(facts, instances=few), w.memory, None, w.now)
     assert lost.reason == "QuorumLost"

@@ -16,9 +16,10 @@ def condition(facts: ClusterSnapshot) -> Condition | None:
     """
     if not facts.wish.archives and facts.wish.archive_trouble:
         message = (
-            "Nothing is archived, so a restore loses what was written since its backup. An archive that nobody asked "
-            f"for was given up before it fills the volumes: {facts.wish.archive_trouble} Mend that and make a physical "
-            "Backup, which tries it again, or set spec.backup.walArchive.enabled: false."
+            "WAL is not archived, so a restore loses all writes since its backup. Archiving had started "
+            f"automatically, and was stopped before WAL could fill the volumes: {facts.wish.archive_trouble} "
+            "Fix that and take a physical Backup to restart archiving, or set "
+            "spec.backup.walArchive.enabled: false."
         )
         return Condition("ArchivingWal", "False", "ArchiveGivenUp", message)
     if not facts.wish.archives:
@@ -26,19 +27,20 @@ def condition(facts: ClusterSnapshot) -> Condition | None:
     holder = facts.get(facts.holder) if facts.holder is not None else None
     told = holder.agent.archive if holder is not None and holder.agent is not None else None
     if told is None:
-        message = "No instance says anything of its archive yet: it begins when its Pod was replaced and leads."
+        message = "No instance reports on WAL archiving yet: it starts once the primary runs in an updated Pod."
         return Condition("ArchivingWal", "Unknown", "NotStarted", message)
     assert holder is not None
     if told.error:
         message = (
-            f"{holder.name} cannot store its WAL: {told.error} It is tried again all the time and nothing is dropped, "
-            "so the volume fills meanwhile."
+            f"{holder.name} cannot archive its WAL: {told.error} It keeps retrying and discards no WAL, so "
+            "its volume fills up meanwhile."
         )
         return Condition("ArchivingWal", "False", told.reason or "StoreUnavailable", message)
     if told.oldest_pending > LATE:
         message = (
-            f"{holder.name} writes more WAL than it stores, so a loss of the whole cluster would lose more than a "
-            "minute. The store, its network or maxRate is too slow; see status.walArchive."
+            f"{holder.name} writes WAL faster than it archives it, so losing the whole cluster would lose "
+            "more than a minute of writes. The store or its network is too slow, or maxRate is too low; see "
+            "status.walArchive."
         )
         return Condition("ArchivingWal", "False", "ArchiveBehind", message)
-    return Condition("ArchivingWal", "True", "Archiving", f"{holder.name} stores what it writes within a minute.")
+    return Condition("ArchivingWal", "True", "Archiving", f"{holder.name} archives its WAL within a minute.")

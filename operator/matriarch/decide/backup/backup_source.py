@@ -71,13 +71,14 @@ def _why(there: tuple[SourceCandidate, ...], *, primary: bool) -> Verdict:
         return Verdict(
             Readiness.STALLED,
             "VolumeNotShared",
-            f"The volume of {wanted[0].name} lets a single Pod mount it (ReadWriteOncePod), and a physical backup "
-            "reads it from a second one: make a logical backup, or give the instances volumes that are ReadWriteOnce.",
+            f"The volume of {wanted[0].name} can be mounted by only one Pod (ReadWriteOncePod), but a "
+            "physical backup reads it from a second Pod: take a logical backup, or give the instances "
+            "ReadWriteOnce volumes.",
         )
-    what = "the primary is" if primary else "no replica that keeps up, nor the primary, is"
+    what = "the primary is" if primary else "neither an up-to-date replica nor the primary is"
     verb = "not ready" if primary else "ready"
     return Verdict(
         Readiness.WORKING,
         "NoMember",
-        f"A physical backup reads the files of a member, and {what} {verb} to be read.",
+        f"A physical backup reads the files of an instance, but {what} {verb}.",
     )

@@ -38,12 +38,13 @@ def protection(keys: Iterable[StoreKey], *, made: str, saved: bool) -> list[Cond
     if not of_ours:
         return found
     if saved:
-        message = "A person said that a copy of the encryption key is kept outside this Kubernetes cluster."
+        message = "A user confirmed that a copy of the encryption key is kept outside this Kubernetes cluster."
         return [*found, Condition("BackupKeySaved", "True", "Saved", message)]
     where = "" if len(of_ours) == len(keys) else f" in {_stores(of_ours)}"
     message = (
-        f"Backups{where} can be read with the key in Secret {made} alone, which would be lost with this Kubernetes "
-        f"cluster. Keep a copy of it elsewhere, then say so: kubectl annotate secret {made} {SAVED}=true"
+        f"Backups{where} can be decrypted only with the key in Secret {made}, which would be lost with this "
+        f"Kubernetes cluster. Keep a copy elsewhere, then confirm it: kubectl annotate secret {made} "
+        f"{SAVED}=true"
     )
     return [*found, Condition("BackupKeySaved", "False", "NotSaved", message)]
 
@@ -51,7 +52,10 @@ def protection(keys: Iterable[StoreKey], *, made: str, saved: bool) -> list[Cond
 def _encrypted(keys: tuple[StoreKey, ...]) -> Condition:
     if plain := [k.store for k in keys if k.secret is None]:
         where = "" if len(plain) == len(keys) else f" in {_stores(plain)}"
-        message = f"Backups{where} are stored readable for everybody who can read the store, as its encryption asks."
+        message = (
+            f"Backups{where} are not encrypted, as the store's encryption setting requests. Anyone with read "
+            "access to the store can read them."
+        )
         return Condition("BackupsEncrypted", "False", "Plaintext", message)
     by_secret: dict[str, list[str]] = {}
     for key in keys:
@@ -95,10 +99,10 @@ def keys_present(needed: Iterable[KeyDependency], present: Set[str]) -> Conditio
     for secret, backups in sorted(missing.items()):
         some = sorted(backups)
         more = f" and {len(some) - _SHOWN} more" if len(some) > _SHOWN else ""
-        texts.append(f"Secret {secret}, which Backup {', '.join(some[:_SHOWN])}{more} can be read with alone")
+        texts.append(f"Secret {secret}, which is needed to decrypt Backup {', '.join(some[:_SHOWN])}{more}")
     message = (
-        f"Gone, or without a key: {'; '.join(texts)}. Put your copy back (a recovery bundle holds one), or delete "
-        "those Backups if they are given up."
+        f"Missing, or without a key: {'; '.join(texts)}. Restore it from your copy (a recovery bundle holds "
+        "one), or delete those Backups if you no longer need them."
     )
     return Condition(TYPE, "False", "KeyGone", message)
 
@@ -114,8 +118,9 @@ def keys_open(needed: Mapping[str, int], present: Set[str]) -> Condition | None:
         return None
     texts = ", ".join(f"{count} with key {key}" for key, count in missing.items())
     message = (
-        f"Backups that open with no key here: {texts}. The content of a Secret was replaced, or somebody else wrote "
-        "them. Retention does not count them. With a copy of the old key `matriarch keys rotate` lets the new one open "
-        "them (docs/backup.md, A new key); delete them if they are given up."
+        f"Some backups cannot be decrypted with any available key: {texts}. A Secret's content was replaced, "
+        "or another writer created them. Retention does not count them. If you have the old key, `matriarch "
+        "keys rotate` makes them readable with the new one (docs/encryption.md, Rotate a key). Otherwise, "
+        "delete them if you no longer need them."
     )
     return Condition(TYPE, "False", "KeyReplaced", message)

@@ -45,7 +45,7 @@ def backup_health(facts: HealthFacts) -> tuple[Literal["True", "False", "Unknown
         return (
             "False",
             "NotConfigured",
-            "This cluster has no backup store: set spec.backup.stores and make a BackupSchedule.",
+            "This cluster has no backup store: set spec.backup.stores and create a BackupSchedule.",
         )
     if facts.last_failure is not None and (facts.last_success is None or facts.last_failure > facts.last_success):
         return "False", "LastBackupFailed", f"Backup {facts.last_failure_name} failed: {facts.last_failure_message}"
@@ -53,13 +53,16 @@ def backup_health(facts: HealthFacts) -> tuple[Literal["True", "False", "Unknown
         return (
             "False",
             "LastBackupSuspect",
-            f"Pages of Backup {facts.last_suspect_name} fail their checksum, so it does not count. Look at that disk.",
+            (
+                f"Pages of Backup {facts.last_suspect_name} fail their checksum, so it does not count as good. "
+                "Check the source instance's disk."
+            ),
         )
     if facts.replaced:
         return (
             "False",
             "DataReplaced",
-            "A Restore in place replaced the data, and no backup is from after it: make a physical Backup now.",
+            "An in-place Restore replaced the data, and there is no backup since: take a physical Backup now.",
         )
     late = sorted(
         (due, name)
@@ -73,25 +76,25 @@ def backup_health(facts: HealthFacts) -> tuple[Literal["True", "False", "Unknown
         return (
             "False",
             "Overdue",
-            f"BackupSchedule {name} was due at {_at(due)} and no backup of it is complete since.",
+            f"BackupSchedule {name} was due at {_at(due)} and has completed no backup since.",
         )
     if facts.broken:  # manual backups and those of other schedules do not make up for this one
         name = min(facts.broken)
         return "False", "InvalidSchedule", f"BackupSchedule {name} makes no backups: {facts.broken[name]}"
     if facts.last_success is None:
         if not facts.due:
-            return "False", "NoBackup", "No backup was ever made: make a BackupSchedule, or a Backup by hand."
-        return "Unknown", "NoBackupYet", "The first scheduled backup has not been made yet."
+            return "False", "NoBackup", "This cluster has never been backed up: create a BackupSchedule or a Backup."
+        return "Unknown", "NoBackupYet", "The first scheduled backup has not completed yet."
     lost = ""
     if facts.archives is False:
         lost = (
-            " What is written after it would be lost with the volumes: a physical Backup into the first store begins"
-            " the WAL archive, which brings that down to a minute."
+            " Later writes would be lost with the volumes. A physical Backup to the first store starts "
+            "WAL archiving, which reduces that loss to a minute."
         )
     if not facts.due:
-        message = f"The newest backup is of {_at(facts.last_success)}; no schedule makes more.{lost}"
+        message = f"The newest backup is from {_at(facts.last_success)}; no further backups are scheduled.{lost}"
         return "True", "BackedUpByHand", message
-    return "True", "BackedUp", f"The newest backup is of {_at(facts.last_success)}.{lost}"
+    return "True", "BackedUp", f"The newest backup is from {_at(facts.last_success)}.{lost}"
 
 
 def _at(time: datetime) -> str:

@@ -61,27 +61,33 @@ class StoreContents:
 def what_is_lost(expected: ExpectedContents, holds: StoreContents) -> tuple[str, ...]:
     """Return a sentence for each expected item that is missing. The result is empty if the store is intact."""
     if not holds.owned:
-        return () if expected.nothing else ("The folder is empty or says no more whose it is, and had backups.",)
+        return (
+            () if expected.nothing else ("The folder had backups, but is now empty or has lost its ownership record.",)
+        )
     links = (*holds.there, *holds.buried)
     digests = {link.sha256 for link in links}
     ids = {link.id for link in holds.there}
     found = []
     if (head := expected.head) is not None and head.sha256 not in digests:
-        found.append(f"Backup {head.id} was the newest here and is gone without a trace.")
+        found.append(f"Backup {head.id} was the newest in this store and is missing, with no record of a deletion.")
     for known in expected.backups:
         if known.sha256 in digests or (head is not None and known.id == head.id):
             continue
-        what = "has been replaced by another of its name" if known.id in ids else "is gone without a trace"
+        what = (
+            "has been replaced by another with the same name"
+            if known.id in ids
+            else "is missing, with no record of a deletion"
+        )
         found.append(f"Backup {known.id} {what}.")
     found += _broken_chain(expected.accepted, links, digests)
     if expected.wal is not None and holds.wal is not None and expected.wal not in holds.wal:
-        found.append(f"WAL segment {expected.wal} was the newest here and is gone.")
+        found.append(f"WAL segment {expected.wal} was the newest in this store and is missing.")
     return tuple(found)
 
 
 def _broken_chain(accepted: int, links: Iterable[Link], digests: set[str]) -> list[str]:
     return [
-        f"Backup {link.id} (number {link.sequence}) follows one that is gone without a trace."
+        f"Backup {link.id} (number {link.sequence}) follows one that is missing, with no record of a deletion."
         for link in sorted(links)
         if link.sequence > accepted and link.previous is not None and link.previous not in digests
     ]

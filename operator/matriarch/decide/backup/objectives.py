@@ -13,7 +13,7 @@ from typing import Literal
 ARCHIVE_DELAY = 60
 """The most that a working archive lags behind.
 
-PostgreSQL closes a segment 45 s after a write, and the segment is then stored. See docs/backup.md.
+PostgreSQL closes a segment 45 s after a write, and the segment is then stored. See docs/wal-archive.md.
 """
 
 
@@ -106,35 +106,37 @@ def _verdict(
         return (
             "False",
             "DrillFailed",
-            f"No restore is proven: the latest drill of BackupSchedule {failed.schedule} failed.",
+            f"Restores are unverified: the latest drill of BackupSchedule {failed.schedule} failed.",
         )
     if drill is None:
         return "Unknown", "NotDrilled", "No drill has measured a restore yet: set spec.drill of a BackupSchedule."
     if not _within(drill.rto, facts.rto):
         message = (
-            f"The latest drill of BackupSchedule {drill.schedule} took {drill.rto:.0f} s to restore, more than the "
-            f"{facts.rto} s of spec.objectives.rto: back up physically, and more often where much WAL is replayed."
+            f"The latest drill of BackupSchedule {drill.schedule} took {drill.rto:.0f} s to restore, more "
+            f"than the {facts.rto} s of spec.objectives.rto: use physical backups, and take them more often "
+            "if much WAL is replayed."
         )
         return "False", "RtoMissed", message
     if not _within(drill.rpo, facts.rpo):
         message = (
-            f"The latest drill of BackupSchedule {drill.schedule} brought back data that was {drill.rpo:.0f} s old, "
-            f"more than the {facts.rpo} s of spec.objectives.rpo: back up more often, or archive WAL."
+            f"The latest drill of BackupSchedule {drill.schedule} restored data that was {drill.rpo:.0f} s "
+            f"old, more than the {facts.rpo} s of spec.objectives.rpo: back up more often, or archive WAL."
         )
         return "False", "RpoMissed", message
-    return "True", "Met", "What would be lost now, and what the latest drill measured, are within the objectives."
+    return "True", "Met", "The potential data loss and the results of the latest drill are within the objectives."
 
 
 def _why(facts: ObjectiveFacts) -> str:
     if facts.archive and facts.archive_works:
-        return "WAL waits for the store, or the objective is less than the archive's own delay of a minute."
+        return "WAL waits to be archived, or the objective is below the normal archiving delay of one minute."
     if facts.archive:
-        return "WAL is not archived, or missing in the archive; see the conditions ArchivingWal and WalContinuous."
+        return "WAL is not archived, or the archive has a gap; see the conditions ArchivingWal and WalContinuous."
     if facts.lost is not None:
-        return f"store {facts.lost} lacks what it had, so none of its backups counts; see the condition StoreIntact."
+        return f"store {facts.lost} has lost data, so none of its backups counts; see the condition StoreIntact."
     if facts.covered_until is None:
-        return "there is no good backup. Make a BackupSchedule."
+        return "there is no good backup. Create a BackupSchedule."
     return (
-        f"the newest good backup began at {facts.covered_until:%Y-%m-%dT%H:%M:%SZ}. Back up more often, or make "
-        "physical backups into the first of spec.backup.stores, if that is a bucket: WAL is archived beside them."
+        f"the newest good backup began at {facts.covered_until:%Y-%m-%dT%H:%M:%SZ}. Back up more often, or "
+        "take physical backups to the first of spec.backup.stores, which starts WAL archiving if that store "
+        "is a bucket."
     )

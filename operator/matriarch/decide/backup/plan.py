@@ -123,7 +123,7 @@ class BackupPlan:
 def plan_backup(facts: BackupFacts) -> BackupPlan:
     """Decide the next step of one Backup."""
     if facts.phase is not None and facts.phase.over:
-        raise ValueError(f"Backup {facts.name} is over: nothing is left to decide")
+        raise ValueError(f"Backup {facts.name} has finished and needs no plan")
     return _waiting(facts) if facts.backup_id is None else _running(facts)
 
 
@@ -143,13 +143,15 @@ def _waiting(facts: BackupFacts) -> BackupPlan:
     if ahead is not None:
         if age > QUEUE_WITHIN:
             return _failed(
-                facts, "NeverStarted", f"{ahead} for {_hours(QUEUE_WITHIN)}. Make a new Backup when it is done."
+                facts,
+                "NeverStarted",
+                f"{ahead}. Gave up after {_hours(QUEUE_WITHIN)}; create a new Backup when that one is done.",
             )
-        verdict = Verdict(Readiness.WORKING, "Queued", f"{ahead}; one backup of a cluster runs at a time.")
+        verdict = Verdict(Readiness.WORKING, "Queued", f"{ahead}; a cluster runs only one backup at a time.")
         return BackupPlan(phase=Phase.PENDING, verdict=verdict, requeue=LOOK_AGAIN)
     return BackupPlan(
         phase=Phase.RUNNING,
-        verdict=Verdict(Readiness.WORKING, "Starting", "The backup's Job is being made."),
+        verdict=Verdict(Readiness.WORKING, "Starting", "The backup Job is being created."),
         begin=True,
         jobs_made=1,
         requeue=timedelta(0),
@@ -167,7 +169,7 @@ def _running(facts: BackupFacts) -> BackupPlan:
     if job is None and not facts.job_seen and facts.physical and facts.cluster is None:
         return _failed(facts, "ClusterDeleted", "The cluster was deleted before its files were read.")
     if job is None and not facts.job_seen:
-        verdict = Verdict(Readiness.WORKING, "Starting", "The backup's Job is being made.")
+        verdict = Verdict(Readiness.WORKING, "Starting", "The backup Job is being created.")
         return BackupPlan(
             phase=Phase.RUNNING, verdict=verdict, make_job=True, jobs_made=made, requeue=timedelta(seconds=5)
         )
@@ -191,14 +193,14 @@ def _running(facts: BackupFacts) -> BackupPlan:
         verdict = Verdict(
             Readiness.WORKING,
             "Retrying",
-            "The backup's Job is gone and left no result; it is made again for the same backup.",
+            "The backup Job is gone without a result and is being recreated for the same backup.",
         )
         return BackupPlan(phase=Phase.RUNNING, verdict=verdict, jobs_made=made + 1, requeue=timedelta(0))
     return _failed(
         facts,
         "JobVanished",
-        f"{MAX_JOBS} Jobs of this backup are gone without a result. Find out who deletes Jobs or pods here, then make "
-        "a new Backup.",
+        f"{MAX_JOBS} Jobs of this backup are gone without a result. Find out what deletes Jobs or Pods in "
+        "this namespace, then create a new Backup.",
     )
 
 
@@ -206,15 +208,15 @@ def _complete(result: Result) -> Verdict:
     said = "The backup is complete: its manifest is in the store."
     if result.suspect:
         said = (
-            f"The backup is complete and Suspect: {result.suspect} pages fail their checksum. It is kept and does not "
-            "count as good; look at the disk of the instance that was read, then make another one."
+            f"The backup is complete but Suspect: {result.suspect} pages fail their checksum. It is kept but "
+            "does not count as good. Check the source instance's disk, then take another backup."
         )
     return Verdict(Readiness.READY, "Suspect" if result.suspect else "Complete", said)
 
 
 def refused(facts: BackupFacts, why: str) -> BackupPlan:
     """Plan for a Job that the API server rejected, because of a quota or a policy."""
-    return _held_up(facts, Verdict(Readiness.WORKING, "JobRefused", f"The backup's Job can't be made: {why}"))
+    return _held_up(facts, Verdict(Readiness.WORKING, "JobRefused", f"The backup Job cannot be created: {why}"))
 
 
 def _held_up(facts: BackupFacts, verdict: Verdict) -> BackupPlan:
@@ -249,14 +251,14 @@ def _obstacle(facts: BackupFacts) -> Verdict | None:
         return Verdict(
             Readiness.WORKING,
             "MissingCluster",
-            f"There is no DatabaseCluster {facts.cluster_name} in this namespace. Create it, or make a new Backup with "
-            "another spec.cluster.",
+            f"There is no DatabaseCluster {facts.cluster_name} in this namespace. Create it, or create a new "
+            "Backup with another spec.cluster.",
         )
     if cluster.deleting:
         return Verdict(
             Readiness.STALLED,
             "ClusterDeleted",
-            f"DatabaseCluster {facts.cluster_name} is being deleted: back it up before that.",
+            f"DatabaseCluster {facts.cluster_name} is being deleted and can no longer be backed up.",
         )
     if cluster.refusal is not None:
         return cluster.refusal
@@ -267,7 +269,7 @@ def _obstacle(facts: BackupFacts) -> Verdict | None:
         return Verdict(
             Readiness.WORKING,
             RESTORING,
-            f"Restore {cluster.restoring} replaces this cluster's data; the backup starts when that is over.",
+            f"Restore {cluster.restoring} is replacing this cluster's data; the backup starts when it has finished.",
         )
     if cluster.ready_instances == 0:
         return Verdict(
@@ -282,25 +284,25 @@ def _ahead(facts: BackupFacts) -> str | None:
     """Return why it is not this Backup's turn, worded to start a sentence, or None if it is."""
     running = sorted(other.name for other in facts.others if other.started)
     if running:
-        return f"Waits for Backup {running[0]}, which is at work"
+        return f"Waiting for Backup {running[0]}, which is running"
     before = sorted(
         (other.created, other.name)
         for other in facts.others
         if not other.obstructed and (other.created, other.name) < (facts.created, facts.name)
     )
-    return f"Waits for Backup {before[0][1]}, which was made earlier" if before else None
+    return f"Waiting for Backup {before[0][1]}, which was created earlier" if before else None
 
 
 def _at_work(job: JobFacts, result: Result | None) -> Verdict:
     if job.waiting:
         return Verdict(Readiness.WORKING, "PodWaiting", job.waiting)
     if job.out_of_memory:
-        return Verdict(Readiness.WORKING, "Retrying", f"An attempt failed and is repeated. {too_little('backup')}")
+        return Verdict(Readiness.WORKING, "Retrying", f"Retrying after a failed attempt. {too_little('backup')}")
     if result is not None:
         return Verdict(
-            Readiness.WORKING, "Retrying", f"An attempt failed and is repeated: {result.message or result.reason}"
+            Readiness.WORKING, "Retrying", f"Retrying after a failed attempt: {result.message or result.reason}"
         )
-    return Verdict(Readiness.WORKING, "Running", f"Job {job.name} is at work; see status.progress.")
+    return Verdict(Readiness.WORKING, "Running", f"Job {job.name} is running; see status.progress.")
 
 
 def _failed(facts: BackupFacts, reason: str, message: str) -> BackupPlan:

@@ -127,14 +127,14 @@ def plan_retention(backups: Iterable[BackupFact], policy: RetentionPolicy, now: 
 
     keep(counted[0], "newest good")
     if (last_made := max(counted, key=lambda b: b.sequence)).sequence > counted[0].sequence:
-        keep(last_made, "made last, though a clock says otherwise")
+        keep(last_made, "taken last, despite its timestamp")
     for b in newest_first:
         if policy.schedule is not None and b.schedule != policy.schedule:
-            keep(b, "not of this schedule")
+            keep(b, "not from this schedule")
         if b.pinned:
             keep(b, "pinned")
     if newest_verified := next((b for b in good if b.verified), None):
-        keep(newest_verified, "newest proven by a restore")
+        keep(newest_verified, "newest verified by a restore")
     if policy.days is not None:
         for b in ours:  # a suspect backup is kept just as long, for investigation
             if now - b.finished <= timedelta(days=policy.days):
@@ -142,7 +142,7 @@ def plan_retention(backups: Iterable[BackupFact], policy: RetentionPolicy, now: 
         last = min(policy.days, DAYS_AT_LEAST)
         for b in list(_newest_of_each(counted, _day).values())[:last]:
             if now - b.finished > timedelta(days=policy.days):
-                keep(b, f"of the last {last} days with a backup")
+                keep(b, f"from the last {last} days with a backup")
     for b in counted[: policy.count or 0]:
         keep(b, f"among the last {policy.count}")
     reach, sure = _reach(policy), {b.id for b in counted}
@@ -203,11 +203,11 @@ def _begin_of_window(newest_first: list[BackupFact], since: datetime) -> list[tu
     if (base := next((b for b in opened if b.finished <= since), None)) is not None:
         within = [b for b in opened if b.finished > since]
         return [
-            (base, "begin of the recovery window"),
-            *((b, "next begin of the recovery window") for b in within[-1:]),
+            (base, "start of the recovery window"),
+            *((b, "next start of the recovery window") for b in within[-1:]),
         ]
-    others = [(b, "maybe the begin of the recovery window") for b in bases if not b.opened and b.finished <= since]
-    return [*((b, "begin of the recovery window") for b in opened[-1:]), *others]
+    others = [(b, "possible start of the recovery window") for b in bases if not b.opened and b.finished <= since]
+    return [*((b, "start of the recovery window") for b in opened[-1:]), *others]
 
 
 def _frozen(
@@ -220,32 +220,33 @@ def _frozen(
 ) -> str | None:
     periods = (policy.daily, policy.weekly, policy.monthly, policy.yearly)
     if all(rule is None for rule in (policy.days, policy.count, *periods)):
-        return "No retention rule is set, so every backup stays."
+        return "No retention rule is set, so every backup is kept."
     if not counted and any(b.good for b in ours):
-        return "No backup opens with the key that is here, so nothing is deleted."
+        return "No backup can be decrypted with the available key, so nothing is deleted."
     if not counted:
         return "No good backup exists, so nothing is deleted." if ours else "There is nothing to delete."
     newest = next(b for b in ours if b.opened)
     if not newest.good:
         return (
-            f"The newest backup, {newest.id}, is suspect or not whole, which may be true of those that follow, too: "
-            "nothing is deleted until there is a good one."
+            f"The newest backup, {newest.id}, is suspect or incomplete, and later ones may be too: nothing is "
+            "deleted until there is a good one."
         )
     for b in newest_first:
         if b.parent is not None and b.parent not in facts:
             return (
-                f"{b.id} needs {b.parent}, which is not in the store, so it can't be restored: delete {b.id} by hand. "
-                "Until then nothing is deleted."
+                f"{b.id} cannot be restored because it needs {b.parent}, which is not in the store: delete "
+                f"{b.id} manually. Until then nothing is deleted."
             )
     if policy.asked is not None and now - policy.asked > CLOCKS_APART:
         return (
-            f"The store's clock says {now:%Y-%m-%d}, and the operator asked for this on {policy.asked:%Y-%m-%d}: set "
-            "the clocks of the nodes right. Nothing is deleted."
+            f"The store's clock shows {now:%Y-%m-%d}, but the operator requested this run on "
+            f"{policy.asked:%Y-%m-%d}: correct the clocks of the nodes. Nothing is deleted."
         )
     if newest_first[0].finished - now > timedelta(hours=1):
         return (
-            f"{newest_first[0].id} claims to come from the future, {newest_first[0].finished:%Y-%m-%d}: set the clocks"
-            " of the nodes right, and delete that backup when there is a newer one. Until then nothing is deleted."
+            f"{newest_first[0].id} is dated in the future, {newest_first[0].finished:%Y-%m-%d}: correct the "
+            "clocks of the nodes, and delete that backup once another has been taken. Until then nothing is "
+            "deleted."
         )
     return None
 

@@ -171,7 +171,7 @@ def _verdict(facts: ScheduleFacts, runs: list[Run], next_run: datetime | None) -
         return Verdict(
             Readiness.STALLED,
             "NeverFires",
-            "The cron line never fires: no date matches it. Correct spec.cron, for example to `0 2 * * *`.",
+            "The cron expression never fires: no date matches it. Correct spec.cron, for example to `0 2 * * *`.",
         )
     if facts.suspended:
         return Verdict(Readiness.READY, "Suspended", "Suspended: no backups are made until spec.suspend is false.")

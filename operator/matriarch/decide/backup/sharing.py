@@ -32,7 +32,7 @@ def shared(own: str, seen: Mapping[str, datetime], now: datetime) -> str | None:
     if not other:
         return None
     return (
-        f"Another DatabaseCluster (UID {other}) keeps its backups in this folder too, so nothing is deleted that it "
-        "may need: give one of the two a prefix of its own. If that one is gone, this passes by itself after "
+        f"Another DatabaseCluster (UID {other}) keeps its backups in this folder too, so nothing is deleted: "
+        "give one of the two its own prefix. If that cluster is gone, deletion resumes automatically after "
         f"{last + AWAY:%Y-%m-%d %H:%M} UTC."
     )

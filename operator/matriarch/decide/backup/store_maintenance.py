@@ -90,13 +90,13 @@ class Expiry:
 def expiry_verdict(e: Expiry) -> tuple[Literal["True", "False", "Unknown"], str, str]:
     """Return the status, reason and message of the WalExpiry condition."""
     if e.failures >= FAILED_OFTEN or (e.failures and not e.ran):
-        return "False", "ExpiryFailed", f"The last {e.failures} looks at the archive failed: {e.error}"
+        return "False", "ExpiryFailed", f"The last {e.failures} maintenance runs on the archive failed: {e.error}"
     if not e.ran:
-        return "Unknown", "NotYetRun", "The archive has not been looked at yet; that follows the first backup."
+        return "Unknown", "NotYetRun", "WAL expiry has not run yet; it first runs after the first backup."
     if e.frozen is not None:
         since = e.frozen_since or e.now
         if e.now - since >= FROZEN_LONG:
-            return "False", "Frozen", f"Nothing was deleted since {since:%Y-%m-%dT%H:%M:%SZ}: {e.frozen}"
+            return "False", "Frozen", f"Nothing has been deleted since {since:%Y-%m-%dT%H:%M:%SZ}: {e.frozen}"
         return "True", "Waiting", e.frozen
     if not e.automatic:
         return "True", "ByHand", f"spec.backup.walArchive.expiry is Manual, so nothing is deleted. {e.outcome}"

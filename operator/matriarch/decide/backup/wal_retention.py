@@ -191,22 +191,22 @@ def _frozen(archive: Archive) -> str | None:
     if archive.shared is not None:
         return archive.shared
     if archive.broken:
-        return f"{archive.broken[0]} cannot be read; look at what is wrong with it. No WAL is deleted."
+        return f"{archive.broken[0]} cannot be read; check it for damage. No WAL is deleted."
     if not any(b.good for b in archive.backups):
-        return "There is no good physical backup, so all WAL stays."
+        return "There is no good physical backup, so all WAL is kept."
     if any(lsn <= 0 for lsn in archive.elsewhere):
-        return "A backup in another store does not say where it begins; no WAL is deleted."
+        return "A backup in another store has no known start position; no WAL is deleted."
     if archive.running:
-        return f"Backup {archive.running[0]} is being made; no WAL is deleted meanwhile."
+        return f"Backup {archive.running[0]} is running; no WAL is deleted meanwhile."
     for b in archive.backups:
         if not b.authentic:
-            return f"The manifest of {b.id} was not written by a holder of its key; no WAL is deleted."
+            return f"The manifest of {b.id} cannot be authenticated with its key; no WAL is deleted."
         if b.segment_size != SEGMENT_SIZE:
-            return f"{b.id} has WAL segments of {b.segment_size} bytes, which the archive does not; no WAL is deleted."
+            return f"{b.id} has WAL segments of {b.segment_size} bytes, unlike the archive; no WAL is deleted."
         if b.start <= 0 or b.timeline < 1:
-            return f"{b.id} does not say where it begins; no WAL is deleted."
+            return f"{b.id} has no valid start position; no WAL is deleted."
         if b.finished - archive.now > AHEAD:
-            return f"{b.id} claims to come from the future; set the clocks right. No WAL is deleted."
+            return f"{b.id} is dated in the future; correct the clocks. No WAL is deleted."
     if (late := max(archive.files, key=lambda f: f.stored, default=None)) and late.stored - archive.now > AHEAD:
-        return f"{late.name} was stored in the future; set the clocks right. No WAL is deleted."
+        return f"{late.name} is dated in the future; correct the clocks. No WAL is deleted."
     return None

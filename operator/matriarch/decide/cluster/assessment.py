@@ -52,14 +52,14 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
     if silent := [name for name in keeping if (found := facts.get(name)) is None or found.agent is None]:
         objects = " ".join(f"pvc/{name} pod/{name}" for name in silent)
         message = (
-            f"{', '.join(silent)} may have data that a Restore in place replaced, and does not answer. If its node is"
-            f" gone for good: `kubectl delete {objects}`."
+            f"{', '.join(silent)} may have data that an in-place Restore replaced, and does not answer. If "
+            f"its node is permanently lost, run `kubectl delete {objects}`."
         )
         return Verdict(Readiness.WORKING, "Scaling", message)
     if keeping:
         message = (
-            f"{', '.join(keeping)} stays for the data that a Restore in place replaced, which would go with the "
-            f"volume: say by the annotation {terminating_pvcs.FORGET_REPLACED} that nobody needs it."
+            f"{', '.join(keeping)} is kept because its volume has data that an in-place Restore replaced. Set "
+            f"the annotation {terminating_pvcs.FORGET_REPLACED} when that data is no longer needed."
         )
         return Verdict(Readiness.WORKING, "Scaling", message)
     if left:
@@ -70,7 +70,7 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
         return Verdict(Readiness.WORKING, "InstancesNotReady", said)
     unaware = [i.name for i in facts.instances if i.agent and i.agent.config_generation < facts.config_generation]
     if unaware:
-        message = f"{', '.join(unaware)} to take on the configuration."
+        message = f"Waiting for {', '.join(unaware)} to apply the configuration."
         return Verdict(Readiness.WORKING, "ApplyingConfiguration", message)
     if facts.follows:  # the write pooler of a replica cluster admits no clients before a promotion
         said = f"{facts.holder} follows {wish.source}, {_replicas(facts)}."
@@ -93,9 +93,7 @@ def _held(facts: ClusterSnapshot, lease: LeaseState, left: list[str]) -> str:
     held = [i for i in left if lease.names_instance(i)]
     if not held:
         return ""
-    return (
-        f" The primary lets go of {', '.join(held)} when {max(lease.k, 1)} of the replicas that stay hold everything."
-    )
+    return f" The primary releases {', '.join(held)} when {max(lease.k, 1)} of the remaining replicas have caught up."
 
 
 def writes_stopped(facts: ClusterSnapshot) -> Verdict | None:
@@ -107,12 +105,15 @@ def writes_stopped(facts: ClusterSnapshot) -> Verdict | None:
     if claim is not None and (
         claim.requested < facts.wish.storage or (claim.capacity or claim.requested) < claim.requested
     ):
-        said = f" Its claim says: {claim.resizing}." if claim.resizing else ""
-        return Verdict(Readiness.WORKING, "VolumeGrowing", f"The volume of {holder.name} is full and grows.{said}")
+        said = f" Its PVC reports: {claim.resizing}." if claim.resizing else ""
+        return Verdict(
+            Readiness.WORKING, "VolumeGrowing", f"The volume of {holder.name} is full and is being expanded.{said}"
+        )
     message = (
-        f"The volume of {holder.name} is full{room(holder)} and no replica has room to take over, so writes are "
-        "stopped; reads go on. Raise spec.storage.size. To make room instead, begin a session with "
-        "SET default_transaction_read_only = off and DROP or TRUNCATE what is not needed."
+        f"The volume of {holder.name} is full{room(holder)} and no replica has enough free space to take "
+        "over, so writes are stopped; reads continue. Raise spec.storage.size. To free up space instead, "
+        "begin a session with SET default_transaction_read_only = off and DROP or TRUNCATE what is not "
+        "needed."
     )
     return Verdict(Readiness.STALLED, "VolumeFull", message)
 
@@ -122,7 +123,7 @@ def not_committing(facts: ClusterSnapshot) -> Verdict | None:
     holder = facts.get(facts.holder) if facts.holder else None
     if holder is None or holder.agent is None or not holder.agent.stuck:
         return None
-    return Verdict(Readiness.WORKING, "NotCommitting", f"{holder.name} takes no writes: {holder.agent.stuck}.")
+    return Verdict(Readiness.WORKING, "NotCommitting", f"{holder.name} cannot commit writes: {holder.agent.stuck}.")
 
 
 def room(i: Instance) -> str:
@@ -157,19 +158,19 @@ def fine(i: Instance) -> bool:
 def describe(i: Instance) -> str:
     """Return a message that explains why an instance is not ready."""
     if i.claim is not None and i.claim.terminating:
-        return "its volume is being deleted, and goes when its Pod does"
+        return "its volume is being deleted, and will be removed with its Pod"
     if i.pod is None:
         return "its Pod is being created" if i.claim is not None else "it has no volume"
     if i.pod.terminating:
         return "its Pod is stopping"
     if not i.pod.node:
-        return f"its Pod has no node ({i.pod.waiting})" if i.pod.waiting else "its Pod waits for a node"
+        return f"its Pod has no node ({i.pod.waiting})" if i.pod.waiting else "its Pod is waiting for a node"
     if not i.pod.running:
-        return f"its container does not run ({i.pod.waiting})" if i.pod.waiting else "its container starts"
+        return f"its container is not running ({i.pod.waiting})" if i.pod.waiting else "its container is starting"
     if i.agent is None:
         return "its agent does not answer"
     if i.agent.starved_since is not None and not i.agent.reason:
-        return f"it has got no WAL since {_time(i.agent.starved_since)}"
+        return f"it has received no WAL since {_time(i.agent.starved_since)}"
     return i.agent.reason or i.agent.state
 
 
@@ -179,7 +180,7 @@ def _time(at: datetime) -> str:
 
 def _creating(facts: ClusterSnapshot) -> str:
     said = [f"{i.name}: {describe(i)}" for i in facts.instances if not fine(i)]
-    return "; ".join(said) or "Waiting for the first primary to let clients in."
+    return "; ".join(said) or "Waiting for the first primary to accept clients."
 
 
 def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> Verdict:
@@ -200,9 +201,9 @@ def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> V
     voters = [i for i in facts.instances if i.agent is not None and i.name in {v.instance for v in lease.voters}]
     if lease.mode == "quorum" and len(voters) < lease.election_quorum:
         message = (
-            f"The primary {facts.holder} is gone ({state}) and only {len(voters)} of {lease.election_quorum} voters "
-            "needed for an election answer. Bring their nodes or volumes back; no data is given up by itself. "
-            f"{_by_force(facts)}{_said(facts)}"
+            f"The primary {facts.holder} is gone ({state}), and only {len(voters)} of {lease.election_quorum} "
+            "voters needed for an election answer. Bring their nodes or volumes back; data is never "
+            f"discarded automatically. {_by_force(facts)}{_said(facts)}"
         )
         if holder is not None and holder.pod is not None and holder.pod.running and since < STARTING_FOR:
             return Verdict(Readiness.WORKING, "Starting", f"{facts.holder}: {state}")
@@ -216,12 +217,13 @@ def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> V
         if len(facts.wish.instances) == 1 or (since < STARTING_FOR and not gone):
             return Verdict(Readiness.WORKING, "Starting", f"{facts.holder}: {state}")
         message = (
-            f"{facts.holder} acknowledged writes alone before it was lost ({state}), so no replica may have them all "
-            f"and none is elected. Bring its node or volume back, or restore a backup. {_by_force(facts)}"
+            f"{facts.holder} acknowledged writes alone before it was lost ({state}). The replicas may lack "
+            "some of them, so none is elected. Bring its node or volume back, or restore a backup. "
+            f"{_by_force(facts)}"
         )
         hopeless = gone or since >= HOPELESS_AFTER
         return Verdict(Readiness.STALLED if hopeless else Readiness.WORKING, "PrimaryMissing", message)
-    message = f"{facts.holder} does not serve ({state}); its replicas elect.{_said(facts)}"
+    message = f"{facts.holder} is unavailable ({state}); the replicas are electing a new primary.{_said(facts)}"
     return Verdict(Readiness.WORKING, "FailingOver", message)
 
 
@@ -230,7 +232,7 @@ def _door_closed(facts: ClusterSnapshot, lease: LeaseState, why: str, since: tim
 
     The primary has all data that was not given up, so any lost replica can safely be re-cloned.
     """
-    message = f"{facts.holder} is primary but lets nobody in yet: {why}"
+    message = f"{facts.holder} is primary but does not accept clients yet: {why}"
     able = set(facts.wish.instances) - {facts.holder, *facts.wish.nonvoting}
     others = [i for i in facts.instances if i.name in able]
     lost = [i.name for i in others if i.agent is None]
@@ -239,8 +241,8 @@ def _door_closed(facts: ClusterSnapshot, lease: LeaseState, why: str, since: tim
         return Verdict(Readiness.WORKING, "DoorClosed", message)
     objects = " ".join(f"pvc/{name} pod/{name}" for name in lost)
     message += (
-        f". {' and '.join(lost)} {'do' if len(lost) > 1 else 'does'} not answer: bring the nodes back, or, where they"
-        f" are gone for good, let new copies be made: `kubectl delete {objects}`."
+        f". {' and '.join(lost)} {'do' if len(lost) > 1 else 'does'} not answer: bring the nodes back or, if "
+        f"they are permanently lost, re-clone with `kubectl delete {objects}`."
     )
     return Verdict(Readiness.STALLED, "DoorClosed", message)
 
@@ -248,8 +250,9 @@ def _door_closed(facts: ClusterSnapshot, lease: LeaseState, why: str, since: tim
 def _unreachable(facts: ClusterSnapshot) -> Verdict:
     """Return the verdict when the primary's Pod is ready but the operator cannot reach any agent."""
     message = (
-        f"The Pod of {facts.holder} is ready, so clients are most likely served, but no instance answers the operator "
-        "at TCP 7443. Let it in by the namespace's NetworkPolicies (manifests/samples/network-policy.yaml)."
+        f"The Pod of {facts.holder} is ready, so clients are most likely served, but the operator cannot "
+        "reach any instance on TCP 7443. Allow that traffic in the namespace's NetworkPolicies "
+        "(manifests/samples/network-policy.yaml)."
     )
     return Verdict(Readiness.WORKING, "AgentsUnreachable", message)
 
@@ -259,11 +262,11 @@ def _returned(facts: ClusterSnapshot, i: Instance) -> Verdict:
 
     Only a user knows whether that is the original volume or a copy from before the last writes.
     """
-    claim = f"claim {i.name}, UID {i.claim.uid}" if i.claim is not None else "its claim is gone"
+    claim = f"PVC {i.name}, UID {i.claim.uid}" if i.claim is not None else "its PVC is gone"
     message = (
-        f"{i.name} led alone, and runs on another volume now ({claim}). If that is the former one under a new claim, "
-        "it has everything; one made from a snapshot lacks what was written since. To go on with what it has: "
-        f"`matriarch promote {facts.wish.cluster} {i.name} --force`."
+        f"{i.name} acknowledged writes alone, and now runs on another volume ({claim}). The original volume "
+        "under a new PVC has all data, but one created from a snapshot lacks later writes. To continue with "
+        f"this volume's data, run `matriarch promote {facts.wish.cluster} {i.name} --force`."
     )
     if i.agent is None or i.agent.role != "replica":
         return Verdict(Readiness.WORKING, "PrimaryMissing", f"{message} It is not up yet: {describe(i)}.")
@@ -274,24 +277,24 @@ def _by_force(facts: ClusterSnapshot) -> str:
     """Return the instructions for a forced takeover, which loses writes."""
     replicas = [i.name for i in facts.instances if i.agent is not None and i.agent.role == "replica"]
     if not replicas:
-        return "No replica runs that could go on with what it has."
+        return "No replica is running that could be promoted by force."
     which = replicas[0] if len(replicas) == 1 else "INSTANCE"
     return (
-        f"To go on with what {' or '.join(replicas)} has, and lose the rest: "
-        f"`matriarch promote {facts.wish.cluster} {which} --force`."
+        f"To continue with the data on {' or '.join(replicas)} and lose any later writes, run `matriarch "
+        f"promote {facts.wish.cluster} {which} --force`."
     )
 
 
 def _said(facts: ClusterSnapshot) -> str:
     """Return the replicas' own reasons for not electing a primary, or an empty string if they report none."""
-    said = [f"{i.name} says: {i.agent.refusal}." for i in facts.instances if i.agent is not None and i.agent.refusal]
+    said = [f"{i.name} reports: {i.agent.refusal}." for i in facts.instances if i.agent is not None and i.agent.refusal]
     return " " + " ".join(said) if said else ""
 
 
 def _no_async_primary(facts: ClusterSnapshot, state: str, since: timedelta) -> Verdict:
     """Return the verdict in mode `async`, where a replica with little lag takes over after the Lease expires."""
-    message = f"{facts.holder} does not serve ({state}). It is started again where it is, which loses nothing;"
-    message += f" without it a replica takes over after 15 s.{_said(facts)}"
+    message = f"{facts.holder} is unavailable ({state}). If it restarts in place, nothing is lost;"
+    message += f" otherwise a replica takes over after 15 s.{_said(facts)}"
     if since >= STARTING_FOR:  # no replica was close enough to be elected
         message += f" {_by_force(facts)}"
     return Verdict(Readiness.WORKING, "FailingOver", message)
@@ -305,9 +308,12 @@ def without_stream(facts: ClusterSnapshot, i: Instance, now: datetime) -> str:
     if not facts.serving or i.name not in facts.wish.instances or facts.stream_of(i.name) is not None:
         return ""
     if i.agent is not None and i.agent.starved_since is not None:
-        look = f"look whether it reaches port 5432 of {facts.holder} (network, NetworkPolicies), and at its log"
+        look = f"check its log, and whether it can reach port 5432 of {facts.holder} (network, NetworkPolicies)"
         since = _time(i.agent.starved_since)
-        return f"{i.name} has not streamed from {facts.holder} since {since}, though both run: {i.agent.reason or look}"
+        return (
+            f"{i.name} has not streamed from {facts.holder} since {since}, although both are running: "
+            f"{i.agent.reason or look}"
+        )
     if i.agent is not None or (i.pod is not None and i.pod.ready):
         return ""
     if i.pod is None and i.name in facts.memory.placed:

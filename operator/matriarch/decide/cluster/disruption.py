@@ -58,10 +58,10 @@ def _hand_over_leaving(
     lasting = frozenset(i.name for i in facts.instances if i.name in staying and not terminating_pvcs.doomed(i))
     target = switchover.best_target(facts, among=lasting) or switchover.best_target(facts, among=staying)
     if target is None:
-        message = f"{facts.holder} is primary and leaves; waiting for an instance that stays to stream."
+        message = f"The primary {facts.holder} must hand over; waiting for an eligible replica to stream."
         verdict = Verdict(Readiness.WORKING, "Scaling", message)
         return list(_restarted_to_hand_over(facts, lasting, now)), memory, verdict
-    note = Verdict(Readiness.WORKING, "Scaling", f"{facts.holder} leaves: switching over to {target}.")
+    note = Verdict(Readiness.WORKING, "Scaling", f"{facts.holder} must hand over: switching over to {target}.")
     if switchover.too_soon(memory, now):
         return [], memory, switchover.paused(memory, note, now)
     action = BeginSwitchover(facts.holder, target, "scale down")
@@ -80,4 +80,6 @@ def _restarted_to_hand_over(facts: ClusterSnapshot, lasting: frozenset[str], now
         return
     ready = [i.pod.ready_changed for i in facts.instances if i.name in lasting and i.pod is not None and i.pod.ready]
     if any(since is not None and now - since >= _TAKEN for since in ready) and not terminating_pvcs.doomed(holder):
-        yield DeletePod(holder.name, holder.pod.uid, "its agent is to take voters again", replaced=True)
+        yield DeletePod(
+            holder.name, holder.pod.uid, "its outdated agent does not add a voter to hand over to", replaced=True
+        )

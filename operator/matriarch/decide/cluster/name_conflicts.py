@@ -39,7 +39,7 @@ def refused(facts: ClusterSnapshot) -> Plan:
     The saved state is unchanged. Otherwise, the data of an earlier resource would make this one look like a running
     cluster.
     """
-    verdict = Verdict(Readiness.STALLED, "NameTaken", _sentence(facts, "nothing is made"))
+    verdict = Verdict(Readiness.STALLED, "NameTaken", _sentence(facts, "nothing is created"))
     return Plan((), verdict, facts.memory, facts.wish.health_interval)
 
 
@@ -79,7 +79,7 @@ def spared(plan: Plan, facts: ClusterSnapshot) -> Plan:
         return True
 
     actions = tuple(a for a in plan.actions if possible(a))
-    said, verdict = _sentence(facts, "the cluster goes on without"), plan.verdict
+    said, verdict = _sentence(facts, "the cluster runs with objects missing"), plan.verdict
     if verdict.standing is Readiness.READY or verdict.reason in WAITING:
         verdict = Verdict(Readiness.STALLED, "NameTaken", said)
     else:
@@ -98,8 +98,8 @@ def _sentence(facts: ClusterSnapshot, outcome: str) -> str:
     if not runs(facts):
         ways.append("give the cluster another name")
     if (own := next((ref for ref in facts.taken if _may_be_handed_over(ref, facts)), None)) is not None:
-        ways.append(f"label {own.kind} {own.name} matriarch.dev/cluster={cluster} if the cluster is to have it")
-    whose = "are there and do not belong" if several else "is there and does not belong"
+        ways.append(f"label {own.kind} {own.name} matriarch.dev/cluster={cluster} to let the cluster adopt it")
+    whose = "already exist and do not belong" if several else "already exists and does not belong"
     return f"{listed} {whose} to cluster {cluster}, so {outcome}: {', or '.join(ways)}."
 
 

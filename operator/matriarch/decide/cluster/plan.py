@@ -58,7 +58,7 @@ def decide(facts: ClusterSnapshot, now: datetime) -> Plan:
     if facts.rejected:
         wrong = "; ".join(facts.rejected)
         wrong += "" if wrong.endswith((".", "?")) else "."
-        said = f"{wrong} Until that is corrected, the cluster is kept by the spec of before."
+        said = f"{wrong} Until that is corrected, the cluster runs with its previous spec."
         verdict = Verdict(Readiness.STALLED, "InvalidSpec", said)
         if plan.verdict.standing is not Readiness.READY and plan.verdict.reason not in name_conflicts.WAITING:
             # The plan's own verdict is more urgent.
@@ -142,12 +142,14 @@ def _held(facts: ClusterSnapshot, memory: SavedState, actions: list[Action]) -> 
     name = facts.wish.restore_name
     if facts.restore_problem:
         message = (
-            f"{facts.restore_problem} So no instance of this cluster is started, and none ever had data: delete this "
-            "resource and that Restore, the volume goes with them, and make a new Restore."
+            f"{facts.restore_problem} No instance of this cluster will start, and none ever had data: delete "
+            "this resource and that Restore, which also deletes the volume, and create a new Restore."
         )
         verdict = Verdict(Readiness.STALLED, "RestoreFailed", message)
     else:
-        message = f"Restore {name} brings the data to the volume of {first}; instances start when it is there."
+        message = (
+            f"Restore {name} is restoring the data to the volume of {first}; the instances start when it has finished."
+        )
         verdict = Verdict(Readiness.WORKING, "Restoring", message)
     return Plan(tuple(actions), verdict, memory, SOON if actions else facts.wish.health_interval)
 
@@ -164,11 +166,11 @@ def _suspended(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action
     there = [i for i in facts.instances if i.pod is not None]
     first = [i for i in there if i.name == facts.holder] or there
     actions += [
-        DeletePod(i.name, i.pod.uid, f"Restore {name} replaces the data")
+        DeletePod(i.name, i.pod.uid, f"Restore {name} is replacing the data")
         for i in first
         if i.pod is not None and not i.pod.terminating
     ]
-    message = f"Restore {name} prepares the data that is to replace this cluster's; no instance runs meanwhile."
+    message = f"Restore {name} is preparing the data that will replace this cluster's data; no instance runs meanwhile."
     return Plan(tuple(actions), Verdict(Readiness.WORKING, "Restoring", message), memory, SOON)
 
 
@@ -180,14 +182,16 @@ def _restored(facts: ClusterSnapshot, lease: LeaseState, memory: SavedState, act
     first = facts.get(lease.bootstrap)
     if first is None or first.claim is None or first.claim.terminating:
         message = (
-            f"The data that a Restore brought to the volume of {lease.bootstrap} is gone with it, before anybody ran "
-            "on it. The other volumes have the data of before: make a new Restore in place, with "
+            f"The volume of {lease.bootstrap} was lost before any instance started on its restored data. The "
+            "other volumes still have the old data: create a new in-place Restore with "
             "inPlace.skipSafetyBackup."
         )
         verdict = Verdict(Readiness.STALLED, "RestoredDataMissing", message)
         return Plan(tuple(actions), verdict, memory, facts.wish.health_interval)
     actions += _volumes_and_pods(facts)
-    message = f"{first.name} starts on the data that a Restore brought: {describe(first)}. The others follow it then."
+    message = (
+        f"{first.name} is starting on the restored data: {describe(first)}. The other instances will then follow it."
+    )
     return Plan(tuple(actions), Verdict(Readiness.WORKING, "StartingRestored", message), memory, SOON)
 
 
@@ -195,7 +199,7 @@ def _given_up(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]
     """Remove the hold of a Restore that will not deliver its data."""
     assert facts.lease is not None
     assert facts.lease.filling is not None
-    message = f"{facts.restore_problem} Nothing was replaced: {facts.wish.cluster} goes on with the data that it had."
+    message = f"{facts.restore_problem} Nothing was replaced: {facts.wish.cluster} keeps its existing data."
     actions = (*news, Resume(facts.lease.filling.restore), Announce("RestoreGivenUp", message, warning=True))
     return Plan(actions, Verdict(Readiness.WORKING, "RestoreGivenUp", message), memory, SOON)
 
@@ -208,8 +212,8 @@ def _blocked(facts: ClusterSnapshot) -> Verdict | None:
         return Verdict(
             Readiness.STALLED,
             "InvalidSpec",
-            "This is a replica cluster, and spec.replica is gone: put it back. To end following, set replica.enabled:"
-            " false with a promotionToken.",
+            "This is a replica cluster, but spec.replica was removed: put it back. To promote the cluster, "
+            "set replica.enabled: false with a promotionToken.",
         )
     if facts.certificates.broken:
         return Verdict(Readiness.STALLED, "CertificatesUnreadable", f"{facts.certificates.broken}: restore it")
@@ -233,20 +237,21 @@ def _without_lease(facts: ClusterSnapshot, now: datetime) -> Plan:
         reason, what = "LeaseRolledBack", f"The Lease {cluster} was restored from an older copy"
     found = mend(facts.lease, facts.instances)
     if isinstance(found, RecoveredLease):
-        message = f"{what}; it is written again as {found.source} knows it."
+        message = f"{what}; it is being rewritten from the copy on {found.source}."
         actions = (RestoreLease(found.state), Announce(reason, message, warning=True))
         return Plan(actions, Verdict(Readiness.WORKING, reason, message), facts.memory, SOON)
     claims = [i for i in facts.instances if i.claim is not None]
     if not claims:
         message = (
-            f"{what}, and there are no volumes, but the status knows database {facts.memory.system_identifier}, so "
-            "nothing is initialised. Restore a backup into a new cluster, or delete this resource to begin anew."
+            f"{what} and there are no volumes, but the status records database "
+            f"{facts.memory.system_identifier}, so nothing is initialized. Restore a backup into a new "
+            "cluster, or delete this resource to start over."
         )
         return Plan((), Verdict(Readiness.STALLED, reason, message), facts.memory, facts.wish.health_interval)
     message = (
-        f"{what}, so nobody can be elected and nothing is initialised. It is not written again: {found.why}. "
-        "Bring back what is missing, restore the Lease from a newer backup of etcd, or delete the volumes (and the "
-        "resource) to begin with an empty database."
+        f"{what}, so no primary can be elected and nothing is initialized. It cannot be rewritten: "
+        f"{found.why}. Bring back the missing instances, restore the Lease from a newer etcd backup, or "
+        "delete the volumes (and the resource) to start with an empty database."
     )
     since = now - facts.memory.not_ready_since if facts.memory.not_ready_since is not None else timedelta(0)
     standing = Readiness.STALLED if since >= STARTING_FOR else Readiness.WORKING
@@ -268,9 +273,9 @@ def _data_gone(facts: ClusterSnapshot) -> Verdict | None:
     return Verdict(
         Readiness.STALLED,
         "DataMissing",
-        f"The Lease {facts.wish.cluster} says that {', '.join(named)} hold database {lease.system_identifier}, "
-        "but none of their volumes exists. Bring a volume back, or restore a backup into a new cluster; "
-        f"to begin with an empty database, delete this resource and that Lease, and create it again.",
+        f"The Lease {facts.wish.cluster} records database {lease.system_identifier} on {', '.join(named)}, "
+        "but none of their volumes exists. Bring a volume back, or restore a backup into a new cluster. To "
+        "start with an empty database, delete this resource and that Lease, then recreate the resource.",
     )
 
 
@@ -279,12 +284,12 @@ def _after_erasure(facts: ClusterSnapshot, memory: SavedState) -> Plan:
     claims = [i.claim for i in facts.instances if i.claim is not None]
     memory = replace(memory, system_identifier="", holder=None)
     if any(not c.terminating for c in claims):
-        verdict = Verdict(Readiness.WORKING, "Adopting", "Taking over the volumes that are still there.")
+        verdict = Verdict(Readiness.WORKING, "Adopting", "Adopting the remaining volumes.")
         return Plan((ForgetErasure(),), verdict, memory, SOON)
     if claims:
-        verdict = Verdict(Readiness.WORKING, "Erasing", "Waiting until the former volumes are deleted.")
+        verdict = Verdict(Readiness.WORKING, "Erasing", "Waiting for the previous volumes to be deleted.")
         return Plan((), verdict, memory, SOON)
-    verdict = Verdict(Readiness.WORKING, "Creating", "The former data is deleted; a new cluster begins.")
+    verdict = Verdict(Readiness.WORKING, "Creating", "The previous data is deleted; creating a new cluster.")
     return Plan((FinishErasure(),), verdict, memory, 0.1)
 
 
@@ -305,10 +310,10 @@ def _children(facts: ClusterSnapshot) -> list[Action]:
     for secret in facts.passwords:
         told = None
         if secret in facts.kept_passwords:
-            message = f"Secret {secret} was deleted, or its password was; it is back with the same one."
+            message = f"Secret {secret} or its password was deleted; it was restored with the same password."
             told = Announce("PasswordRestored", message)
         elif facts.lease is not None and facts.lease.epoch > 0:
-            message = f"Secret {secret} had no password; a new one was made and clients must read it again."
+            message = f"Secret {secret} had no password; a new one was generated, and clients must read it again."
             told = Announce("PasswordMade", message, warning=True)
         actions.append(MakePassword(secret, told))
     held = {p.name for p in facts.poolers} if upgrade.waits(facts) else set()  # applying would replace their Pods too
@@ -340,7 +345,7 @@ def _volumes_and_pods(facts: ClusterSnapshot) -> list[Action]:
     for i in facts.instances:
         if i.pod is not None and i.pod.finished and not i.pod.terminating:
             if not terminating_pvcs.needed(facts, i):
-                pods.append(DeletePod(i.name, i.pod.uid, "its Pod ended and will not run again"))
+                pods.append(DeletePod(i.name, i.pod.uid, "its Pod has terminated and will not restart"))
             continue
         if not _must_run(facts, i):
             continue

@@ -52,7 +52,7 @@ After that, the Pod's node is assumed to be gone for good, and the other instanc
 """
 
 
-LOCKED_OUT = "its ServiceAccount was deleted, and the API server refuses the token that it has"
+LOCKED_OUT = "its ServiceAccount was deleted, and the API server rejects its token"
 
 
 def _locked_out(facts: ClusterSnapshot, i: Instance) -> bool:
@@ -91,13 +91,13 @@ def broken(facts: ClusterSnapshot, now: datetime, *, waits: bool = False) -> Seq
     mine = [i for i in facts.instances if i.name in facts.wish.instances and outdated(facts, i)]
     mine = [i for i in mine if not terminating_pvcs.needed(facts, i)]
     found: list[Action] = [
-        DeletePod(i.name, i.pod.uid, "its volume became read-only, and a new Pod mounts it anew")
+        DeletePod(i.name, i.pod.uid, "its volume became read-only, and a new Pod remounts it")
         for i in facts.instances
         if i.pod is not None and not i.pod.terminating and i.agent is not None and i.agent.read_only
         if _unready_for(i, REMOUNTED_AFTER, now) and not terminating_pvcs.needed(facts, i)
     ]
     found += [
-        DeletePod(i.name, i.pod.uid, "it was killed, and would be started again only after minutes", replaced=True)
+        DeletePod(i.name, i.pod.uid, "it was killed, and the restart back-off would take minutes", replaced=True)
         for i in facts.instances
         if i.pod is not None and i.pod.killed and not i.pod.terminating and i.name in facts.wish.instances
         if i.pod.created is not None and now - i.pod.created >= KILLED_AGAIN
@@ -147,7 +147,7 @@ def step(facts: ClusterSnapshot, now: datetime) -> tuple[Sequence[Action], Verdi
         return (), None
     actions, verdict = _next(facts, mine, due, now)
     if verdict is not None and (gone := [i.name for i in due if terminating_pvcs.doomed(i)]):
-        said = f"{verdict.message} Claims that were deleted, and get new volumes by that: {', '.join(gone)}."
+        said = f"{verdict.message} This replaces the volumes whose PVCs were deleted: {', '.join(gone)}."
         verdict = replace(verdict, message=said)
     return actions, terminating_pvcs.verdict(facts) or verdict
 
@@ -157,20 +157,20 @@ def _next(
 ) -> tuple[Sequence[Action], Verdict | None]:
     if facts.tried_by and any(outdated(facts, i) for i in due):
         message = (
-            f"{', '.join(i.name for i in due)} to be restarted; waiting until {facts.tried_by} has shown that Pods "
-            "start with the new image."
+            f"Restart pending for {', '.join(i.name for i in due)}; waiting until {facts.tried_by} has shown "
+            "that Pods start with the new image."
         )
         return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
     waiting = _waits_for(facts, mine)
     if waiting is not None:
         names = ", ".join(i.name for i in due)
-        return (), Verdict(Readiness.WORKING, "RollingUpdate", f"{names} to be restarted; {waiting}")
+        return (), Verdict(Readiness.WORKING, "RollingUpdate", f"Restart pending for {names}; {waiting}")
     holder = next((i for i in mine if i.name == facts.holder), None)
     if len(mine) == 1 and holder is not None:
         return _alone(facts, holder)
     if holder is not None and _lowered(holder):
         message = (
-            f"Restarting {holder.name} in place: lowered {', '.join(_lowered(holder))} must come from the primary."
+            f"Restarting {holder.name} in place: the primary must be the first to lower {', '.join(_lowered(holder))}."
         )
         return [RestartPostgres(holder.name, in_place=True)], Verdict(Readiness.WORKING, "RollingUpdate", message)
     wanted = facts.wish.priorities
@@ -183,15 +183,15 @@ def _next(
         if i in kept:
             continue
         if not _spare(facts, i, now):
-            message = f"{i.name} to be restarted; waiting until enough other replicas stream."
+            message = f"Restart pending for {i.name}; waiting until enough other replicas stream."
             if terminating_pvcs.doomed(i):  # that may never happen, so continue with the other replicas
-                message += " Raise spec.instances until it has a new volume: a copy takes long."
+                message += " Raise spec.instances until it has a new volume, because re-cloning takes a long time."
                 copied = Verdict(Readiness.WORKING, "RollingUpdate", message)
                 continue
             if _locked_out(facts, i):
                 message = (
-                    f"The API server refuses {i.name}, for its ServiceAccount was deleted. Kubernetes gives it another "
-                    "token within an hour; until then a lost primary may have no successor."
+                    f"The API server rejects {i.name} because its ServiceAccount was deleted. Kubernetes "
+                    "issues a new token within an hour; until then a failover may not be possible."
                 )
             return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
         note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {i.name}.")
@@ -203,8 +203,9 @@ def _next(
         return (), copied
     if kept and holder not in due:
         message = (
-            f"{', '.join(i.name for i in kept)} to be restarted; waiting until nobody needs what its volume alone has. "
-            f"If an in-place Restore replaced that data, set the annotation {terminating_pvcs.FORGET_REPLACED}."
+            f"Restart pending for {', '.join(i.name for i in kept)}; waiting because its volume has the only "
+            "copy of some data. If an in-place Restore replaced that data, set the annotation "
+            f"{terminating_pvcs.FORGET_REPLACED}."
         )
         return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
     if holder is not None and {i.name for i in mine} <= {holder.name, *facts.wish.nonvoting}:
@@ -213,7 +214,7 @@ def _next(
 
 
 def _alone(facts: ClusterSnapshot, i: Instance) -> tuple[Sequence[Action], Verdict]:
-    note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {i.name}, the only instance that may lead.")
+    note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {i.name}, the only instance that can be primary.")
     if outdated(facts, i) and i.pod is not None and not terminating_pvcs.needed(facts, i):
         return [DeletePod(i.name, i.pod.uid, "update of the only instance", replaced=True)], note
     if i.agent is None or not i.agent.pending:
@@ -229,11 +230,11 @@ def _primary_last(facts: ClusterSnapshot, holder: Instance | None) -> tuple[Sequ
     )
     target = best_target(facts, among=current & frozenset(facts.wish.instances))
     if target is None:
-        message = f"{holder.name} to be restarted; waiting for a replica that can take over."
+        message = f"Restart pending for {holder.name}; waiting for a replica that can take over."
         return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
     if holder.pod is not None and _locked_out(facts, holder) and not terminating_pvcs.doomed(holder):
         # The primary cannot record a switchover target in the Lease, so an election replaces it.
-        note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {holder.name}, for which another takes over.")
+        note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {holder.name}; a replica will take over.")
         return [DeletePod(holder.name, holder.pod.uid, LOCKED_OUT, replaced=True)], note
     note = Verdict(Readiness.WORKING, "RollingUpdate", f"Switching over from {holder.name} to {target}.")
     return [BeginSwitchover(holder.name, target, "rolling update")], note
@@ -256,7 +257,7 @@ def _waits_for(facts: ClusterSnapshot, mine: list[Instance]) -> str | None:
         if i.pod.node and i.agent is None:
             return f"waiting for the agent of {i.name} to answer."
     if not facts.serving and len(mine) > 1:
-        return "waiting for a primary that lets clients in."
+        return "waiting for a primary that accepts clients."
     return None
 
 

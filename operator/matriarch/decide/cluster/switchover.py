@@ -70,11 +70,11 @@ def _progress(facts: ClusterSnapshot, running: Switchover, now: datetime) -> Swi
     told = holder.agent.switchover if holder is not None and holder.agent is not None else None
     ended = told is not None and told[0] == running.to and told[1] != "running" and facts.serving
     if told is not None and ended and (told[1] == "aborted" or now - running.started >= RECLAIMED):
-        message = told[2] or f"{running.to} did not take over in time; {facts.holder} took the lead back."
+        message = told[2] or f"{running.to} did not take over in time; {facts.holder} resumed as primary."
         return replace(running, state="aborted", finished=now, message=message)
     limit = BUSY if told is not None and told[:2] == (running.to, "running") else GIVE_UP
     if now - running.started >= limit:
-        message = f"No change of the primary within {limit.seconds} s; the Lease still names {facts.holder}."
+        message = f"The primary did not change within {limit.seconds} s; the Lease still names {facts.holder}."
         return replace(running, state="aborted", finished=now, message=message)
     return running
 
@@ -83,7 +83,7 @@ def news(before: SavedState, after: SavedState) -> list[Action]:
     """Return the Events for what has changed since the last reconcile."""
     found: list[Action] = []
     if after.failed_over != before.failed_over:
-        found.append(Announce("FailedOver", f"{after.holder} is primary now, after {before.holder}.", warning=True))
+        found.append(Announce("FailedOver", f"Failed over from {before.holder} to {after.holder}.", warning=True))
     was, now = before.switchover, after.switchover
     if was is not None and now is not None and was.state == "running" and now.state != "running":
         reason = "SwitchedOver" if now.state == "done" else "SwitchoverAborted"
@@ -107,7 +107,7 @@ def paused(memory: SavedState, note: Verdict, now: datetime) -> Verdict:
     last = memory.switchover
     if last is None or not too_soon(memory, now):
         return note
-    failed = f"The last attempt failed ({last.message.rstrip('.')}); it is tried again after {PAUSE.seconds} s."
+    failed = f"The last attempt failed ({last.message.rstrip('.')}); retrying after {PAUSE.seconds} s."
     return Verdict(note.standing, note.reason, f"{note.message} {failed}")
 
 
@@ -143,7 +143,7 @@ def asked_for(
     problem = _obstacle(facts, wanted)
     if problem is not None:
         return [], memory, Verdict(Readiness.WORKING, "SwitchoverPending", f"spec.primary is {wanted}: {problem}")
-    note = Verdict(Readiness.WORKING, "SwitchingOver", f"Switching over to {wanted}, which spec.primary names.")
+    note = Verdict(Readiness.WORKING, "SwitchingOver", f"Switching over to {wanted}, as spec.primary requests.")
     if too_soon(memory, now):
         return [], memory, paused(memory, note, now)
     assert facts.holder is not None
@@ -157,7 +157,7 @@ def _by_annotation(
     target = request.partition("@")[0].strip()
     memory = replace(memory, request_handled=request)
     if target == facts.holder:
-        done = Switchover(target, "done", now, "annotation", f"{target} is primary already.", now)
+        done = Switchover(target, "done", now, "annotation", f"{target} is already the primary.", now)
         return [], replace(memory, switchover=done), None
     problem = _obstacle(facts, target)
     if problem is not None:
@@ -166,7 +166,7 @@ def _by_annotation(
         return list(event), replace(memory, switchover=refused), None
     assert facts.holder is not None
     action = BeginSwitchover(facts.holder, target, "annotation")
-    note = Verdict(Readiness.WORKING, "SwitchingOver", f"Switching over to {target}, as the annotation asks.")
+    note = Verdict(Readiness.WORKING, "SwitchingOver", f"Switching over to {target}, as the annotation requests.")
     return [action], begun(memory, action, now), note
 
 
@@ -177,5 +177,5 @@ def _obstacle(facts: ClusterSnapshot, target: str) -> str | None:
     if not facts.serving:
         return "there is no primary that could hand over; wait until the cluster is available."
     if target not in facts.streaming_voters:
-        return f"{target} does not stream as a voter now; wait until it is ready."
+        return f"{target} is not a streaming voter; wait until it is ready."
     return None

@@ -38,7 +38,7 @@ def asked_for(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> tupl
         return [], memory
     to, epoch = parse(request)
     if to == facts.holder and _leads(facts, to):
-        done = Switchover(to, "done", now, WHY, f"{to} is primary already.", now)
+        done = Switchover(to, "done", now, WHY, f"{to} is already the primary.", now)
         return [], replace(memory, switchover=done)
     if problem := _obstacle(facts, to, epoch):
         refused = Switchover(to, "aborted", now, WHY, problem, now)
@@ -63,11 +63,14 @@ def _obstacle(facts: ClusterSnapshot, to: str, epoch: int) -> str:
     """Return a refusal that is evident from the status, or an empty string. The instance itself checks more closely."""
     assert facts.lease is not None
     if not epoch:
-        return "a request is INSTANCE@EPOCH, with the epoch of status.leadership."
+        return "the request must have the form INSTANCE@EPOCH, with the epoch from status.leadership."
     if facts.serving:
-        return f"{facts.holder} takes writes; ask for a switchover, which loses nothing."
+        return f"{facts.holder} accepts writes; request a switchover instead, which loses nothing."
     if facts.lease.epoch != epoch:
-        return f"the request is for epoch {epoch}, and the cluster is at {facts.lease.epoch}: look at it again first."
+        return (
+            f"the request is for epoch {epoch}, but the cluster is at {facts.lease.epoch}: check its status again "
+            "first."
+        )
     found = facts.get(to)
     if found is None or found.agent is None:
         return f"{to} does not answer; name an instance that does."

@@ -74,15 +74,16 @@ def verdict(facts: ClusterSnapshot) -> Verdict | None:
         return None
     several = len(able) > 1
     message = (
-        f"{'Claims were' if several else 'The claim was'} deleted ({', '.join(i.name for i in able)}), which cannot be "
-        "taken back: the data goes when the Pod ends, and is on no volume that stays. So no Pod is replaced, and you "
-        "should delete none and drain no node. Set the reclaim policy of the PersistentVolume to Retain; "
+        f"{'The PVCs were' if several else 'The PVC was'} deleted ({', '.join(i.name for i in able)}), which "
+        "cannot be undone. The data is deleted when the Pod terminates, and no other volume has it, so no "
+        "Pod is replaced. Do not delete a Pod or drain a node. Set the reclaim policy of the "
+        "PersistentVolume to Retain; "
     )
     if facts.serving:
         more = str(len(facts.wish.instances) + 1)
         if len(able) == 1:  # one of the two instances would be re-cloned, and writes would wait for that
             more += " (one more with durability: required)"
-        message += f"then raise spec.instances to {more}: the data is copied, and the number may go back after that."
+        message += f"then raise spec.instances to {more} to copy the data. You can lower the number again afterwards."
     else:
-        message += "then delete the Pod if it does not serve again, and bring the volume back under a new claim."
+        message += "then delete the Pod if it does not recover, and reattach the volume with a new PVC."
     return Verdict(Readiness.STALLED, "VolumeBeingDeleted", message)

@@ -56,7 +56,7 @@ def told(facts: ClusterSnapshot, verdict: Verdict) -> Verdict:
     if verdict.standing is not Readiness.READY or not waits(facts):
         return verdict
     # Keep the message constant. Hundreds of clusters may be waiting, and each change would be written to all of them.
-    message = f"{verdict.message} Its Pods are replaced by those of the operator's new version when it is its turn."
+    message = f"{verdict.message} Its Pods are waiting for their turn to be upgraded to the operator's new version."
     return replace(verdict, message=message)
 
 

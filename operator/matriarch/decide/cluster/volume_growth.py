@@ -21,14 +21,17 @@ def not_grown(facts: ClusterSnapshot, verdict: Verdict, instance: str, storage_c
     why = said.rstrip(".")
     ways = "correct that"
     if _CLASS in said:
-        why = f"storage class {storage_class or 'of this claim'} does not let volumes grow, or did not make this one"
+        why = (
+            f"storage class {storage_class or 'of this PVC'} does not allow volume expansion, or did not "
+            "provision this volume"
+        )
         ways = "set allowVolumeExpansion: true in the class"
-    back = f"Put {size_text(asked)} back, or {ways}"
+    back = f"Set it back to {size_text(asked)}, or {ways}"
     if asked >= facts.wish.storage:  # one volume already has the new size, and volumes cannot shrink
-        back = f"{ways[0].upper()}{ways[1:]}, or delete the claims of the smaller replicas one after the other"
+        back = f"{ways[0].upper()}{ways[1:]}, or delete the PVCs of the smaller replicas one at a time"
     message = (
-        f"spec.storage.size: the volume of {instance} cannot grow to {size_text(facts.wish.storage)}, because {why}."
-        f" {back}; the cluster goes on with the volumes that it has."
+        f"spec.storage.size: the volume of {instance} cannot grow to {size_text(facts.wish.storage)}, because "
+        f"{why}. {back}; the cluster keeps running on its current volumes."
     )
     if (full := writes_stopped(replace(facts, wish=replace(facts.wish, storage=0)))) is not None:
         return replace(full, message=f"{full.message} {message}")

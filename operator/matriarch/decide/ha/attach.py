@@ -51,35 +51,37 @@ def verdict(f: AttachFacts) -> AttachDecision:
     """Return the standby's next action towards the Lease holder. See step 9, S3 and I3 in `docs/protocol.md`."""
     lease = f.lease
     if f.promised > lease.epoch and lease.mode != "follow":  # in mode `follow`, any promise predates the mode
-        return AttachDecision("wait", f"epoch {f.promised} is promised, the Lease is at {lease.epoch}")
+        return AttachDecision("wait", f"epoch {f.promised} is promised, but the Lease is at {lease.epoch}")
     if f.rewind_failed:
-        return AttachDecision("clone", "a rewind failed, or the WAL that is needed is gone")
+        return AttachDecision("clone", "a rewind failed, or required WAL is gone")
     match _relation(f.position, lease):
         case "ancestor":
             return AttachDecision("attach")
         case "unknown":
-            return AttachDecision("wait", "the holder's promotion is not recorded yet")
+            return AttachDecision("wait", "the primary's promotion is not recorded yet")
         case "diverged" if lease.mode == "follow":
             # The designated primary has already moved past the fork under the rules of
             # `decide/replica_cluster/source.py`, and a replica cluster takes no writes.
             if lost := unsaved(f.position, lease.site, lease.timeline, lease.lineage):
                 return AttachDecision("wait", lost)
-            return AttachDecision("rewind", "the source's line left the WAL here")
+            return AttachDecision("rewind", "the local WAL has diverged from the source's timeline")
         case "diverged":
             pass
     if f.confirmed is None:
         return AttachDecision(
-            "wait", "the holder does not answer, and only it or what it confirmed may be rewound from"
+            "wait", "the primary does not answer, and a rewind needs the primary or a standby that it confirmed"
         )
     others = [v for v in lease.voters if v != f.me]
     enough = sum(v in f.confirmed for v in others) >= lease.k
     if f.me not in lease.voters or len(others) < lease.k or enough:
-        return AttachDecision("rewind", "the WAL here goes past the fork")
+        return AttachDecision("rewind", "the local WAL extends past the timeline fork")
     if f.waited and sum(v in f.streaming for v in others) < lease.k:
         # Fewer than k other voters are alive, so rewind from the live primary without their confirmation. Otherwise two
         # diverged standbys would wait for each other forever.
-        return AttachDecision("rewind", "the other voters are away")
-    return AttachDecision("wait", "too few other voters hold the new timeline: this one may still be needed as it is")
+        return AttachDecision("rewind", "the other voters are unavailable")
+    return AttachDecision(
+        "wait", "too few other voters have the new timeline, so this instance's WAL may still be needed"
+    )
 
 
 def _relation(position: WalPosition, lease: LeaseState) -> Literal["ancestor", "unknown", "diverged"]:

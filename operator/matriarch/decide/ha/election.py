@@ -130,22 +130,22 @@ def would_promise(voter: Voter, epoch: int) -> VoteResponse:
     """
     lease, sight = voter.lease, voter.sight
     if lease.mode == "alone":
-        return VoteResponse(yes=False, why=f"nobody is elected in mode {lease.mode}")
+        return VoteResponse(yes=False, why=f"there are no elections in mode {lease.mode}")
     if voter.me not in lease.voters:
-        return VoteResponse(yes=False, why=f"{voter.me} is no voter of epoch {lease.epoch}")
+        return VoteResponse(yes=False, why=f"{voter.me} is not a voter in epoch {lease.epoch}")
     if voter.unable:
         return VoteResponse(yes=False, why=voter.unable)
     if epoch <= lease.epoch:
         return VoteResponse(yes=False, why=f"epoch {epoch} is not above {lease.epoch}")
     if epoch < voter.promised:
-        return VoteResponse(yes=False, why=f"epoch {voter.promised} is promised")
+        return VoteResponse(yes=False, why=f"epoch {voter.promised} is already promised")
     if lease.mode == "async":
         return lease_is_over(voter)
     if sight.evidence(lease) in ("fenced", "gone"):
         return VoteResponse(yes=True)
     left = sight.lease_until - sight.now
     if left > 0:
-        return VoteResponse(yes=False, why="the holder was heard a moment ago", wait=left)
+        return VoteResponse(yes=False, why="the primary sent a heartbeat recently", wait=left)
     return VoteResponse(yes=True)
 
 
@@ -161,7 +161,7 @@ def lease_is_over(voter: Voter) -> VoteResponse:
         return VoteResponse(yes=True)
     left = voter.renewal_seen + ASYNC_LEASE - sight.now
     if left > 0:
-        return VoteResponse(yes=False, why="the Lease was renewed a moment ago", wait=left)
+        return VoteResponse(yes=False, why="the Lease was renewed recently", wait=left)
     return VoteResponse(yes=True)
 
 
@@ -174,7 +174,7 @@ def shortfall(lease: LeaseState, position: WalPosition) -> str:
     if (claim := lease.promoting) is not None:
         line = (*line, Switch(claim.timeline, claim.parent, claim.lsn))
     if not follows(position, wal.timeline, line):
-        return f"its WAL ends at {position}, which does not lead to {wal}"
+        return f"its WAL ends at {position}, which is not in the history of {wal}"
     behind = wal.lsn - position.lsn
     return f"it lacks {behind >> 20} MiB of WAL" if behind > MOST_BEHIND else ""
 
@@ -198,14 +198,18 @@ def may_stand(candidate: Candidate) -> VoteResponse:
         return lease_is_over(candidate.voter)
     evidence = sight.evidence(lease)
     if evidence == "fresh":
-        return VoteResponse(yes=False, why="the holder beats", wait=sight.suspected_at - sight.now)
+        return VoteResponse(yes=False, why="the primary is sending heartbeats", wait=sight.suspected_at - sight.now)
     if lease.election_quorum > 1 or evidence == "fenced":
         return VoteResponse(yes=True)
     if lease.no_voters and candidate.others_answering:
         return VoteResponse(yes=True)
     until = max(sight.last_sign, candidate.voter.renewal_seen) + LEASE
     if sight.now < until:
-        return VoteResponse(yes=False, why="one vote elects here, and the Lease was renewed", wait=until - sight.now)
+        return VoteResponse(
+            yes=False,
+            why="a single vote would win the election, and the Lease was renewed recently",
+            wait=until - sight.now,
+        )
     return VoteResponse(yes=True)
 
 
@@ -242,7 +246,7 @@ def no_quorum(need: int, replies: Sequence[PreVoteReply]) -> str:
 def _seen(age: int | None) -> str:
     """Format `age` in coarse steps, so that the message does not change with every poll."""
     if age is None:
-        return "was never seen from here"
+        return "was never seen by this instance"
     seconds = age // SECOND
     if seconds < 60:
         return f"last seen {seconds - seconds % (1 if seconds < 15 else 5)} s ago"
@@ -267,7 +271,7 @@ def best(
     candidates may choose different winners. Each choice is safe, because only members with the most WAL are considered.
     """
     if not positions:
-        raise ValueError("nobody promised")
+        raise ValueError("no voter promised")
     most = max(positions.values())
     left = {m: to_replay(p, (replayed or {}).get(m, 0)) for m, p in positions.items() if p == most}
     near = [m for m in sorted(left) if left[m] - min(left.values()) <= REPLAYED_ALIKE]

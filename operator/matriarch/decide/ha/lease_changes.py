@@ -45,23 +45,27 @@ def suspended(state: LeaseState, restore: str, instance: str = "") -> LeaseState
     The Restore writes to the volume of `instance`, which defaults to the current Lease holder. The rest of the state is
     kept for `resumed`. The hold may supersede that of a Restore that was done but whose data was then lost.
     """
-    _require(state.epoch > 0 and state.holder is not None, "nobody leads this cluster")
-    _require(state.mode != "follow", "a replica cluster has its source's data")
-    _require(state.filling is None or state.filling.done, "another restore fills this cluster")
+    _require(state.epoch > 0 and state.holder is not None, "the cluster has no primary")
+    _require(state.mode != "follow", "a replica cluster takes its data from its source")
+    _require(state.filling is None or state.filling.done, "another restore is in progress in this cluster")
     assert state.holder is not None
     return replace(state, bootstrap=instance or state.holder.instance, filling=RestoreHold(restore, epoch=state.epoch))
 
 
 def resumed(state: LeaseState, restore: str) -> LeaseState:
     """Remove the hold of a Restore that gave up before it was done. The cluster resumes with its existing data."""
-    _require(state.suspended, "no restore holds this cluster up")
-    _require(state.filling is not None and state.filling.restore == restore, "another restore fills this cluster")
+    _require(state.suspended, "no restore has suspended this cluster")
+    _require(
+        state.filling is not None and state.filling.restore == restore, "another restore is in progress in this cluster"
+    )
     return replace(state, filling=None)
 
 
 def filled(state: LeaseState, restore: str) -> LeaseState:
     """Record that the bootstrap instance's volume holds the restored data, which is authoritative from now on."""
-    _require(state.filling is not None and state.filling.restore == restore, "another restore fills this cluster")
+    _require(
+        state.filling is not None and state.filling.restore == restore, "another restore is in progress in this cluster"
+    )
     assert state.filling is not None
     return replace(state, filling=replace(state.filling, done=True))
 
@@ -81,7 +85,7 @@ def bootstrapped(
     new data.
     """
     _require(me.instance == state.bootstrap, f"{me.instance} is not the bootstrap instance {state.bootstrap}")
-    _require(state.filling is None or state.filling.done, "a restore has not filled the volume")
+    _require(state.filling is None or state.filling.done, "the restore to the volume has not finished")
     known = newest_switches(line)
     claimed = max(state.claimed, known[-1].timeline if known else 1)
     if state.epoch == 0:
@@ -96,7 +100,10 @@ def bootstrapped(
             filling=None,
         )
     _require(state.filling is not None, "only epoch 0 may be bootstrapped")
-    _require(system_identifier != state.system_identifier, "this is the data that was to be replaced")
+    _require(
+        system_identifier != state.system_identifier,
+        "the volume still has the data that the restore should have replaced",
+    )
     return LeaseState(
         epoch=max((state.epoch, *promises)) + 1,
         holder=me,
@@ -121,8 +128,8 @@ def taken_over(state: LeaseState, winner: Member, epoch: int, position: WalPosit
     that only it and one other member acknowledged.
     """
     _require(epoch > state.epoch, f"epoch {epoch} is not above {state.epoch}")
-    _require(state.mode != "alone", f"nobody is elected in mode {state.mode}")
-    _require(winner in state.voters, f"{winner} is no voter")
+    _require(state.mode != "alone", f"there are no elections in mode {state.mode}")
+    _require(winner in state.voters, f"{winner} is not a voter")
     led = _led_by(state, winner, epoch, position, nonce)
     clean = state.clean_stop
     if state.mode != "async" or (clean and (clean.timeline, clean.lsn) < (position.timeline, position.lsn)):
@@ -151,7 +158,7 @@ def forced_over(state: LeaseState, winner: Member, epoch: int, position: WalPosi
     caught up.
     """
     _require(epoch > state.epoch > 0, f"epoch {epoch} is not above {state.epoch}")
-    _require(state.mode != "follow", "a replica cluster is promoted by its spec")
+    _require(state.mode != "follow", "a replica cluster is promoted through its spec")
     led = _led_by(state, winner, epoch, position, nonce)
     assert state.holder is not None
     loss = Loss(epoch, state.holder, state.wal or UNKNOWN, position, forced=True)
@@ -164,7 +171,7 @@ def heir_takes(state: LeaseState, epoch: int, position: WalPosition, nonce: str)
     No promises are needed, because the only member that could acknowledge commits has stopped for good and named the
     target.
     """
-    _require(state.heir is not None and state.clean_stop is not None, "no heir is named")
+    _require(state.heir is not None and state.clean_stop is not None, "no switchover target is set")
     _require(epoch > state.epoch, f"epoch {epoch} is not above {state.epoch}")
     assert state.heir is not None
     return _led_by(state, state.heir, epoch, position, nonce)
@@ -177,7 +184,7 @@ def successors(state: LeaseState, winner: Member) -> tuple[Member, ...]:
 
 
 def _led_by(state: LeaseState, winner: Member, epoch: int, position: WalPosition, nonce: str) -> LeaseState:
-    _require(state.filling is None, "a restore replaces the data")
+    _require(state.filling is None, "a restore is replacing the data")
     assert state.holder is not None
     voters = successors(state, winner)
     claim = max(state.claimed, position.timeline) + 1
@@ -202,7 +209,7 @@ def reclaimed(state: LeaseState, promises: Iterable[int], nonce: str) -> LeaseSt
     This is safe at any time, because that incarnation has every acknowledged commit and the compare-and-swap excludes a
     rival (L1).
     """
-    _require(state.holder is not None, "nobody holds epoch 0")
+    _require(state.holder is not None, "epoch 0 has no primary")
     epoch = max((state.epoch, *promises)) + 1
     return replace(state, epoch=epoch, nonce=nonce, heir=None, clean_stop=None, no_voters=False, filling=None)
 
@@ -210,13 +217,13 @@ def reclaimed(state: LeaseState, promises: Iterable[int], nonce: str) -> LeaseSt
 def voters_set(state: LeaseState, mode: Mode, voters: Iterable[Member], k: int) -> LeaseState:
     """Write the Lease's part of a change of voters. `decide/ha/voters.py` determines the order of the steps."""
     chosen = _sorted(set(voters))
-    _require(state.holder not in chosen, "the holder is no voter")
+    _require(state.holder not in chosen, "the primary cannot be a voter")
     if mode == "alone":
-        _require(not chosen and k == 0, "alone has no voters")
+        _require(not chosen and k == 0, "mode alone requires no voters and k = 0")
     elif mode == "async":
-        _require(bool(chosen) and k == 0, "async has candidates, and waits for none")
+        _require(bool(chosen) and k == 0, "mode async requires at least one candidate and k = 0")
     else:
-        _require(1 <= k <= len(chosen), f"k {k} of {len(chosen)} voters")
+        _require(1 <= k <= len(chosen), f"k = {k} is invalid for {len(chosen)} voters")
     wal = state.wal if mode == "async" else None
     return replace(state, mode=mode, voters=chosen, k=k, heir=None, clean_stop=None, no_voters=False, wal=wal)
 
@@ -241,7 +248,7 @@ def history_recorded(state: LeaseState, history: Sequence[Switch]) -> LeaseState
     recording it. Its timeline then exists, but only its successor's history file shows that.
     """
     line = newest_switches(history)
-    _require(not line or line[-1].timeline <= state.claimed, "a timeline that was never claimed")
+    _require(not line or line[-1].timeline <= state.claimed, "the history contains a timeline that was never claimed")
     return replace(state, lineage=line, promoting=None)
 
 
@@ -252,15 +259,15 @@ def claimed_again(state: LeaseState, holder: Member, position: WalPosition) -> L
     needed if the promotion was recorded, but the instance has since started as a standby from an older copy of the
     Lease.
     """
-    _require(state.holder == holder, f"{holder} does not hold epoch {state.epoch}")
+    _require(state.holder == holder, f"{holder} is not the primary of epoch {state.epoch}")
     claim = max(state.claimed, position.timeline) + 1
     return replace(state, claimed=claim, promoting=Promotion(claim, position.timeline, position.lsn))
 
 
 def heir_named(state: LeaseState, heir: Member, clean: CleanStop) -> LeaseState:
     """Record that the primary stopped cleanly and hands over to `heir`, the switchover target."""
-    _require(heir in state.voters or state.mode == "alone", f"{heir} is no voter")
-    _require(state.filling is None, "a restore replaces the data")
+    _require(heir in state.voters or state.mode == "alone", f"{heir} is not a voter")
+    _require(state.filling is None, "a restore is replacing the data")
     return replace(state, heir=heir, clean_stop=clean)
 
 

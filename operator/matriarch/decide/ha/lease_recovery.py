@@ -58,10 +58,12 @@ def mend(lease: LeaseState | None, instances: Sequence[Instance]) -> RecoveredLe
     known = newest(instances)
     if known is None or known.holder is None:
         silent = [i.name for i in instances if i.agent is None]
-        return LeaseUnrecoverable(f"no member tells of a copy; {_silent(silent)}" if silent else "no member has a copy")
+        return LeaseUnrecoverable(f"no member reports a copy; {_silent(silent)}" if silent else "no member has a copy")
     forked = next((i for i in instances if _differs(i, known)), None)
     if forked is not None:
-        return LeaseUnrecoverable(f"{forked.name} knows another Lease of the same age; a person must choose")
+        return LeaseUnrecoverable(
+            f"{forked.name} has a conflicting copy of the same age, which needs manual intervention"
+        )
     sitting = next((i for i in instances if _leads(i, known)), None)
     why = _unconfirmed(known, instances)
     if sitting is not None and not why:
@@ -71,8 +73,10 @@ def mend(lease: LeaseState | None, instances: Sequence[Instance]) -> RecoveredLe
         source = next(i.name for i in instances if i.agent is not None and i.agent.lease == known)
         return RecoveredLease(_again(known, lease, instances), source)
     if sitting is not None:
-        return LeaseUnrecoverable(f"{sitting.name} still leads, but {why}")
-    return LeaseUnrecoverable(f"nobody leads, and a newer copy may be where nobody answers: {_silent(missing)}")
+        return LeaseUnrecoverable(f"{sitting.name} is still primary, but {why}")
+    return LeaseUnrecoverable(
+        f"there is no primary, and an unreachable member may have a newer copy: {_silent(missing)}"
+    )
 
 
 def _leads(i: Instance, known: LeaseState) -> bool:
@@ -99,7 +103,7 @@ def _unconfirmed(known: LeaseState, instances: Sequence[Instance]) -> str:
     ]
     if len(confirm) >= known.k:
         return ""
-    return f"only {len(confirm)} of {known.k} voters confirm that nobody else was elected"
+    return f"only {len(confirm)} of {known.k} voters confirm that no other member was elected"
 
 
 def _missing(known: LeaseState, instances: Sequence[Instance]) -> list[str]:

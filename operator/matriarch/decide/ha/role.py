@@ -127,14 +127,18 @@ def next_step(f: RoleFacts) -> Step:
     """
     step = _by_the_lease(f)
     if step.kind in ("clone", "clone-source") and not f.lease_fresh:
-        return Step("wait", "the Lease was not read yet; by the copy on the volume nothing is copied anew", AGAIN)
+        return Step(
+            "wait", "the Lease was not read yet, and the copy on the volume is not enough to start a clone", AGAIN
+        )
     replaced = f.lease is not None and f.system_identifier in f.lease.replaced  # no newer Lease can undo this
     if step.kind in ("depose", "halt") and not f.lease_fresh and _may_lead(f) and not replaced:
         # The agent restarted while PostgreSQL kept running, and the copy may predate this primary's election. If the
         # primary really was deposed, fencing stops it.
-        return Step("wait", "the Lease was not read yet; by the copy on the volume no primary is ended", AGAIN)
+        return Step(
+            "wait", "the Lease was not read yet, and the copy on the volume is not enough to stop a primary", AGAIN
+        )
     if f.lease is not None and f.epoch_heard > f.lease.epoch and step.kind in _LASTING:
-        why = f"a peer knows epoch {f.epoch_heard}, the Lease is at {f.lease.epoch}: it is late, or was restored"
+        why = f"a peer knows epoch {f.epoch_heard}, but the Lease is at {f.lease.epoch}: it is stale or was restored"
         return Step("wait", why, AGAIN)
     return step
 
@@ -154,7 +158,7 @@ def _by_the_lease(f: RoleFacts) -> Step:
     if f.system_identifier in lease.replaced:
         return _of_before(f, lease)
     if f.system_identifier and lease.system_identifier and f.system_identifier != lease.system_identifier:
-        return Step("wait", f"the volume holds database system {f.system_identifier}, the Lease names another")
+        return Step("wait", f"the volume holds database system {f.system_identifier}, but the Lease names another")
     if lease.mode == "follow":
         return _in_replica_cluster(f, lease)
     if lease.epoch == 0:
@@ -166,41 +170,43 @@ def _by_the_lease(f: RoleFacts) -> Step:
 
 def _without_lease(f: RoleFacts) -> Step:
     if f.server == "primary":
-        return Step("wait", "the Lease is gone; peers and the fence decide")
+        return Step("wait", "the Lease is gone; the primary keeps running unless its peers or fencing stop it")
     return Step("wait", "no Lease is known yet")
 
 
 def _bootstrap(f: RoleFacts, lease: LeaseState) -> Step:
     if lease.bootstrap != f.instance:
-        return Step("wait", f"{lease.bootstrap} initialises the cluster")
+        return Step("wait", f"{lease.bootstrap} is initializing the cluster")
     if lease.filling is not None and (not lease.filling.done or f.filled_by != lease.filling.restore):
         # Wait even if the volume is empty or has other data. An empty database in place of the restored one would look
         # like a success.
-        return Step("wait", f"Restore {lease.filling.restore} is to fill this volume, and has not")
+        return Step("wait", f"Restore {lease.filling.restore} has not restored its data to this volume yet")
     if f.data == "none":
         return Step("initialize", "the cluster is new")
     if f.data == "primary":
-        return Step("record-bootstrap", "the first data is here and not recorded")
-    return Step("wait", "the volume holds a standby of a cluster that the Lease does not know")
+        return Step("record-bootstrap", "the initial data exists but is not recorded in the Lease yet")
+    return Step("wait", "the volume holds standby data of a cluster that the Lease does not record")
 
 
 def _replaced(f: RoleFacts, lease: LeaseState, filling: RestoreHold) -> Step:
     """Return the step during an in-place Restore: all instances stop, then one starts on the restored data."""
     if f.server != "stopped":
-        return Step("halt", f"Restore {filling.restore} replaces the data")
+        return Step("halt", f"Restore {filling.restore} is replacing the data")
     if not filling.done:
-        return Step("wait", f"Restore {filling.restore} prepares other data; what is here is kept")
+        return Step("wait", f"Restore {filling.restore} is preparing new data; the current data is kept")
     if lease.bootstrap != f.instance:
-        return Step("wait", f"{lease.bootstrap} starts first, on the data that Restore {filling.restore} brought")
+        return Step("wait", f"{lease.bootstrap} starts first, on the data from Restore {filling.restore}")
     if f.filled_by == filling.restore:
         if f.data == "primary":
-            return Step("record-bootstrap", "the restored data is here and not recorded")
-        return Step("wait", f"the data of Restore {filling.restore} is {f.data}: a person is needed")
+            return Step("record-bootstrap", "the restored data exists but is not recorded in the Lease yet")
+        return Step(
+            "wait", f"the data from Restore {filling.restore} is in state {f.data} and needs manual intervention"
+        )
     if filling.restore not in f.beside:
-        return Step("wait", f"Restore {filling.restore} was to bring its data to this volume, and it is not there")
+        return Step("wait", f"the data from Restore {filling.restore} is missing from this volume")
     if not f.lease_fresh:
-        return Step("wait", "the Lease was not read yet; the copy on the volume may be old")
-    return Step("exchange", f"the data of Restore {filling.restore} counts from here on")
+        return Step("wait", "the Lease was not read yet, and the copy on the volume may be stale")
+    return Step("exchange", f"switching to the data from Restore {filling.restore}")
 
 
 def _of_before(f: RoleFacts, lease: LeaseState) -> Step:
@@ -208,9 +214,11 @@ def _of_before(f: RoleFacts, lease: LeaseState) -> Step:
     if f.server != "stopped":
         return Step("depose", f"a Restore replaced database system {f.system_identifier}")
     if not f.lease_fresh:
-        return Step("wait", "the Lease was not read yet; the copy on the volume may be old")
+        return Step("wait", "the Lease was not read yet, and the copy on the volume may be stale")
     if lease.holder is None or lease.holder.instance == f.instance:
-        return Step("wait", "the volume holds data of before a Restore, and the Lease says that it is the restored one")
+        return Step(
+            "wait", "the volume holds data from before a Restore, but the Lease names it as the restored volume"
+        )
     return Step("clone", f"a Restore replaced database system {f.system_identifier}")
 
 
@@ -220,22 +228,25 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
     # data is authoritative.
     own_copy = f.single and lease.mode == "alone" and not f.lease_fresh and f.fenced < lease.epoch and not f.beside
     if not f.lease_fresh and not own_copy:
-        return Step("wait", "the Lease was not read yet; the copy on the volume may be old")
+        return Step("wait", "the Lease was not read yet, and the copy on the volume may be stale")
     if f.server == "starting":
-        return Step("wait", "PostgreSQL starts")
+        return Step("wait", "PostgreSQL is starting")
     if f.outdated and f.server in ("stopped", "standby"):
         return Step("start-standby" if f.server == "stopped" else "wait", f.outdated)
     # "Fenced" is final: only a new compare-and-swap restores the authority to lead (S11).
     authorised = f.authority == lease.epoch and f.fenced < lease.epoch
     if not authorised and not own_copy:
         if f.claiming:
-            return Step("wait", "the answer to an own swap is on its way", CLAIMED_AGAIN)
+            return Step("wait", "this instance's Lease update is still in flight", CLAIMED_AGAIN)
         # A postmaster that still runs as primary proves that no other member was elected, because fencing would have
         # stopped it.
         if f.server == "primary" and max(f.promise_heard, f.promised) <= lease.epoch and f.fenced < lease.epoch:
             return Step("lead")
         if _goes_on(f, lease):
-            return Step("start-primary", "the API server is away, and so many follow that nobody else can lead")
+            return Step(
+                "start-primary",
+                "the API server is unavailable, and enough voters follow this instance to rule out another primary",
+            )
         known = f.fenced >= lease.epoch or max(f.promise_heard, f.promised) > lease.epoch
         grace = HEIR_GRACE if lease.heir is not None else ELECTION_GRACE if known else LISTEN
         waited = f.now - f.quiet_since
@@ -250,9 +261,9 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
             and deaf
             and (left := max(f.quiet_since, f.told_since) + UNHEARD - f.now) > 0
         ):
-            return Step("wait", "too few others were heard, and may know of an election", min(left, AGAIN))
+            return Step("wait", "too few peers have answered to rule out an election", min(left, AGAIN))
         if f.server != "primary" and f.gives_way:
-            return Step("wait", "PostgreSQL did not come up for long; others may be elected now")
+            return Step("wait", "PostgreSQL has failed to start for too long; another instance may be elected now")
         return Step("reclaim", "the Lease names this incarnation")
     if max(f.promise_heard, f.promised) > lease.epoch:
         return Step("reclaim", "a voter promised a higher epoch")
@@ -262,17 +273,24 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
         # The instance started from a copy of the Lease that predates its promotion. It still has every commit that it
         # acknowledged as primary.
         if f.lease_fresh:
-            return Step("claim", "named as holder, and runs as a standby")
-        return Step("wait", "named as holder, and runs as a standby; the Lease can't be asked for a timeline yet")
+            return Step("claim", "the Lease names this instance as primary, but it runs as a standby")
+        return Step(
+            "wait", "the Lease names this instance as primary, but it runs as a standby and cannot claim a timeline yet"
+        )
     if f.server == "primary":
         return Step("lead")
     if f.data == "primary" and _is_unfinished(f, lease):
-        return Step("start-standby", "a crash broke the promotion off, and the claimed timeline has no record yet")
+        return Step(
+            "start-standby", "a crash interrupted the promotion, and the claimed timeline has no WAL record yet"
+        )
     if f.data == "primary":
         return Step("start-primary", "the Lease names this incarnation")
     if f.data == "standby":
-        return Step("start-standby", "to be promoted")
-    return Step("wait", f"named as holder, but the volume's data is {f.data}: a person is needed")
+        return Step("start-standby", "this instance will be promoted")
+    return Step(
+        "wait",
+        f"the Lease names this instance as primary, but its data is in state {f.data} and needs manual intervention",
+    )
 
 
 def _is_unfinished(f: RoleFacts, lease: LeaseState) -> bool:
@@ -297,21 +315,21 @@ def _as_member(f: RoleFacts, lease: LeaseState) -> Step:
     holder = lease.holder
     assert holder is not None
     if _may_lead(f):
-        return Step("depose", f"{holder.instance} holds epoch {lease.epoch}")
+        return Step("depose", f"{holder.instance} is the primary of epoch {lease.epoch}")
     if holder.instance == f.instance and (f.server != "stopped" or f.data in ("none", "broken")):
         # The Lease holder has this instance's address, so the instance would clone or follow itself.
-        return Step("wait", "another volume of this instance led, and there is nobody to follow")
+        return Step("wait", "the primary ran on another volume of this instance, so there is no primary to follow")
     if f.data in ("none", "broken"):
         return Step("clone", f"from {holder.instance}")
     if f.server == "stopped":
         left = f.epoch_seen + PROMOTION_FIRST - f.now
         if left > 0 and f.data == "primary" and lease.promoting is not None and _can_spare(f, lease):
-            return Step("wait", f"{holder.instance} is promoted first", min(left, AGAIN // 2))
-        return Step("start-standby", f"{holder.instance} holds epoch {lease.epoch}")
+            return Step("wait", f"{holder.instance} must finish its promotion first", min(left, AGAIN // 2))
+        return Step("start-standby", f"{holder.instance} is the primary of epoch {lease.epoch}")
     if f.server == "starting":
-        return Step("follow", "not consistent yet")
+        return Step("follow", "recovery has not reached a consistent state yet")
     if f.me is not None and f.me == lease.heir:
-        return Step("inherit", f"{holder.instance} stopped cleanly and named this instance")
+        return Step("inherit", f"{holder.instance} stopped cleanly and named this instance as switchover target")
     return Step("follow")
 
 
@@ -336,7 +354,7 @@ def _in_replica_cluster(f: RoleFacts, lease: LeaseState) -> Step:
     if f.me is not None and f.me != lease.holder and f.me.instance == lease.holder.instance:
         # This must precede the start. A copy from an archive becomes consistent only by replaying that archive, which
         # only the designated primary reads.
-        return Step("take-place", "a new copy in the place of the designated primary")
+        return Step("take-place", "this new clone replaces the designated primary")
     if f.server == "stopped":
         return Step("start-standby", "this is a replica cluster")
     return Step("follow-source" if f.me == lease.holder else "follow")
@@ -344,9 +362,9 @@ def _in_replica_cluster(f: RoleFacts, lease: LeaseState) -> Step:
 
 def _first_copy(f: RoleFacts, lease: LeaseState) -> Step:
     if lease.bootstrap != f.instance:
-        return Step("wait", f"{lease.bootstrap} copies the source")
+        return Step("wait", f"{lease.bootstrap} is cloning the source")
     if f.data in ("none", "broken"):
         return Step("clone-source", "the cluster is new")
     if f.data == "standby":
-        return Step("record-copy", "the source is copied, and that is not recorded")
-    return Step("wait", "the volume holds a primary's data, of a cluster that the Lease does not know")
+        return Step("record-copy", "the source was cloned, but the Lease does not record that yet")
+    return Step("wait", "the volume holds primary data of a cluster that the Lease does not record")

@@ -42,12 +42,15 @@ def why(f: VolumeFacts) -> str:
     if not matters(lease):
         return ""
     if f.timeline < lease.timeline:
-        return _said(f"it is on timeline {f.timeline}, and was on {lease.timeline}")
+        return _said(f"it is on timeline {f.timeline}, but was on {lease.timeline}")
     # A position on an earlier timeline proves nothing, because the end of that timeline may legitimately be gone.
     if lease.wal is None or lease.wal.timeline < f.timeline or f.reaches:
         return ""
-    return _said(f"its WAL had reached {lease.wal}, and does no more")
+    return _said(f"its WAL had reached {lease.wal}, but now ends earlier")
 
 
 def _said(fact: str) -> str:
-    return f"the volume is older than what was acknowledged here: {fact}; a replica that has everything is to lead"
+    return (
+        f"the volume is older than the writes that this instance acknowledged: {fact}; a replica that has them "
+        "all must take over"
+    )

@@ -56,11 +56,11 @@ def refusal(f: TakeoverFacts) -> str:
     """Return why `f.me` must not take over now, or an empty string if it may."""
     lease = f.lease
     if lease.epoch != f.epoch:
-        return f"the request is for epoch {f.epoch}, and the cluster is at {lease.epoch}: look at it again first"
+        return f"the request is for epoch {f.epoch}, but the cluster is at {lease.epoch}: check its status again first"
     if lease.mode == "follow" or lease.holder is None:
-        return "this is a replica cluster: promote it by spec.replica"
+        return "this is a replica cluster: promote it through spec.replica"
     if lease.holder == f.me and not f.outdated:
-        return f"{f.me.instance} is the primary already"
+        return f"{f.me.instance} is already the primary"
     if f.unable:
         return f"{f.unable}: wait until it runs as a replica"
     return ("" if lease.holder == f.me else _alive(f, lease.holder)) or _better(f)
@@ -69,15 +69,17 @@ def refusal(f: TakeoverFacts) -> str:
 def _alive(f: TakeoverFacts, holder: Member) -> str:
     """Return a refusal if any instance has a sign of life from the primary."""
     if any(o.member == holder and not o.outdated for o in f.others):
-        return f"{holder.instance} answers, with its data: see to it, or delete its volume if that is beyond repair"
+        return (
+            f"{holder.instance} still answers and has its data: repair it, or delete its volume if it is beyond repair"
+        )
     # A new incarnation of the lost primary has the same address. Standbys then stream from it, which does not show that
     # the Lease holder is alive.
     replaced = any(m.instance == holder.instance for m in (f.me, *(o.member for o in f.others)))
     if not replaced and (streams := [o.member.instance for o in f.others if o.streaming]):
-        return f"{streams[0]} streams from {holder.instance}, which is alive: see to the network between them"
+        return f"{streams[0]} streams from {holder.instance}, which is alive: check the network between the instances"
     if f.silent < SILENCE:
         left = -(-(SILENCE - f.silent) // SECOND)
-        return f"{holder.instance} gave a sign of life less than 15 s ago: ask again in {left} s if it is lost"
+        return f"{holder.instance} was alive less than 15 s ago: retry in {left} s if it is lost"
     return ""
 
 
@@ -86,13 +88,13 @@ def _better(f: TakeoverFacts) -> str:
     for o in f.others:
         if o.holds_data and o.position is None:
             return (
-                f"{o.member.instance} answers and may hold more, but its PostgreSQL does not run: wait for it, or"
-                " delete its volume if that is beyond repair"
+                f"{o.member.instance} answers and may have more WAL, but its PostgreSQL is not running: wait "
+                "for it, or delete its volume if it is beyond repair"
             )
     best = max((o for o in f.others if o.position is not None), key=lambda o: o.position or f.position, default=None)
     if best is not None and best.position is not None and best.position > f.position:
         return (
-            f"{best.member.instance} holds more (up to {best.position}) than {f.me.instance} (up to {f.position}):"
-            f" name {best.member.instance} instead"
+            f"{best.member.instance} has more WAL (up to {best.position}) than {f.me.instance} (up to "
+            f"{f.position}): name {best.member.instance} instead"
         )
     return ""

@@ -97,13 +97,13 @@ def next_change(
         candidates = tuple(ready) or lease.voters
         return VoterChange("to-async", "async", candidates, 0, "sync.mode is async") if candidates else None
     if lease.mode != "quorum" and not wish.asynchronous and (k := _within_reach(wish, len(ready))):
-        return VoterChange("to-quorum", "quorum", tuple(ready), k, "enough standbys stream")
+        return VoterChange("to-quorum", "quorum", tuple(ready), k, "enough standbys are streaming")
     if lease.mode == "async":
         return _next_of_async(lease, wish, wanted, streams, away)
     if lease.mode == "alone":
         return None
     if wish.number == 0:
-        return VoterChange("to-alone", "alone", (), 0, "one instance is wanted")
+        return VoterChange("to-alone", "alone", (), 0, "the spec needs no voters")
     if lease.k > wish.number:
         return VoterChange("lower-k", "quorum", lease.voters, wish.number, f"number is {wish.number}")
     for gone, why in _removable(lease, wanted, streaming, away):
@@ -112,7 +112,7 @@ def next_change(
             return VoterChange("remove", "quorum", rest, lease.k, why)
     if fresh := [m for m in ready if m not in lease.voters]:
         voters = tuple(sorted((*lease.voters, fresh[0])))
-        return VoterChange("add", "quorum", voters, lease.k, f"{fresh[0].instance} streams")
+        return VoterChange("add", "quorum", voters, lease.k, f"{fresh[0].instance} is streaming")
     if lease.k < (k := _within_reach(wish, sum(v in streaming for v in lease.voters))):
         return VoterChange("raise-k", "quorum", lease.voters, k, f"number is {wish.number}")
     left = sum(away.get(v, 0) < DEGRADE_AFTER for v in lease.voters)
@@ -121,7 +121,9 @@ def next_change(
     if not left:
         return VoterChange("to-alone", "alone", (), 0, "no voter answers, and durability is preferred")
     if left == sum(v in streaming for v in lease.voters):  # otherwise another voter may still return
-        return VoterChange("lower-k", "quorum", lease.voters, left, f"{left} answer, and durability is preferred")
+        return VoterChange(
+            "lower-k", "quorum", lease.voters, left, f"{left} voters answer, and durability is preferred"
+        )
     return None
 
 
@@ -140,7 +142,7 @@ def _next_of_async(
     """
     assert lease.holder is not None
     if wish.number == 0 and not wish.asynchronous:
-        return VoterChange("to-alone", "alone", (), 0, "one instance is wanted")
+        return VoterChange("to-alone", "alone", (), 0, "the spec needs no voters")
     near = {s.member for s in streams if s.streaming and s.lag_bytes <= MOST_BEHIND}
     # Joining requires half the limit, so that a replica near the limit does not flap.
     caught_up = (s.member for s in streams if s.streaming and s.lag_bytes <= MOST_BEHIND // 2)
@@ -157,7 +159,7 @@ def _next_of_async(
         return VoterChange("candidates", "async", rest, 0, removable[1])
     if fresh:
         return VoterChange(
-            "candidates", "async", tuple(sorted((*lease.voters, fresh[0]))), 0, f"{fresh[0].instance} streams"
+            "candidates", "async", tuple(sorted((*lease.voters, fresh[0]))), 0, f"{fresh[0].instance} is streaming"
         )
     if removable is not None and removable[0].instance not in wanted:
         return VoterChange("to-alone", "alone", (), 0, removable[1])

@@ -146,9 +146,9 @@ def advice(space: Space, *, leads: bool) -> str:
     used = f"{(space.total_bytes - space.free_bytes) // MB} of {space.total_bytes // MB} MiB of its volume are in use"
     if space.writes_stopped and leads:
         return (
-            f"{used}, so writes are stopped. Raise spec.storage.size; or make room: a session that begins with "
-            "SET default_transaction_read_only = off may still DROP or TRUNCATE."
+            f"{used}, so writes are stopped. Raise spec.storage.size, or free up space: a session that begins "
+            "with SET default_transaction_read_only = off can still DROP or TRUNCATE."
         )
     if space.state == "full":
-        return f"{used}, too little to go on. Raise spec.storage.size."
+        return f"{used}, which leaves too little space to continue. Raise spec.storage.size."
     return f"{used}; it will be full soon. Raise spec.storage.size."

@@ -104,7 +104,7 @@ def after(way: RelayState, look: RelayObservation) -> RelayState:
     way = replace(way, since=way.since or now, ill_since=0, why="")
     if way.relay is not None:
         if _longer(now, look.silent_since, PATIENCE) or _longer(now, look.still_since, STILL_FOR):
-            return _left(way, "passes nothing on")
+            return _left(way, "forwards no WAL")
         return replace(way, left=0) if now - way.since >= CALM_FOR else way
     if now - way.since < min(WELL_FOR << min(way.left, 10), LONGEST):
         return way
@@ -123,7 +123,7 @@ def _unfit(look: RelayObservation) -> str:
     if told.epoch < look.lease.epoch or told.upstream != holder.instance:
         return f"does not stream from {holder.instance}"
     if told.lsn + SEGMENT_SIZE <= look.lsn:
-        return "has less WAL than is here"
+        return "has less WAL than this replica"
     return ""
 
 

@@ -201,7 +201,7 @@ class RepairHistory:
 
 
 _WAL_MISSING = Diagnosis("WalMissing", "the primary no longer has the WAL that it needs next")
-_REWIND_FAILED = Diagnosis("RewindFailed", "its WAL has left the primary's line, and pg_rewind failed")
+_REWIND_FAILED = Diagnosis("RewindFailed", "its WAL has diverged from the primary's timeline, and pg_rewind failed")
 
 
 def diagnose(s: StandbyObservation) -> Diagnosis | None:
@@ -215,11 +215,11 @@ def diagnose(s: StandbyObservation) -> Diagnosis | None:
     if _longer(s.now, s.unreadable_since, UNREADABLE_FOR):
         return Diagnosis("DataUnreadable", "its data directory cannot be read")
     if recent > 1 and s.changed:
-        return Diagnosis("SettingsFail", f"PostgreSQL does not start since {', '.join(s.changed)} changed")
+        return Diagnosis("SettingsFail", f"PostgreSQL has failed to start since {', '.join(s.changed)} changed")
     if recent >= CRASHES and max(ends) - min(ends) >= CRASHES_OVER:
-        return Diagnosis("CrashLoop", f"PostgreSQL ended {recent} times within {CRASHES_WITHIN // SECOND} s")
+        return Diagnosis("CrashLoop", f"PostgreSQL exited {recent} times within {CRASHES_WITHIN // SECOND} s")
     if s.frozen_since:
-        return Diagnosis("NoConnections", "PostgreSQL takes no new connections")
+        return Diagnosis("NoConnections", "PostgreSQL accepts no new connections")
     if s.server == "starting":
         if s.rewind_failed and s.source is not None:
             return _REWIND_FAILED  # with its local WAL it may never accept connections
@@ -227,7 +227,7 @@ def diagnose(s: StandbyObservation) -> Diagnosis | None:
         if gone and _longer(s.now, s.start_sleeps_since, WAL_MISSING_FOR):
             return _WAL_MISSING
         if not s.receives and _longer(s.now, s.start_still_since, START_STILL_FOR):
-            return Diagnosis("NeverConsistent", f"its recovery has not moved for {START_STILL_FOR // SECOND} s")
+            return Diagnosis("NeverConsistent", f"its recovery has made no progress for {START_STILL_FOR // SECOND} s")
         return None
     if s.server == "stopped":
         return None
@@ -251,13 +251,13 @@ def _of_stream(s: StandbyObservation) -> Diagnosis | None:
             return Diagnosis("SlotLost", f"its slot on the primary is {s.source.slot}")
         return Diagnosis("NoStream", f"it has not streamed for {(s.now - s.no_stream_since) // SECOND} s")
     if _longer(s.now, s.receiver_still_since, RECEIVER_STILL_FOR):
-        return Diagnosis("ReceiverStuck", "its WAL receiver takes nothing, and the primary has more")
+        return Diagnosis("ReceiverStuck", "its WAL receiver receives nothing, although the primary has more WAL")
     return None
 
 
 def _of_replay(s: StandbyObservation) -> Diagnosis | None:
     if _longer(s.now, s.paused_since, PAUSED_FOR) and s.lacks:
-        return Diagnosis("ReplayPaused", f"its replay is paused, for the primary has more {', '.join(s.lacks)}")
+        return Diagnosis("ReplayPaused", f"its replay is paused because the primary has a higher {', '.join(s.lacks)}")
     if _longer(s.now, s.paused_since, PAUSED_FOR):
         return Diagnosis("ReplayPaused", "its replay was paused and not resumed")
     if s.paused_since or s.reader_patience is None:
@@ -284,26 +284,28 @@ def treat(diagnosis: Diagnosis, case: RepairHistory, signs: StandbyObservation, 
     """Return the next repair. `now` is the wall-clock time in seconds."""
     ladder = LADDERS[diagnosis.ailment]
     if not ladder:
-        return RepairAction("wait", "its log says why; it is tried again, and at once when they are corrected")
+        return RepairAction(
+            "wait", "see its log for the cause; the start is retried, immediately once the settings are corrected"
+        )
     tried = case.tried if case.ailment == diagnosis.ailment else ()
     if tried and now - case.tried_at < TIMES[tried[-1]]:
-        return RepairAction("wait", f"{tried[-1]} was tried, and gets its time")
+        return RepairAction("wait", f"waiting for {tried[-1]} to take effect")
     if diagnosis.ailment == "NoConnections" and not _longer(signs.now, signs.frozen_since, FROZEN_FOR):
-        return RepairAction("wait", "it may go on by itself")
+        return RepairAction("wait", "it may recover by itself")
     if diagnosis.ailment == "ReplayPaused" and signs.lacks:
         # Restart as often as needed. Each increase on the primary requires it, and resuming would crash the standby.
         return RepairAction("restart")
     remedy = next((r for r in ladder if r not in tried), ladder[-1])
     if remedy == "free-space" and signs.server != "standby":
-        return RepairAction("wait", "it starts with what its ballast left")
+        return RepairAction("wait", "it is starting with the space that its ballast freed")
     if signs.held and remedy not in ("free-space", "carry-on"):
-        return RepairAction("wait", "somebody paused the replay of this delayed replica, so it stays as it is")
+        return RepairAction("wait", "replay on this delayed replica was paused manually, so it is left unchanged")
     if remedy == "free-space" and remedy in tried and now - case.tried_at >= ROOM_EVERY:
         return RepairAction(remedy)  # WAL that was waiting to be archived may be stored by now
     if remedy in tried and remedy != "clone":
         return RepairAction("wait", f"{', '.join(tried)} did not help")
     if remedy == "restart" and signs.needed and diagnosis.ailment in _ACKNOWLEDGES:
-        return RepairAction("wait", "a restart is needed, but commits wait for this instance and no other")
+        return RepairAction("wait", "a restart is needed, but commits depend on this instance")
     if remedy == "clone":
         return _clone(case, signs, now, ruined=diagnosis.ailment in _RUINED)
     return RepairAction(remedy)
@@ -318,16 +320,16 @@ _RUINED = frozenset({"DataUnreadable", "RewindFailed"})
 
 def _clone(case: RepairHistory, signs: StandbyObservation, now: float, *, ruined: bool) -> RepairAction:
     if signs.needed:
-        return RepairAction("wait", "a new copy is needed, but commits wait for this instance and no other")
+        return RepairAction("wait", "a re-clone is needed, but commits depend on this instance")
     if signs.source is None:
-        return RepairAction("wait", "a new copy is needed, but the primary does not answer")
+        return RepairAction("wait", "a re-clone is needed, but the primary does not answer")
     least = max(signs.k, 1)
     if not ruined and signs.voter and signs.rest >= least > signs.source.others:
         # The standby would stop in vain, because the primary removes no voter while too few others stream.
-        return RepairAction("wait", "a new copy is needed, but too few other replicas stream to do without this one")
+        return RepairAction("wait", "a re-clone is needed, but too few other replicas are streaming to spare this one")
     left = clone_pause(case, now)
     if left > 0:
-        return RepairAction("wait", f"a new copy is due in {left:.0f} s, for the last ones did not help")
+        return RepairAction("wait", f"the next re-clone is due in {left:.0f} s, because the previous ones did not help")
     return RepairAction("clone")
 
 

@@ -26,16 +26,18 @@ def warnings(found: Sequence[SyncCommitOverride]) -> tuple[str, ...]:
     """Return a warning for each override, with what it applies to, its effect, and how to undo it."""
     said = [_said(each) for each in found[:MOST]]
     if len(found) > MOST:
-        said.append(f"{len(found) - MOST} more settings of synchronous_commit in pg_db_role_setting do the same")
+        said.append(
+            f"{len(found) - MOST} more settings of synchronous_commit in pg_db_role_setting have the same effect"
+        )
     return tuple(said)
 
 
 def _said(found: SyncCommitOverride) -> str:
     if found.subscription:
         return (
-            f"a failover may lose changes that subscription {found.subscription} of database {found.database} has"
-            f" received, whose synchronous_commit is {found.value}; if that is not meant: ALTER SUBSCRIPTION"
-            f" {found.subscription} SET (synchronous_commit = on)"
+            f"a failover may lose changes that subscription {found.subscription} of database {found.database} "
+            f"has received, because its synchronous_commit is {found.value}; if that is unintended, run: "
+            f"ALTER SUBSCRIPTION {found.subscription} SET (synchronous_commit = on)"
         )
     who = [f"role {found.role}"] if found.role else []
     who += [f"database {found.database}"] if found.database else []
@@ -45,6 +47,6 @@ def _said(found: SyncCommitOverride) -> str:
     else:
         undo = f"ALTER DATABASE {found.database} RESET synchronous_commit"
     return (
-        f"a failover may lose acknowledged writes of {' in '.join(who) or 'all roles'}, whose synchronous_commit is"
-        f" {found.value}; if that is not meant: {undo}"
+        f"a failover may lose acknowledged writes of {' in '.join(who) or 'all roles'}, whose "
+        f"synchronous_commit is {found.value}; if that is unintended, run: {undo}"
     )

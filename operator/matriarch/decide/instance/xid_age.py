@@ -27,15 +27,17 @@ class XidAge:
 def warnings(found: Sequence[XidAge]) -> tuple[str, ...]:
     """Return a warning for each problem, with its effect and what to do."""
     old = [
-        f"database {each.name} was not frozen for {each.age // 1_000_000} million transactions, and at 2100 million all"
-        " writes stop; end what holds vacuum up (see pg_stat_activity, pg_prepared_xacts, pg_replication_slots), and in"
-        " that database: VACUUM (FREEZE)"
+        f"database {each.name} has not been frozen for {each.age // 1_000_000} million transactions, and "
+        "wraparound protection stops all writes at 2100 million; remove whatever blocks vacuum (see "
+        "pg_stat_activity, pg_prepared_xacts, pg_replication_slots), then run in that database: VACUUM "
+        "(FREEZE)"
         for each in found
         if each.age > OLD
     ]
     resorted = [
-        f"the image sorts text otherwise than indexes of database {each.name}, which may miss rows; in that database:"
-        f" REINDEX DATABASE CONCURRENTLY {each.name}; ALTER DATABASE {each.name} REFRESH COLLATION VERSION"
+        f"the image's collation version differs from that of database {each.name}, so its indexes may miss "
+        f"rows; run in that database: REINDEX DATABASE CONCURRENTLY {each.name}; ALTER DATABASE {each.name} "
+        "REFRESH COLLATION VERSION"
         for each in found
         if each.resorted
     ]

@@ -12,7 +12,7 @@ from matriarch.postgres.timeline import Switch
 
 GIVE_UP = 60.0
 """How long a forced promotion waits for an unresponsive archive, which may have been lost with the source."""
-WAY_OUT = "take replica.source.archive out of the spec"
+WAY_OUT = "remove replica.source.archive from the spec"
 
 
 def carries(timeline: int, end: int, newest: int, line: Iterable[Switch]) -> bool:
@@ -57,14 +57,14 @@ def rest(f: FollowerProgress) -> str:
         return ""
     if f.refusal:
         return (
-            "what the source's archive holds is to be replayed first, and it can't be read:"
-            f" {f.refusal.removesuffix('.')}. Correct that, or, to go without what the archive holds, {WAY_OUT}"
+            f"the source's archive must be replayed first, but cannot be read: {f.refusal.removesuffix('.')}. "
+            f"Fix that or, to promote without the archived WAL, {WAY_OUT}"
         )
     if f.failing is not None and min(f.failing, f.asked) > GIVE_UP:
         return ""
     if f.left:
         return (
-            "the source went on without the end of the WAL here, so this cluster is copied anew from the source's"
-            f" archive first; to go with what is here instead, {WAY_OUT}"
+            "the local WAL has diverged from the source, so this cluster is first re-cloned from the "
+            f"source's archive; to promote with the local data instead, {WAY_OUT}"
         )
-    return "what the source's archive holds is replayed first"
+    return "the source's archive is being replayed first"

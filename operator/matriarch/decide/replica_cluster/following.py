@@ -35,7 +35,10 @@ def bootstrapped(
     state: LeaseState, me: Member, system_identifier: str, line: Sequence[Switch], nonce: str
 ) -> LeaseState:
     """Start epoch 1 after the source was cloned. `line` is the timeline history of the clone."""
-    _require(state.epoch == 0 and state.mode == "follow", "only epoch 0 of a replica cluster may be bootstrapped so")
+    _require(
+        state.epoch == 0 and state.mode == "follow",
+        "only epoch 0 of a replica cluster may be bootstrapped from a source",
+    )
     _require(me.instance == state.bootstrap, f"{me.instance} is not the bootstrap instance {state.bootstrap}")
     begun = replace(state, epoch=1, holder=me, nonce=nonce, system_identifier=system_identifier)
     return line_followed(begun, line)
@@ -43,7 +46,7 @@ def bootstrapped(
 
 def line_followed(state: LeaseState, line: Sequence[Switch]) -> LeaseState:
     """Record the timeline history that the designated primary streams. Other instances compare theirs to it."""
-    _require(state.mode == "follow", "only a replica cluster follows a line")
+    _require(state.mode == "follow", "only a replica cluster follows a source's timeline history")
     known = newest_switches(line)
     return replace(state, lineage=known, claimed=max(state.claimed, known[-1].timeline if known else 1))
 
@@ -52,7 +55,7 @@ def designated(state: LeaseState, member: Member, epoch: int, nonce: str) -> Lea
     """Record a new designated primary after a failover or switchover."""
     _require(state.mode == "follow", "only a replica cluster has a designated primary")
     _require(epoch > state.epoch > 0, f"epoch {epoch} is not above {state.epoch}")
-    _require(member != state.holder, f"{member} is the designated primary already")
+    _require(member != state.holder, f"{member} is already the designated primary")
     return replace(state, epoch=epoch, holder=member, nonce=nonce)
 
 
@@ -63,10 +66,10 @@ def promoted(state: LeaseState, epoch: int, position: WalPosition, nonce: str, t
     in a new cluster, clients are admitted once the requested number of replicas have caught up. The same
     compare-and-swap that uses the token marks it as spent, so it can never promote this cluster again.
     """
-    _require(state.mode == "follow" and state.holder is not None, "only a replica cluster is promoted")
+    _require(state.mode == "follow" and state.holder is not None, "only a replica cluster can be promoted")
     _require(epoch > state.epoch, f"epoch {epoch} is not above {state.epoch}")
     site = state.site or Site()
-    _require(token is None or tokens.digest(token) not in site.spent, "the token was used already")
+    _require(token is None or tokens.digest(token) not in site.spent, "the token was already used")
     used = (*site.spent, *(tokens.digest(t) for t in (token, site.demoted) if t))
     above = max(state.claimed, position.timeline, tokens.decode(token).claimed if token else 0)
     claim = above + 1 + (0 if token else FORCED_GAP)
@@ -84,11 +87,11 @@ def promoted(state: LeaseState, epoch: int, position: WalPosition, nonce: str, t
 
 def demoted(state: LeaseState, epoch: int, token: Token, nonce: str) -> LeaseState:
     """Record that the primary stopped cleanly at the position in `token`, and that the cluster takes no writes."""
-    _require(state.mode != "follow" and state.holder is not None, "only a primary cluster is demoted")
+    _require(state.mode != "follow" and state.holder is not None, "only a primary cluster can be demoted")
     _require(state.promoting is None, "a promotion is not recorded yet")
-    _require(state.filling is None, "a restore replaces the data")
+    _require(state.filling is None, "a restore is replacing the data")
     _require(epoch > state.epoch, f"epoch {epoch} is not above {state.epoch}")
-    _require(token.claimed == state.claimed, "the token is of another state")
+    _require(token.claimed == state.claimed, "the token does not match the Lease's claimed timeline")
     return replace(
         state,
         epoch=epoch,

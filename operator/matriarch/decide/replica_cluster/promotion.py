@@ -59,12 +59,15 @@ def verdict(f: PromotionFacts) -> PromotionDecision:
     if f.wish.forced and f.rest:
         return PromotionDecision("wait", f"{f.rest}; this cluster is at {f.position}")
     if f.wish.forced:
-        return PromotionDecision("promote", f"forced at {f.position}: what the source wrote after it is lost here")
+        return PromotionDecision(
+            "promote", f"forced at {f.position}: any later writes on the source are missing from this cluster"
+        )
     if not f.wish.token:
         return PromotionDecision(
             "refuse",
-            "replica.enabled is false, and a promotion needs replica.promotionToken, which is status.demotionToken of"
-            " the cluster that was primary. Where that one is lost, promote with replica.promotion: forced",
+            "replica.enabled is false, but a promotion needs replica.promotionToken. Copy it from "
+            "status.demotionToken of the former primary cluster. If that cluster is lost, promote with "
+            "replica.promotion: forced",
         )
     return _by_token(f)
 
@@ -80,27 +83,28 @@ def _by_token(f: PromotionFacts) -> PromotionDecision:
     if tokens.digest(f.wish.token) in site.spent:
         return PromotionDecision(
             "refuse",
-            f"the promotion token of {token.cluster} was used already, and a token promotes once: demote the cluster"
-            " that is primary now and take the token that it gives",
+            f"the promotion token of {token.cluster} was already used, and is valid only once: demote the "
+            "current primary cluster and use its new token",
         )
     if site.demoted and tokens.digest(f.wish.token) == tokens.digest(site.demoted):
         return PromotionDecision(
             "refuse",
-            "the promotion token is this cluster's own, and another cluster may have been promoted by it: set"
-            " replica.promotion: forced if you know that none was",
+            "the promotion token was issued by this cluster, and may have promoted another cluster: set "
+            "replica.promotion: forced if you are sure that it did not",
         )
     if token.system_identifier != f.lease.system_identifier:
         return PromotionDecision(
             "refuse",
-            f"the promotion token is of database system {token.system_identifier}, and this cluster is a copy of"
-            f" {f.lease.system_identifier}: take the token of the cluster that this one follows",
+            f"the promotion token is for database system {token.system_identifier}, but this cluster is a "
+            f"copy of {f.lease.system_identifier}: use the token of this cluster's source",
         )
     if token.heirs and not set(token.heirs) & set(f.authorities):
         return PromotionDecision(
             "refuse",
-            f"the promotion token is for the cluster at {token.heir}, which {token.cluster} follows since, and this is"
-            " another one: two would take writes. Promote that one. Where it is gone for good and never was promoted,"
-            f" or is this one, of whose Secret {token.cluster} has an old copy, set replica.promotion: forced here",
+            f"the promotion token is for the cluster at {token.heir}, which {token.cluster} now follows. "
+            "Promote that cluster, because promoting this one could leave two primaries. Set "
+            "replica.promotion: forced here only if that cluster is permanently lost and was never promoted, "
+            f"or if it is this cluster and {token.cluster} has an outdated copy of its Secret",
         )
     if not follows(token.position, f.position.timeline, f.lease.lineage):
         if token.timeline > f.position.timeline:
@@ -110,20 +114,22 @@ def _by_token(f: PromotionFacts) -> PromotionDecision:
         return _stale(f, token)  # a primary resumed writing after that demotion
     if f.replayed <= token.lsn:
         return _behind(f, token)
-    return PromotionDecision("promote", f"everything up to the demotion of {token.cluster} is here", f.wish.token)
+    return PromotionDecision(
+        "promote", f"all WAL up to the demotion of {token.cluster} has been replayed", f.wish.token
+    )
 
 
 def _behind(f: PromotionFacts, token: tokens.Token) -> PromotionDecision:
     return PromotionDecision(
         "wait",
-        f"waiting for the last write of {token.cluster}, at {token.position}: replayed up to"
-        f" {format_lsn(f.replayed)}. If the source is gone for good, promote with replica.promotion: forced",
+        f"waiting for the last write of {token.cluster}, at {token.position}: replayed up to "
+        f"{format_lsn(f.replayed)}. If the source is permanently lost, promote with replica.promotion: forced",
     )
 
 
 def _stale(f: PromotionFacts, token: tokens.Token) -> PromotionDecision:
     return PromotionDecision(
         "refuse",
-        f"the promotion token is of an older demotion: it names {token.position}, and this cluster is at {f.position},"
-        " so somebody went on writing after it. Take the token of the cluster that is primary now",
+        f"the promotion token is from an older demotion: it names {token.position}, but this cluster is at "
+        f"{f.position}, so a primary has written since. Use the token of the current primary cluster",
     )

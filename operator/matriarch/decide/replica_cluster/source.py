@@ -34,7 +34,7 @@ def copied_anew(instances: Iterable[str]) -> str:
     Only a user may discard that WAL, because the source may be gone. All instances must be deleted together. One that
     remained would become the designated primary and be stuck in the same way.
     """
-    return f"To copy this cluster anew, delete the volumes and the Pods of all its instances: {', '.join(instances)}"
+    return f"To re-clone this cluster, delete the volumes and the Pods of all its instances: {', '.join(instances)}"
 
 
 def other_system(folder: str, system_identifier: str) -> str:
@@ -43,8 +43,8 @@ def other_system(folder: str, system_identifier: str) -> str:
     if found is None or found[1] == system_identifier:
         return ""
     return (
-        f"the archive {folder} is of database system {found[1]}, and this cluster is {system_identifier}, so it could"
-        " never follow it: correct replica.source.archive, or set replica.enabled: false"
+        f"the archive {folder} belongs to database system {found[1]}, but this cluster is {system_identifier} "
+        "and cannot follow it: correct replica.source.archive, or set replica.enabled: false"
     )
 
 
@@ -65,8 +65,9 @@ def unsaved(position: WalPosition, site: Site | None, timeline: int, line: tuple
 
 def _left_out(end: WalPosition) -> str:
     return (
-        f"this cluster was primary up to {end}, and the source went on without its last writes, by a forced promotion."
-        " Save what is needed from here; then delete this cluster with its data and create it again as a copy"
+        f"this cluster was primary up to {end}, and the source lacks its last writes because of a forced "
+        "promotion. Save any data that you need from this cluster, then delete it with its data and recreate "
+        "it as a replica cluster"
     )
 
 
@@ -80,8 +81,8 @@ def verdict(position: WalPosition, lease: LeaseState, source: SourceStatus, syst
     if source.system_identifier != system_identifier:
         return SourceDecision(
             "wait",
-            f"the source is database system {source.system_identifier}, and this cluster is a copy of"
-            f" {system_identifier}: correct replica.source, or make a new cluster for it",
+            f"the source is database system {source.system_identifier}, but this cluster is a copy of "
+            f"{system_identifier}: correct replica.source, or create a new cluster for that source",
         )
     if lost := unsaved(position, lease.site, source.timeline, source.line):
         return SourceDecision("wait", lost)
@@ -90,8 +91,8 @@ def verdict(position: WalPosition, lease: LeaseState, source: SourceStatus, syst
     if source.timeline < position.timeline:
         return SourceDecision(
             "wait",
-            f"the source is on timeline {source.timeline} and this copy on {position.timeline} already: it is an older"
-            " server, or not promoted yet",
+            f"the source is on timeline {source.timeline}, but this cluster is already on "
+            f"{position.timeline}: the source is an older server, or is not promoted yet",
         )
     demoted = lease.site.demoted if lease.site is not None else ""
     if demoted:
@@ -102,5 +103,5 @@ def verdict(position: WalPosition, lease: LeaseState, source: SourceStatus, syst
         if had and not follows(end, source.timeline, source.line):
             return SourceDecision("wait", _left_out(end))
     return SourceDecision(
-        "rewind", f"the source is on timeline {source.timeline}, which left the WAL here before its end"
+        "rewind", f"the source is on timeline {source.timeline}, which forked before the end of the local WAL"
     )

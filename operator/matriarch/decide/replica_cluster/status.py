@@ -19,28 +19,35 @@ def assess(facts: ClusterSnapshot) -> Verdict | None:
         return _demoting(facts) if facts.wish.replica and facts.lease is not None and facts.lease.epoch else None
     if facts.lease is None or facts.lease.holder is None:
         said = "; ".join(f"{i.name}: {describe(i)}" for i in facts.instances if i.agent is None or not i.agent.ready)
-        return Verdict(Readiness.WORKING, "Creating", said or f"Copying {facts.wish.source}.")
+        return Verdict(Readiness.WORKING, "Creating", said or f"Cloning {facts.wish.source}.")
     site = _site(facts)
     if not facts.wish.replica:
         return _promoting(site)
     if not facts.serving:
         holder = facts.get(facts.holder or "")
         state = describe(holder) if holder is not None else "it does not exist"
-        message = f"The designated primary {facts.holder} is away ({state}); another takes its place in 15 s."
+        message = (
+            f"The designated primary {facts.holder} is unavailable ({state}); another instance takes over after 15 s."
+        )
         return Verdict(Readiness.WORKING, "DesignatedPrimaryAway", message)
     if not site.streaming and not site.replays:
-        message = f"Nothing arrives from {facts.wish.source}: {site.problem or 'the stream begins'}."
+        message = f"No WAL is arriving from {facts.wish.source}: {site.problem or 'streaming is starting'}."
         return Verdict(Readiness.WORKING, "SourceAway", message)
     return None
 
 
 def conditions(facts: ClusterSnapshot) -> list[Condition]:
     """Return the conditions that only a replica cluster has, or that differ for it."""
-    message = f"This is a replica cluster of {facts.wish.source} and takes no writes."
+    message = f"This is a replica cluster of {facts.wish.source} and accepts no writes."
     found = [Condition("Available", "False", "ReplicaCluster", message)]
     if not facts.wish.replica:  # a user is waiting for writes here, and must learn why there are none yet
         found = [
-            Condition("Available", "False", "Promoting", "This cluster is to be promoted, and takes no writes yet.")
+            Condition(
+                "Available",
+                "False",
+                "Promoting",
+                "This cluster is waiting for its promotion and accepts no writes yet.",
+            )
         ]
     site = _site(facts)
     if facts.serving and site.streaming:
@@ -51,10 +58,12 @@ def conditions(facts: ClusterSnapshot) -> list[Condition]:
         found.append(Condition("FollowsSource", "True", "ReplayingArchive", _replaying(facts, site)))
     elif not facts.wish.replica:
         found.append(
-            Condition("FollowsSource", "False", "Promoting", site.message or "This cluster is to be promoted.")
+            Condition(
+                "FollowsSource", "False", "Promoting", site.message or "This cluster is waiting for its promotion."
+            )
         )
     else:
-        problem = site.problem or f"the designated primary {facts.holder} does not stream"
+        problem = site.problem or f"the designated primary {facts.holder} is not streaming"
         found.append(Condition("FollowsSource", "False", "NoStream", f"{problem}."))
     return found
 
@@ -63,8 +72,8 @@ def _replaying(facts: ClusterSnapshot, site: Site) -> str:
     """Describe the archive replay. The time is given to the minute, because each change rewrites the condition."""
     message = f"{facts.holder} replays the WAL archive of the source"
     if site.last_commit is not None:
-        message += f", up to a transaction of {site.last_commit.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
-    return f"{message}, because no stream comes: {site.problem}." if site.problem else f"{message}."
+        message += f", up to a transaction committed at {site.last_commit.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
+    return f"{message}, because streaming is unavailable: {site.problem}." if site.problem else f"{message}."
 
 
 def _site(facts: ClusterSnapshot) -> Site:
@@ -75,7 +84,9 @@ def _site(facts: ClusterSnapshot) -> Site:
 def _promoting(site: Site) -> Verdict:
     if site.promotion == "refuse":
         return Verdict(Readiness.STALLED, "PromotionRefused", f"Not promoted: {site.message}.")
-    message = f"To be promoted: {site.message}." if site.message else "The designated primary is to be promoted."
+    message = (
+        f"Promotion is pending: {site.message}." if site.message else "Promotion of the designated primary is pending."
+    )
     return Verdict(Readiness.WORKING, "Promoting", message)
 
 
@@ -83,7 +94,7 @@ def _demoting(facts: ClusterSnapshot) -> Verdict:
     site = _site(facts)
     if site.promotion == "refuse":
         return Verdict(Readiness.STALLED, "DemotionRefused", f"Not demoted: {site.message}.")
-    message = f"{facts.holder} is to stop, and this cluster to follow {facts.wish.source}."
+    message = f"{facts.holder} will stop, and this cluster will follow {facts.wish.source}."
     if site.message:
         message = f"Not demoted yet: {site.message}."
     return Verdict(Readiness.WORKING, "Demoting", message)

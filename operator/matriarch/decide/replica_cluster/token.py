@@ -75,7 +75,7 @@ def decode(text: str) -> Token:
     if len(parts) != 3 or parts[0] != PREFIX:
         raise ValueError(f"it is not a demotion token, which begins with {PREFIX}.")
     if parts[2] != _checksum(parts[1]):
-        raise ValueError("its checksum is wrong: a part of it is missing or changed")
+        raise ValueError("its checksum is wrong, so it was truncated or altered")
     try:
         doc: Any = json.loads(base64.urlsafe_b64decode(parts[1] + "=" * (-len(parts[1]) % 4)))
         return Token(

@@ -43,10 +43,10 @@ def stop_application(facts: RestoreFacts) -> RestorePlan:
     if late(facts, APPLICATION_WITHIN):
         minutes = APPLICATION_WITHIN // timedelta(minutes=1)
         message = (
-            f"{who} did not end within {minutes} minutes. Nothing was changed, and the application is started again."
+            f"{who} did not stop within {minutes} minutes. Nothing was changed, and the application is started again."
         )
         return failed(facts, step, "ApplicationDoesNotStop", message)
-    verdict = Verdict(Readiness.WORKING, "StoppingApplication", f"Waits until {who} has ended.")
+    verdict = Verdict(Readiness.WORKING, "StoppingApplication", f"Waiting for {who} to stop.")
     return at_work(facts, step, verdict, scale=runs, again=LOOK)
 
 
@@ -66,7 +66,7 @@ def close(facts: RestoreFacts) -> RestorePlan:
         return done(facts, step)
     if late(facts, DOOR_WITHIN):
         minutes = DOOR_WITHIN // timedelta(minutes=1)
-        message = f"{verdict.message} That did not come within {minutes} minutes. Nothing was changed."
+        message = f"{verdict.message} Timed out after {minutes} minutes. Nothing was changed."
         return failed(facts, step, _NEVER.get(verdict.reason, verdict.reason), message)
     return at_work(facts, step, verdict, again=LOOK)
 
@@ -85,7 +85,7 @@ def _letting_in(facts: RestoreFacts) -> Verdict | None:
         waits = (holder or facts.target_name,)
     if not waits:
         return None
-    return Verdict(Readiness.WORKING, "ClosingDoor", f"Waits until {', '.join(waits)} refuses clients.")
+    return Verdict(Readiness.WORKING, "ClosingDoor", f"Waiting for {', '.join(waits)} to refuse clients.")
 
 
 def too_old(facts: RestoreFacts) -> Verdict | None:
@@ -96,8 +96,8 @@ def too_old(facts: RestoreFacts) -> Verdict | None:
     if not facts.unaware:
         return None
     message = (
-        f"The agents of {', '.join(facts.unaware)} are of a version that lets clients in whatever a Restore wants: "
-        "bring their Pods to the present image."
+        f"The agents of {', '.join(facts.unaware)} are too old to refuse clients during a Restore: update "
+        "their Pods to the current image."
     )
     return Verdict(Readiness.WORKING, "AgentsNotReady", message)
 
@@ -112,7 +112,7 @@ def open_again(facts: RestoreFacts) -> RestorePlan:
     opened = found is not None and found.lets_in and not found.told
     if opened or late(facts, DOOR_WITHIN):
         return done(facts, Step.OPEN)
-    verdict = Verdict(Readiness.WORKING, "OpeningDoor", f"Waits until {holder or facts.target_name} lets clients in.")
+    verdict = Verdict(Readiness.WORKING, "OpeningDoor", f"Waiting for {holder or facts.target_name} to accept clients.")
     return at_work(facts, Step.OPEN, verdict, again=LOOK)
 
 

@@ -32,12 +32,14 @@ class BaseChoice:
             return ""
         what = f"restore point {target.value}" if target.kind == "name" else f"transaction {target.value}"
         first = (
-            " Of several restore points of that name the first one after it counts." if target.kind == "name" else ""
+            " If several restore points have that name, the first one after the backup is used."
+            if target.kind == "name"
+            else ""
         )
         return (
-            f"No backup says whether it ended before {what}, so {name} was taken, the oldest that may lead there."
-            f"{first} One that is named (a Backup, or its id in the store) makes it faster: the newest that ended "
-            "before."
+            f"No backup is known to have ended before {what}, so the restore uses {name}, the oldest one that "
+            f"may reach it.{first} For a faster restore, name the newest backup that ended before the target "
+            "(a Backup, or its ID in the store)."
         )
 
 

@@ -164,7 +164,7 @@ def _requested(facts: DrillFacts) -> bool:
 
 def _why_not(facts: DrillFacts) -> tuple[str, str] | None:
     if facts.newest is None:
-        return "NoBackup", "This schedule has no good backup that could be restored: look at its Backups."
+        return "NoBackup", "This schedule has no good backup to restore: check its Backups."
     if facts.blocked is not None:
         return facts.blocked.reason, facts.blocked.message
     return None
@@ -190,19 +190,23 @@ def _outcome(facts: DrillFacts, active: ActiveDrill) -> tuple[bool, str, str] | 
     job, result = facts.job, facts.result
     if job is None:
         if active.seen:
-            return False, "JobVanished", "Somebody deleted the drill's Job before its result was known."
+            return False, "JobVanished", "The drill's Job was deleted before its result was read."
         if facts.now - active.started > MADE_WITHIN:
-            return False, "JobRefused", "The API server took no Job for the drill within an hour: see its Events."
+            return (
+                False,
+                "JobRefused",
+                "The API server did not accept the drill's Job within an hour: see the schedule's Events.",
+            )
         return None
     if job.state is JobState.ACTIVE:
         return None
     if job.state is JobState.SUCCEEDED:
         if result is not None and result.ok:
             return True, "Passed", result.message
-        return False, "NoResult", f"Job {job.name} ended well and left no result."
+        return False, "NoResult", f"Job {job.name} succeeded but left no result."
     if job.reason == "DeadlineExceeded":
         waits = f" {job.waiting}" if job.waiting else ""
-        return False, "TimedOut", f"Job {job.name} was not done in its time and was ended.{waits}"
+        return False, "TimedOut", f"Job {job.name} exceeded its deadline and was stopped.{waits}"
     if job.out_of_memory:
         said = "more memory than its limit: set a larger spec.drill.resources.limits.memory"
         return False, "OutOfMemory", f"Job {job.name} was killed because it needed {said}."
@@ -225,13 +229,15 @@ def _restorable(
         return Restorable(status="Unknown", reason="InvalidSchedule", message=f"spec.drill: {facts.refusal}")
     if overdue:
         was = f"{facts.fires.last:%Y-%m-%dT%H:%M:%SZ}"
-        return Restorable(status="Unknown", reason="DrillOverdue", message=f"The drill of {was} was not made; {when}.")
+        return Restorable(
+            status="Unknown", reason="DrillOverdue", message=f"The drill that was due at {was} did not run; {when}."
+        )
     if last is not None:
         return Restorable(status="True", reason="DrillPassed", message=f"Backup {last.backup}: {last.message}")
     if at_work:
-        return Restorable(status="Unknown", reason="Drilling", message="The first drill is at work.")
+        return Restorable(status="Unknown", reason="Drilling", message="The first drill is running.")
     if facts.asked:
-        return Restorable(status="Unknown", reason="NotDrilled", message=f"No backup was drilled yet; {when}.")
+        return Restorable(status="Unknown", reason="NotDrilled", message=f"No drill has run yet; {when}.")
     return None
 
 

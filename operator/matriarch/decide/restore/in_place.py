@@ -23,7 +23,7 @@ LOOK = timedelta(seconds=2)
 
 def unchanged(facts: RestoreFacts) -> str:
     """Return the sentence that applies whenever a step before the last one fails: the data is unchanged."""
-    return f"Nothing was replaced: DatabaseCluster {facts.target_name} goes on with the data that it had."
+    return f"Nothing was replaced: DatabaseCluster {facts.target_name} keeps its existing data."
 
 
 def stop(facts: RestoreFacts) -> RestorePlan:
@@ -37,27 +37,27 @@ def stop(facts: RestoreFacts) -> RestorePlan:
             message = f"The Lease {name} is gone or cannot be read. {unchanged(facts)}"
             return failed(facts, Step.STOP, "LeaseUnreadable", message)
         verdict = Verdict(
-            Readiness.WORKING, "LeaseUnreadable", f"Waits for the Lease {name}, which cannot be read now."
+            Readiness.WORKING, "LeaseUnreadable", f"Waiting for the Lease {name}, which cannot be read now."
         )
         return at_work(facts, Step.STOP, verdict, again=LOOK)
     if hold.restore not in (None, facts.uid) and not hold.lost:
-        message = f"Another Restore holds {name} up. {unchanged(facts)}"
+        message = f"Another Restore has suspended {name}. {unchanged(facts)}"
         if hold.lifted:
-            message = f"{name} starts on what another Restore brought: make a new Restore when it serves."
+            message = f"{name} is starting on the data from another Restore: create a new Restore when it is available."
         return failed(facts, Step.STOP, "AnotherRestore", message)
     if hold.restore != facts.uid:
         if not hold.volume:
-            message = f"The volume of {hold.instance}, to be restored onto, is gone or going. {unchanged(facts)}"
+            message = f"The target volume, that of {hold.instance}, is gone or being deleted. {unchanged(facts)}"
             return failed(facts, Step.STOP, "NoVolume", message)
         if facts.room is not None and facts.room < facts.size:  # it has shrunk since the check, or was unknown then
             return failed(facts, Step.STOP, "NoRoom", _too_full(facts, hold, facts.room, facts.size))
         if facts.unaware:
             message = (
-                f"The agents of {', '.join(facts.unaware)} do not answer, or are of a version that knows no Restore in "
-                "place, and somebody who does not stop when told may go on writing."
+                f"The agents of {', '.join(facts.unaware)} do not answer or are too old for an in-place "
+                "Restore, so their instances might keep writing instead of stopping."
             )
             if overdue:
-                message = f"{message} Bring their Pods to the present image. {unchanged(facts)}"
+                message = f"{message} Update their Pods to the current image. {unchanged(facts)}"
                 return failed(facts, Step.STOP, "AgentsNotReady", message)
             return at_work(facts, Step.STOP, Verdict(Readiness.WORKING, "AgentsNotReady", message), again=LOOK)
         verdict = Verdict(Readiness.WORKING, "Stopping", f"DatabaseCluster {name} is being stopped.")
@@ -67,11 +67,11 @@ def stop(facts: RestoreFacts) -> RestorePlan:
     since = facts.stopping_since
     if (since is not None and facts.now - since > STOP_WITHIN) or late(facts, LONGEST):
         message = (
-            f"{', '.join(facts.pods)} did not end within {STOP_WITHIN // timedelta(minutes=1)} minutes, so somebody "
-            f"may still write there. {unchanged(facts)}"
+            f"{', '.join(facts.pods)} did not stop within {STOP_WITHIN // timedelta(minutes=1)} minutes and "
+            f"may still be writing. {unchanged(facts)}"
         )
         return failed(facts, Step.STOP, "InstancesDoNotStop", message)
-    verdict = Verdict(Readiness.WORKING, "Stopping", f"Waits until {', '.join(facts.pods)} have ended.")
+    verdict = Verdict(Readiness.WORKING, "Stopping", f"Waiting for {', '.join(facts.pods)} to stop.")
     return at_work(facts, Step.STOP, verdict, again=LOOK)
 
 
@@ -89,19 +89,19 @@ def no_room(facts: RestoreFacts) -> RestorePlan | None:
     if facts.mode is Mode.REPLACE:
         return failed(facts, Step.VERIFY, "NoRoom", _too_full(facts, hold, facts.room, result.least))
     message = (
-        f"The volume of {hold.instance} has {_mib(facts.room)} MiB free, and the backup needs at least "
-        f"{_mib(result.least)} beside the present data: raise spec.storage.size, or drop a database "
-        "matriarch_restore_… that an earlier Restore left, and make a new Restore; or restore into a new cluster. "
-        "Nothing was changed."
+        f"The volume of {hold.instance} has {_mib(facts.room)} MiB free, but the backup needs at least "
+        f"{_mib(result.least)} MiB in addition to the current data. Raise spec.storage.size or drop any "
+        "database matriarch_restore_… that an earlier Restore left, then create a new Restore; or restore "
+        "into a new cluster. Nothing was changed."
     )
     return failed(facts, Step.VERIFY, "NoRoom", message)
 
 
 def _too_full(facts: RestoreFacts, hold: HoldFacts, room: int, needed: int) -> str:
     return (
-        f"The volume of {hold.instance} has {_mib(room)} MiB free, and the backup needs {_mib(needed)} beside the "
-        "present data, which is kept: raise spec.storage.size and make a new Restore, or restore into a new cluster. "
-        f"{unchanged(facts)}"
+        f"The volume of {hold.instance} has {_mib(room)} MiB free, but the backup needs {_mib(needed)} MiB in "
+        "addition to the current data, which is kept. Raise spec.storage.size and create a new Restore, or "
+        f"restore into a new cluster. {unchanged(facts)}"
     )
 
 
@@ -123,8 +123,8 @@ def never_begins(facts: RestoreFacts) -> RestorePlan | None:
     if unborn or job.pending > STOP_WITHIN:  # counts only this Pod, not earlier ones that did run
         outcome = unknown(facts) if facts.mode is Mode.IN_PLACE and facts.work.began else unchanged(facts)
         message = (
-            f"The Job could not begin within {STOP_WITHIN // timedelta(minutes=1)} minutes ({job.waiting}), and nobody "
-            f"is served meanwhile. {outcome}"
+            f"The Job did not start within {STOP_WITHIN // timedelta(minutes=1)} minutes ({job.waiting}), and "
+            f"clients cannot connect while it waits. {outcome}"
         )
         return failed(facts, Step.RESTORE, "PodWaiting", message)
     return None
@@ -132,8 +132,8 @@ def never_begins(facts: RestoreFacts) -> RestorePlan | None:
 
 def _hold_lost(facts: RestoreFacts, hold: HoldFacts, step: Step) -> RestorePlan:
     message = (
-        f"The Lease {facts.target_name} does not wait for this Restore any more, and names database system "
-        f"{hold.system}. {unchanged(facts)} Make a new Restore."
+        f"The Lease {facts.target_name} no longer waits for this Restore, and names database system "
+        f"{hold.system}. {unchanged(facts)} Create a new Restore."
     )
     return failed(facts, step, "HoldLost", message)
 
@@ -146,12 +146,14 @@ def start(facts: RestoreFacts) -> RestorePlan:
         if not counts:
             return lost
         message = (
-            f"DatabaseCluster {name} was deleted after the restored data began to count: where its volumes are kept, "
-            "one that is made again under its name goes on with that data."
+            f"DatabaseCluster {name} was deleted after it switched to the restored data. If its volumes were "
+            "kept, a new cluster with the same name starts on that data."
         )
         return failed(facts, Step.START, "TargetDeleted", message)
     assert target is not None
-    verdict = Verdict(Readiness.WORKING, "WaitingForCluster", f"DatabaseCluster {name} starts on what was restored.")
+    verdict = Verdict(
+        Readiness.WORKING, "WaitingForCluster", f"DatabaseCluster {name} is starting on the restored data."
+    )
     if hold is not None and hold.restore == facts.uid and not hold.lifted:
         return at_work(facts, Step.START, verdict, lift=True, again=LOOK)
     if hold is not None and hold.system and hold.restore != facts.uid and hold.system != facts.system:
@@ -162,8 +164,8 @@ def start(facts: RestoreFacts) -> RestorePlan:
     if late(facts, limit):
         message = (
             f"The data is restored, but DatabaseCluster {name} did not become ready within "
-            f"{limit // timedelta(minutes=1)} minutes; see `kubectl describe dbc {name}`. It goes on trying, "
-            "and the data of before is kept on its volume."
+            f"{limit // timedelta(minutes=1)} minutes; see `kubectl describe dbc {name}`. It keeps trying to "
+            "start, and the replaced data is kept on its volume."
         )
         return failed(facts, Step.START, "ClusterNotReady", message)
     return at_work(facts, Step.START, verdict, again=LOOK)

@@ -52,9 +52,9 @@ def _wrong(kind: Kind, value: str) -> str | None:
         form = "a time such as 2026-03-01T02:00:00Z" if kind == "time" else "an LSN such as 0/3000148"
         return f"{value!r} is not {form}"
     if kind == "xid" and not (value.isascii() and value.isdecimal() and int(value) < 1 << 64):
-        return f"{value!r} is not the number of a transaction"
+        return f"{value!r} is not a transaction ID"
     if kind == "name" and not 0 < len(value.encode()) <= NAME_LIMIT:
-        return f"the name of a restore point has 1 to {NAME_LIMIT} bytes"
+        return f"the name of a restore point must have 1 to {NAME_LIMIT} bytes"
     return None
 
 
@@ -179,10 +179,11 @@ def _given_up(made: BaseBackup, archive: Archive, target: Target, found: Route) 
     left_at = format_lsn(fork.lsn)
     return _no(
         "TargetTooLate",
-        f"This backup ended at {format_lsn(made.stop)} on timeline {made.timeline}, and timeline {fork.timeline} left "
-        f"timeline {fork.parent} at {left_at}: what was committed there cannot be replayed onto it. Take a backup that "
-        f"ended before {left_at} on timeline {fork.parent}, or one of timeline {fork.timeline} or later. What was "
-        f"given up can be restored by an LSN, up to {format_lsn(found.end)} on timeline {found.timeline}.",
+        f"This backup ended at {format_lsn(made.stop)} on timeline {made.timeline}, but timeline "
+        f"{fork.timeline} forked from timeline {fork.parent} at {left_at}, so its commits cannot be replayed "
+        f"onto the backup. Use a backup that ended before {left_at} on timeline {fork.parent}, or one from "
+        f"timeline {fork.timeline} or later. To restore the abandoned timeline, specify an LSN up to "
+        f"{format_lsn(found.end)} on timeline {found.timeline}.",
     )
 
 
@@ -254,23 +255,26 @@ def _refusal(
     forks = any(before <= t < missing and (t, number) in archive.segments for t, _ in begins)
     gap = ""
     if lost is not None:
-        gap = f" {lost[0]:08X}.history is not in the archive, although WAL of its timeline is: put it back, for nobody "
-        gap += f"can say what follows after {format_lsn(found.end)}."
+        gap = (
+            f" {lost[0]:08X}.history is not in the archive, although WAL of its timeline is. Put it back: without it, "
+        )
+        gap += f"the timeline after {format_lsn(found.end)} is unknown."
     elif forks:
-        gap = f" {segment_name(missing, found.end)} is not in the archive yet, which is where its timeline begins."
+        gap = f" {segment_name(missing, found.end)}, the first segment of its timeline, is not in the archive yet."
     elif found.lacks:
-        gap = f" {found.lacks} is not in the archive, although later WAL is: what comes after it "
+        gap = f" {found.lacks} is not in the archive, although later WAL is, so the later WAL "
         gap += "cannot be replayed."
-    window = f"restorable is {_at(made.finished)} to {_at(found.until)}, {format_lsn(made.stop)} to "
+    window = f"the recovery window is {_at(made.finished)} to {_at(found.until)}, {format_lsn(made.stop)} to "
     window += f"{format_lsn(found.end)} on timeline {found.timeline}"
     unsure = forks or lost is not None
     if gap and ((target.kind == "latest" and not (torn and not unsure)) or (unsure and target.kind in ("xid", "name"))):
-        return _no("WalMissing", f"{gap.strip()} From this backup {window}: name a time or an LSN in it.")
+        return _no("WalMissing", f"{gap.strip()} For this backup, {window}: specify a time or an LSN within it.")
     if target.kind == "time":
         moment = datetime.fromisoformat(target.value)
         if moment < made.finished:
             return _no(
-                "TargetTooEarly", f"{_at(moment)} is before the backup's end: take an earlier one. From this {window}."
+                "TargetTooEarly",
+                f"{_at(moment)} is before the backup's end: use an earlier backup. For this one, {window}.",
             )
         if moment > found.until:
             return _no("TargetTooLate", f"{_at(moment)} is after the newest archived WAL: {window}.{gap}")
@@ -279,7 +283,7 @@ def _refusal(
         if lsn < made.stop:
             return _no(
                 "TargetTooEarly",
-                f"{target.value} is before the backup's end: take an earlier one. From this {window}.",
+                f"{target.value} is before the backup's end: use an earlier backup. For this one, {window}.",
             )
         if lsn > found.end:
             return _no("TargetTooLate", f"{target.value} is after the newest archived WAL: {window}.{gap}")

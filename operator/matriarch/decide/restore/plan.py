@@ -44,7 +44,7 @@ from matriarch.decide.verdict import Readiness, Verdict
 def plan_restore(facts: RestoreFacts) -> RestorePlan:
     """Decide the next step of one Restore."""
     if facts.phase is not None and facts.phase.over:
-        raise ValueError(f"Restore {facts.name} is over: it is never repeated")
+        raise ValueError(f"Restore {facts.name} has finished and is never repeated")
     step = next((s for s in STEPS[facts.mode] if facts.steps.get(s) is not StepState.DONE), None)
     if step is not None and facts.refused is not None:
         return failed(facts, step, "Refused", f"Step {step} was refused: {facts.refused}")
@@ -66,8 +66,9 @@ def plan_restore(facts: RestoreFacts) -> RestorePlan:
                 facts,
                 Step.CLOSE,
                 "SafetyBackupFailed",
-                f"There is a Backup {facts.safety_name} already, from before clients are refused, so it would lack what"
-                " they write until then: somebody made it under this name. Nothing was changed; make a new Restore.",
+                f"Backup {facts.safety_name} already exists, but was not created by this Restore. Clients can "
+                "still write, so it would lack their latest writes. Nothing was changed; create a new "
+                "Restore.",
             )
         case Step.CLOSE:
             return application.close(facts)
@@ -108,31 +109,32 @@ def _refusal(facts: RestoreFacts) -> Verdict | None:
     if facts.rival is not None and not facts.rival_gives_way:
         return no(
             "AnotherRestore",
-            f"Restore {facts.rival} into {name} is not over. Make a new Restore when it is, if it is still wanted.",
+            f"Restore {facts.rival} into {name} has not finished. Create a new Restore afterwards if you "
+            "still need one.",
         )
     if facts.later is not None and facts.source is not None and facts.source.reason == "MissingBackup":
         return no(
             "AnotherRestore",
-            f"{facts.source.message} Restore {facts.later} into {name} was made since and takes its place.",
+            f"{facts.source.message} The newer Restore {facts.later} into {name} supersedes this one.",
         )
     if facts.mode.in_place:
         if facts.confirmation != name:
             return no(
                 "NotConfirmed",
-                f"inPlace.confirm has to be {name!r}, the cluster whose data is replaced. Nothing was changed; make a "
-                "new Restore with it.",
+                f"inPlace.confirm must be {name!r}, the cluster whose data is replaced. Nothing was changed; "
+                "create a new Restore with that value.",
             )
         if facts.target is not None and facts.target.deleting:
             return no("TargetDeleted", f"DatabaseCluster {name} is being deleted.")
         return None
     if facts.target is not None:
         also = "" if facts.mode is Mode.RECOVER else f", or set inPlace.confirm: {name} to replace its data"
-        return no("TargetExists", f"DatabaseCluster {name} exists already. Restore into a new name{also}.")
+        return no("TargetExists", f"DatabaseCluster {name} already exists. Restore into a new name{also}.")
     if facts.leftover is not None:
         return no(
             "TargetHasData",
-            f"{facts.leftover} is left of an earlier cluster {name}. Restore into another name, or delete it if that "
-            "data is not wanted any more.",
+            f"{facts.leftover} remains from an earlier cluster {name}. Restore into another name, or delete "
+            "it if its data is no longer needed.",
         )
     return None
 
@@ -142,11 +144,11 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
     if facts.source is not None:
         return facts.source
     if facts.rival is not None:
-        return wait("AnotherRestore", f"Waits until Restore {facts.rival} has given way, whose backup is not there.")
+        return wait("AnotherRestore", f"Waiting for Restore {facts.rival} to give way, because its backup is missing.")
     if facts.skip_safety and facts.mode is Mode.IN_PLACE:  # an incomplete Backup has no method yet
         return no(
             "SafetyBackupNeeded",
-            "Databases are replaced by a logical restore only after a safety backup. Nothing was changed; make a "
+            "A logical restore replaces databases only after a safety backup. Nothing was changed; create a "
             "new Restore without inPlace.skipSafetyBackup.",
         )
     for need in facts.needs:
@@ -155,11 +157,12 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
     if facts.mode.in_place:
         if facts.target is None:
             return wait(
-                "MissingCluster", f"There is no DatabaseCluster {facts.target_name}: leave inPlace out to make one."
+                "MissingCluster", f"There is no DatabaseCluster {facts.target_name}: omit inPlace to create one."
             )
         if not facts.target.ready and not facts.skip_safety:
             return wait(
-                "ClusterNotReady", f"DatabaseCluster {facts.target_name} takes no writes, which a restore needs."
+                "ClusterNotReady",
+                f"DatabaseCluster {facts.target_name} must accept writes before the restore can start.",
             )
         if (verdict := application.nothing_selected(facts)) is not None:
             return verdict
@@ -168,8 +171,8 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
         if facts.busy is not None:
             return wait(
                 BUSY,
-                f"Waits for Backup {facts.busy} of this cluster for as long as it gets on; later ones wait for this "
-                "Restore. To begin at once, delete that Backup.",
+                f"Waiting for Backup {facts.busy} of this cluster for as long as it makes progress; later "
+                "Backups wait for this Restore. To start immediately, delete that Backup.",
             )
     return None
 
@@ -181,23 +184,25 @@ def _verify(facts: RestoreFacts) -> RestorePlan:
     job = facts.work.job
     if facts.mode.in_place and job is not None and job.waiting and job.pending > in_place.STOP_WITHIN:
         minutes = in_place.STOP_WITHIN // timedelta(minutes=1)
-        message = f"The backup could not be checked: the Job did not begin within {minutes} minutes ({job.waiting})."
+        message = f"The backup could not be checked: the Job did not start within {minutes} minutes ({job.waiting})."
         return failed(facts, Step.VERIFY, "PodWaiting", f"{message} {nothing}")
-    checked = through_job(facts, Step.VERIFY, "check of the backup", after=nothing, repeatable=True)
+    checked = through_job(facts, Step.VERIFY, "backup check", after=nothing, repeatable=True)
     return in_place.no_room(facts) or checked
 
 
 def _create(facts: RestoreFacts) -> RestorePlan:
     if facts.target is None:
-        verdict = Verdict(Readiness.WORKING, "CreatingCluster", f"DatabaseCluster {facts.target_name} is being made.")
+        verdict = Verdict(
+            Readiness.WORKING, "CreatingCluster", f"DatabaseCluster {facts.target_name} is being created."
+        )
         return at_work(facts, Step.CREATE, verdict, create_cluster=True, again=timedelta(seconds=2))
     if facts.target.made_by != facts.uid:
         return failed(
             facts,
             Step.CREATE,
             "TargetExists",
-            f"DatabaseCluster {facts.target_name} was made by somebody else meanwhile. It was not touched; make a new "
-            "Restore into another name.",
+            f"DatabaseCluster {facts.target_name} was created in the meantime, but not by this Restore. It "
+            "was not modified; create a new Restore into another name.",
         )
     return done(facts, Step.CREATE, note_target=facts.target.uid)
 
@@ -213,9 +218,9 @@ def _ready(facts: RestoreFacts) -> RestorePlan:
             facts,
             Step.READY,
             "ClusterNotReady",
-            f"DatabaseCluster {facts.target_name} was made and did not become ready within "
-            f"{READY_WITHIN // timedelta(minutes=1)} minutes; see `kubectl describe dbc {facts.target_name}`. It is "
-            "empty: delete it and make a new Restore.",
+            f"DatabaseCluster {facts.target_name} was created but did not become ready within "
+            f"{READY_WITHIN // timedelta(minutes=1)} minutes; see `kubectl describe dbc {facts.target_name}`. "
+            "It is empty: delete it and create a new Restore.",
         )
     verdict = Verdict(Readiness.WORKING, "WaitingForCluster", f"DatabaseCluster {facts.target_name} is starting.")
     return at_work(facts, Step.READY, verdict, again=timedelta(seconds=5))
@@ -227,7 +232,7 @@ def _safety(facts: RestoreFacts) -> RestorePlan:
     verdict = Verdict(
         Readiness.WORKING,
         "SafetyBackup",
-        f"Backup {facts.safety_name} of the data that will be replaced is being made.",
+        f"Taking Backup {facts.safety_name} of the data that will be replaced.",
     )
     if facts.skip_safety:
         return done(facts, Step.SAFETY)
@@ -248,8 +253,9 @@ def _safety(facts: RestoreFacts) -> RestorePlan:
     if facts.safety.waiting and idle and late(facts, in_place.STOP_WITHIN):
         minutes = in_place.STOP_WITHIN // timedelta(minutes=1)
         message = (
-            f"The safety backup {facts.safety_name} did not begin within {minutes} minutes, and clients are refused "
-            f"meanwhile. {facts.safety.waiting} Nothing was changed; the cluster serves its data as before."
+            f"The safety backup {facts.safety_name} did not start within {minutes} minutes, and clients are "
+            f"refused while it waits. {facts.safety.waiting} Nothing was changed; the cluster serves its data "
+            "as before."
         )
         return failed(facts, Step.SAFETY, "SafetyBackupFailed", message)
     return at_work(facts, Step.SAFETY, verdict)
@@ -261,8 +267,8 @@ def _prepare(facts: RestoreFacts) -> RestorePlan:
     hold, name = facts.hold, facts.target_name
     if hold is not None and hold.restore != facts.uid:
         message = (
-            f"The Lease {name} is not one that waits for this restore, so there may be data of somebody else. Nothing "
-            f"was written; delete DatabaseCluster {name} if that is not wanted, and restore into another name."
+            f"The Lease {name} is not waiting for this Restore, so the cluster may hold other data. Nothing "
+            f"was written; delete DatabaseCluster {name} if it is not needed, and restore into another name."
         )
         return failed(facts, Step.PREPARE, "TargetHasData", message)
     if hold is not None and hold.volume:
@@ -272,10 +278,11 @@ def _prepare(facts: RestoreFacts) -> RestorePlan:
             facts,
             Step.PREPARE,
             "ClusterNotReady",
-            f"DatabaseCluster {name} was made and got no volume within {READY_WITHIN // timedelta(minutes=1)} minutes; "
-            f"see `kubectl describe dbc {name}`. {_held(facts)}",
+            f"DatabaseCluster {name} was created but got no volume within "
+            f"{READY_WITHIN // timedelta(minutes=1)} minutes; see `kubectl describe dbc {name}`. "
+            f"{_held(facts)}",
         )
-    verdict = Verdict(Readiness.WORKING, "WaitingForVolume", f"The first volume of {name} is being made.")
+    verdict = Verdict(Readiness.WORKING, "WaitingForVolume", f"The first volume of {name} is being created.")
     return at_work(facts, Step.PREPARE, verdict, again=timedelta(seconds=2))
 
 
@@ -284,22 +291,25 @@ def _start(facts: RestoreFacts) -> RestorePlan:
         return lost
     hold, name, target = facts.hold, facts.target_name, facts.target
     assert target is not None
-    verdict = Verdict(Readiness.WORKING, "WaitingForCluster", f"DatabaseCluster {name} starts on what was restored.")
+    verdict = Verdict(
+        Readiness.WORKING, "WaitingForCluster", f"DatabaseCluster {name} is starting on the restored data."
+    )
     if hold is not None and hold.restore == facts.uid and not hold.lifted:
         return at_work(facts, Step.START, verdict, lift=True, again=timedelta(seconds=2))
     if target.ready and target.system == facts.system:
         return done(facts, Step.START)
     if target.ready:
         message = (
-            f"DatabaseCluster {name} serves database system {target.system}, and this restore made {facts.system}: it "
-            "is another database. Do not use it before you know whose it is."
+            f"DatabaseCluster {name} serves database system {target.system}, but this Restore produced "
+            f"{facts.system}. Do not use the cluster until you know where its data came from."
         )
         return failed(facts, Step.START, "AnotherDatabase", message)
     limit = in_place.starts_within(facts)
     if late(facts, limit):
         message = (
             f"The data is restored, but DatabaseCluster {name} did not become ready within "
-            f"{limit // timedelta(minutes=1)} minutes; see `kubectl describe dbc {name}`. It goes on trying."
+            f"{limit // timedelta(minutes=1)} minutes; see `kubectl describe dbc {name}`. It keeps trying to "
+            "start."
         )
         return failed(facts, Step.START, "ClusterNotReady", message)
     return at_work(facts, Step.START, verdict, again=timedelta(seconds=5))
@@ -307,8 +317,8 @@ def _start(facts: RestoreFacts) -> RestorePlan:
 
 def _held(facts: RestoreFacts) -> str:
     return (
-        f"No instance of {facts.target_name} was started: delete that DatabaseCluster and this Restore, its volume "
-        "goes with them, and make a new Restore."
+        f"No instance of {facts.target_name} was started: delete that DatabaseCluster and this Restore, which "
+        "also deletes the volume, and create a new Restore."
     )
 
 
@@ -323,12 +333,12 @@ def _restore(facts: RestoreFacts) -> RestorePlan:
         return through_job(facts, Step.RESTORE, "recovery", after=in_place.unchanged(facts), repeatable=True)
     if facts.mode is Mode.NEW:
         after = (
-            f"DatabaseCluster {facts.target_name} is there without the restored data: delete it and make a new Restore."
+            f"DatabaseCluster {facts.target_name} exists without the restored data: delete it and create a new Restore."
         )
     else:
         after = (
-            f"Data is replaced only after all of it was compared, so {facts.target_name} serves what it had; Backup "
-            f"{facts.safety_name} holds it too."
+            f"Data is replaced only after all of it is verified, so {facts.target_name} still serves its "
+            f"existing data; Backup {facts.safety_name} holds it too."
         )
         if (plan := in_place.never_begins(facts)) is not None:
             return plan

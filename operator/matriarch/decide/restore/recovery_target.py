@@ -32,5 +32,5 @@ def wait_for(moment: datetime, now: datetime, patience: timedelta = PATIENCE) ->
     """
     if moment > now or now - moment > patience:
         return None
-    message = f"Waits until what was written up to {moment.isoformat()} is archived."
+    message = f"Waiting for the WAL up to {moment.isoformat()} to be archived."
     return Verdict(Readiness.WORKING, "WaitingForWal", message)

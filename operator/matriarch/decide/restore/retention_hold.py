@@ -44,9 +44,9 @@ def tells(drill: LastDrill) -> bool:
 def frozen_by(drill: LastDrill, schedule: str) -> str:
     """Return the message for `status.retention.frozen`."""
     return (
-        f"The drill of Backup {drill.backup} failed ({drill.reason}), and the same may be wrong with those after it. "
-        "Nothing is deleted until a drill passes. "
-        f"Mend what status.drills names, back up, then `matriarch drill {schedule}`. If the store fills up "
-        "meanwhile, make it larger, or delete by `matriarch delete-backup` what you know to be damaged. If the drill "
-        "is wrong and not the backup, correct spec.drill, or remove it and the annotation matriarch.dev/drill."
+        f"The drill of Backup {drill.backup} failed ({drill.reason}), and later backups may have the same "
+        "problem. Nothing is deleted until a drill passes. Fix the cause shown in status.drills, take a "
+        f"backup, then run `matriarch drill {schedule}`. If the store fills up meanwhile, enlarge it, or "
+        "remove backups that you know are damaged with `matriarch delete-backup`. If the drill itself is at "
+        "fault, correct spec.drill, or remove it and the annotation matriarch.dev/drill."
     )

@@ -24,12 +24,11 @@ def target_lost(facts: RestoreFacts, step: Step) -> RestorePlan | None:
     """Fail the Restore if its cluster was deleted or recreated, so that it never writes to another cluster."""
     if facts.target is not None and facts.target.uid == facts.target_uid and not facts.target.deleting:
         return None
-    outcome = "Nothing of the backup was restored"
+    outcome = "Nothing was restored"
     if facts.work.noted and not facts.work.suspended and facts.mode in (Mode.NEW, Mode.IN_PLACE):
-        outcome = "The backup was being loaded into it, and that ends"
+        outcome = "Loading the backup into it was aborted"
     message = (
-        f"DatabaseCluster {facts.target_name} is not the one this Restore began with: it was deleted meanwhile. "
-        f"{outcome}; make a new Restore."
+        f"DatabaseCluster {facts.target_name} was deleted after this Restore started. {outcome}; create a new Restore."
     )
     return failed(facts, step, "TargetDeleted", message)
 
@@ -37,8 +36,8 @@ def target_lost(facts: RestoreFacts, step: Step) -> RestorePlan | None:
 def unknown(facts: RestoreFacts) -> str:
     """Return the sentence that applies when a logical restore ended without reporting how far it got."""
     return (
-        f"Data is switched in one step at the end, so {facts.target_name} holds either all of the backup or none of "
-        "it: look at it. The restore is not repeated."
+        f"Data is switched in one step at the end, so {facts.target_name} holds either all of the backup or "
+        "none of it: check which. The restore is not repeated."
     )
 
 
@@ -46,7 +45,7 @@ def through_job(facts: RestoreFacts, step: Step, what: str, *, after: str, repea
     """Plan a step that one Job carries out. `repeatable` means that running the Job a second time is harmless."""
     work, job = facts.work, facts.work.job
     reason = "Verifying" if step is Step.VERIFY else "Restoring"
-    working = Verdict(Readiness.WORKING, reason, f"The {what}'s Job is at work.")
+    working = Verdict(Readiness.WORKING, reason, f"The {what} Job is running.")
     if work.result is not None and work.result.ok and work.noted:
         return done(facts, step)
     if not work.noted:
@@ -58,13 +57,13 @@ def through_job(facts: RestoreFacts, step: Step, what: str, *, after: str, repea
     if job is None or (job.state is JobState.SUCCEEDED and work.result is None):
         if repeatable and work.made < MAX_JOBS:
             retry = Verdict(
-                Readiness.WORKING, "Retrying", f"The {what}'s Job is gone without a result; it is made again."
+                Readiness.WORKING, "Retrying", f"The {what} Job is gone without a result and is being recreated."
             )
             return at_work(facts, step, retry, jobs_made=work.made + 1, again=SOON)
         if not repeatable and job is not None:
             return done(facts, step)  # the Job succeeded, and only the counts from its comparison are lost
         outcome = after if repeatable else unknown(facts)
-        return failed(facts, step, "JobVanished", f"The {what}'s Job is gone without a result. {outcome}")
+        return failed(facts, step, "JobVanished", f"The {what} Job is gone without a result. {outcome}")
     if job.state is JobState.SUCCEEDED:
         return done(facts, step)
     if job.state is JobState.FAILED:
@@ -77,7 +76,7 @@ def through_job(facts: RestoreFacts, step: Step, what: str, *, after: str, repea
         working = Verdict(Readiness.WORKING, "PodWaiting", job.waiting)
     elif work.result is not None:
         said = work.result.message or work.result.reason
-        working = Verdict(Readiness.WORKING, "Retrying", f"An attempt failed and is repeated: {said}")
+        working = Verdict(Readiness.WORKING, "Retrying", f"Retrying after a failed attempt: {said}")
     return at_work(facts, step, working, jobs_made=work.made, job_noted=True)
 
 
@@ -89,28 +88,35 @@ def suspect(facts: RestoreFacts) -> str:
     if facts.safety is None or not facts.safety.suspect:
         return ""
     return (
-        f"Pages of the safety backup {facts.safety_name} failed their checksum, so that no Restore takes it. The way "
-        "back is the replaced data, kept on the volume, or `matriarch restore --to-directory … --accept-suspect`."
+        f"Pages of the safety backup {facts.safety_name} failed their checksum, so no Restore will use it. To "
+        "roll back, use the replaced data that is kept on the volume, or `matriarch restore --to-directory … "
+        "--accept-suspect`."
     )
 
 
 def complete(facts: RestoreFacts) -> RestorePlan:
-    message = f"Restored into {facts.target_name} and compared: counts and hashes of all tables are the backup's."
+    message = (
+        f"Restored into {facts.target_name} and verified: the row counts and hashes of all tables match the backup."
+    )
     if facts.mode is Mode.RECOVER:
-        message = f"Restored into {facts.target_name}, which takes writes; status.recovered says what was reached."
+        message = (
+            f"Restored into {facts.target_name}, which accepts writes; status.recovered shows the point that "
+            "recovery reached."
+        )
     if facts.mode is Mode.REPLACE:
         where = facts.hold.begins if facts.hold is not None else "the volume"
         message = (
-            f"Restored in place: {facts.target_name} takes writes, and status.recovered says what was reached. The "
-            f"data of before is kept on {where} until it is confirmed that nobody needs it; see the cluster's "
-            "conditions. Make a physical Backup now: what is written from now on can't be restored before there is one."
+            f"Restored in place: {facts.target_name} accepts writes, and status.recovered shows the point "
+            f"that recovery reached. The replaced data is kept on {where} until you confirm that it is no "
+            "longer needed; see the cluster's conditions. Take a physical Backup now: new writes cannot be "
+            "restored until there is one."
         )
         if warning := suspect(facts):
             message = f"{message} {warning}"
         if facts.left:
             message = (
-                f"{message} The backups and the WAL of before stay in the folder {facts.left} of the backup stores, "
-                "from which nothing is deleted by itself: delete it when nobody needs them."
+                f"{message} Earlier backups and WAL remain in the folder {facts.left} of the backup stores, "
+                "where retention does not apply: delete it when they are no longer needed."
             )
     return RestorePlan(
         phase=Phase.COMPLETE,
@@ -133,7 +139,7 @@ def done(facts: RestoreFacts, step: Step, note_target: str | None = None, remark
         return complete(replace(facts, steps=steps))
     return RestorePlan(
         phase=Phase.RUNNING,
-        verdict=Verdict(Readiness.WORKING, "Running", f"Step {step} is done, step {following} begins."),
+        verdict=Verdict(Readiness.WORKING, "Running", f"Step {step} is done; starting step {following}."),
         steps=steps,
         step=following,
         remark=remark,

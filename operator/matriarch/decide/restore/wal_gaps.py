@@ -49,12 +49,14 @@ def holes(
     newest = max((at for at, when in stored.items() if now - when >= SETTLED), default=None)
     bases = sorted(bases, key=lambda b: b.stop)
     if not bases:
-        return "There is no good physical backup beside the archive, and WAL alone restores nothing: make one."
+        return "The archive's store has no good physical backup, and WAL alone cannot be restored: take one."
     if newest is None:
         return ()
     timeline = max(newest[0], *(b.timeline for b in bases))
     if timeline in unread:
-        return f"{history_file(timeline)} cannot be read ({unread[timeline]}), so nobody can tell what is missing."
+        return (
+            f"{history_file(timeline)} cannot be read ({unread[timeline]}), so the archive cannot be checked for gaps."
+        )
     line = histories.get(timeline, ())
     led = [b for b in bases if b.timeline == timeline or leads(b, line)]
     if not led:
@@ -79,17 +81,17 @@ def condition(found: Sequence[WalGap] | str) -> Condition:
     if isinstance(found, str):
         return Condition(TYPE, "Unknown", "NotKnown", found)
     if not found:
-        return Condition(TYPE, "True", "NoGap", "The archive lacks no WAL that its physical backups go on with.")
+        return Condition(TYPE, "True", "NoGap", "The archive has no gap in the WAL that follows its physical backups.")
     hole = found[-1]
     if hole.until is None:
         message = (
-            f"Nothing that was written after {hole.since:{_TIME}} can be restored from physical backups and WAL: in "
-            f"the archive {hole.lacking} Make a physical backup now; from its end on every moment can be restored "
-            "again."
+            f"Writes after {hole.since:{_TIME}} cannot be restored from physical backups and WAL: in the "
+            f"archive, {hole.lacking} Take a physical backup now; point-in-time recovery is possible again "
+            "from its end."
         )
         return Condition(TYPE, "False", "WalGap", message)
     message = (
-        f"No moment between {hole.since:{_TIME}} and {hole.until:{_TIME}} can be restored from physical backups and "
-        f"WAL: in the archive {hole.lacking} Every later one can be."
+        f"Point-in-time recovery is not possible between {hole.since:{_TIME}} and {hole.until:{_TIME}}: in "
+        f"the archive, {hole.lacking} Any later time can be restored."
     )
     return Condition(TYPE, "True", "EarlierGap", message)

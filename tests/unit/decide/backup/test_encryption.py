@@ -22,8 +22,8 @@ ALL_PLAIN = (StoreKey("a", None), StoreKey("b", None))
             "True",
             "Backups are encrypted, in stores a, c with Secret k; in store b with Secret far.",
         ),
-        (ALL_PLAIN, "False", "Backups are stored readable for everybody"),
-        ((StoreKey("a", "k"), StoreKey("b", None)), "False", "Backups in store b are stored readable for everybody"),
+        (ALL_PLAIN, "False", "Backups are not encrypted"),
+        ((StoreKey("a", "k"), StoreKey("b", None)), "False", "Backups in store b are not encrypted for everybody"),
     ],
 )
 def test_what_is_encrypted_with_what(keys: tuple[StoreKey, ...], status: str, says: str) -> None:
@@ -37,8 +37,8 @@ def test_the_operator_s_key_is_to_be_saved_whichever_store_has_it() -> None:
     assert [(c.type, c.status) for c in protection(keys, made=MADE, saved=True)][1:] == [("BackupKeySaved", "True")]
     said = protection(keys, made=MADE, saved=False)[1]
     assert (said.type, said.status) == ("BackupKeySaved", "False")
-    assert said.message.startswith(f"Backups in store far can be read with the key in Secret {MADE} alone")
-    assert protection(keys[1:], made=MADE, saved=False)[1].message.startswith("Backups can be read with")
+    assert said.message.startswith(f"Backups in store far can be decrypted only with the key in Secret {MADE},")
+    assert protection(keys[1:], made=MADE, saved=False)[1].message.startswith("Backups can be decrypted only with")
 
 
 secrets = st.sampled_from([None, "mine", MADE])

@@ -33,9 +33,9 @@ def test_what_went_by_retention_is_not_lost() -> None:
 @pytest.mark.parametrize(
     ("holds", "said"),
     [
-        pytest.param(StoreContents(owned=False), "says no more whose", id="emptied"),
+        pytest.param(StoreContents(owned=False), "lost its ownership record", id="emptied"),
         pytest.param(replace(HOLDS, there=THERE[:2]), "id3 was the newest", id="set back by one"),
-        pytest.param(replace(HOLDS, there=THERE[:1] + THERE[2:]), "id2 is gone", id="one taken"),
+        pytest.param(replace(HOLDS, there=THERE[:1] + THERE[2:]), "id2 is missing", id="one taken"),
         pytest.param(replace(HOLDS, there=(), buried=()), "id3", id="all manifests taken"),
         pytest.param(
             replace(HOLDS, there=(THERE[0], replace(THERE[1], sha256="forged"), THERE[2])), "id2 has been replaced",
@@ -53,7 +53,7 @@ def test_losses(holds: StoreContents, said: str) -> None:
 def test_the_chain_speaks_for_backups_whose_records_are_gone() -> None:
     only_head = ExpectedContents(head=link(3))
     assert what_is_lost(only_head, replace(HOLDS, there=(THERE[0], THERE[2]))) == (
-        "Backup id3 (number 3) follows one that is gone without a trace.",
+        "Backup id3 (number 3) follows one that is missing, with no record of a deletion.",
     )
 
 
@@ -62,7 +62,7 @@ def test_a_loss_that_was_looked_at_is_not_said_again() -> None:
     assert what_is_lost(ExpectedContents(head=None, accepted=3), set_back) == ()
     grown = replace(set_back, there=(*set_back.there, link(4), link(6)))
     assert what_is_lost(ExpectedContents(accepted=3), grown) == (
-        "Backup id6 (number 6) follows one that is gone without a trace.",
+        "Backup id6 (number 6) follows one that is missing, with no record of a deletion.",
     )
 
 

@@ -287,7 +287,7 @@ def test_no_physical_backup_begins_without_a_member() -> None:
 
 def test_what_is_over_is_never_decided_again() -> None:
     for phase in (Phase.COMPLETE, Phase.FAILED):
-        with pytest.raises(ValueError, match="is over"):
+        with pytest.raises(ValueError, match="has finished"):
             plan_backup(running(phase=phase))
 
 

@@ -165,9 +165,11 @@ def test_what_users_expect(backups: list[BackupFact], policy: RetentionPolicy, d
     ("backups", "policy", "why"),
     [
         pytest.param([backup("a", 90, good=False)], RetentionPolicy(days=1), "No good backup", id="nothing good"),
-        pytest.param([backup("a", 90, opened=False)], RetentionPolicy(days=1), "No backup opens", id="another key"),
+        pytest.param(
+            [backup("a", 90, opened=False)], RetentionPolicy(days=1), "No backup can be decrypted", id="another key"
+        ),
         pytest.param([backup("a", 90, parent="x"), backup("b", 1)], DAYS, "needs x", id="a parent is missing"),
-        pytest.param([backup("a", -2), backup("b", 90)], DAYS, "from the future", id="a clock is wrong"),
+        pytest.param([backup("a", -2), backup("b", 90)], DAYS, "dated in the future", id="a clock is wrong"),
         pytest.param(
             [backup("a", 0), backup("b", 400)],  # made and looked at on the same node
             RetentionPolicy(days=1, asked=NOW - timedelta(days=366)),
@@ -319,8 +321,8 @@ def test_the_begin_of_the_window_and_the_next_one_say_why_they_stay() -> None:
     held = [backup(name, age, physical=True) for name, age in (("a", 9), ("b", 8), ("c", 6), ("d", 5), ("e", 1))]
     plan = plan_retention(held, RetentionPolicy(count=1, window=timedelta(days=7)), NOW)
     assert plan.delete == ("a", "d")
-    assert plan.keep["b"] == ("begin of the recovery window",)
-    assert plan.keep["c"] == ("next begin of the recovery window",)
+    assert plan.keep["b"] == ("start of the recovery window",)
+    assert plan.keep["c"] == ("next start of the recovery window",)
 
 
 @given(stores(), policies, st.lists(st.tuples(st.floats(0, 800), st.booleans()), max_size=5))

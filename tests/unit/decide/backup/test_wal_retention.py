@@ -102,16 +102,18 @@ def test_backups_in_other_stores_need_their_wal_as_well() -> None:
     [
         pytest.param({"backups": ()}, "no good physical backup", id="no backup"),
         pytest.param({"backups": (backup(1, 9, good=False),)}, "no good physical backup", id="only a Suspect one"),
-        pytest.param({"running": ("r",)}, "being made", id="one is being made"),
+        pytest.param({"running": ("r",)}, "is running", id="one is being made"),
         pytest.param({"broken": ("manifests/x",)}, "cannot be read", id="a damaged manifest"),
         pytest.param({"lost": ("Backup x is gone.",)}, "x is gone", id="a store that was set back"),
         pytest.param({"shared": "Another is here."}, "Another", id="two clusters in one folder"),
         pytest.param({"elsewhere": (0,)}, "another store", id="a backup elsewhere without its place"),
         pytest.param(
-            {"backups": (backup(1, 9), backup(1, 9, id="x", authentic=False, good=False))}, "holder", id="forged"
+            {"backups": (backup(1, 9), backup(1, 9, id="x", authentic=False, good=False))},
+            "cannot be authenticated",
+            id="forged",
         ),
         pytest.param({"backups": (backup(1, 9, segment_size=1 << 20),)}, "segments of", id="other segments"),
-        pytest.param({"backups": (backup(1, 0, offset=0),)}, "where it begins", id="no start"),
+        pytest.param({"backups": (backup(1, 0, offset=0),)}, "start position", id="no start"),
         pytest.param({"backups": (backup(1, 9, finished=NOW + DAY),)}, "future", id="future backup"),
         pytest.param({"files": (segment(1, 1, -DAY),)}, "future", id="future file"),
     ],

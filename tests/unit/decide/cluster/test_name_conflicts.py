@@ -48,8 +48,8 @@ def test_a_new_cluster_makes_nothing_beside_a_stranger_s_object() -> None:
     assert plan.actions == ()
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "NameTaken")
     assert plan.verdict.message == (
-        "ServiceAccount orders is there and does not belong to cluster orders, so nothing is made: delete or rename "
-        "it, or give the cluster another name."
+        "ServiceAccount orders already exists and does not belong to cluster orders, so nothing is created: delete or "
+        "rename it, or give the cluster another name."
     )
 
 
@@ -59,7 +59,7 @@ def test_the_way_to_hand_a_secret_over_is_said_where_its_content_is_kept() -> No
     assert "label Secret orders-app matriarch.dev/cluster=orders" in said
     several = tuple(Ref("Secret", f"orders-{i}-tls") for i in range(1, 7))
     said = decide(replace(facts, taken=several), START).verdict.message
-    assert "and 2 more are there" in said
+    assert "and 2 more already exist" in said
     assert "label" not in said
 
 
@@ -90,7 +90,7 @@ def test_a_cluster_that_runs_does_everything_else() -> None:
         CreatePod("orders-3"),
     ]
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "NameTaken")
-    assert "goes on without" in plan.verdict.message
+    assert "runs with objects missing" in plan.verdict.message
     assert "another name" not in plan.verdict.message
     assert any((c.type, c.status) == ("Available", "True") for c in of_cluster(facts, plan.verdict, w.now))
 
@@ -131,7 +131,7 @@ def test_a_failover_is_told_first_and_a_switchover_goes_on() -> None:
     w.unready.add("orders-1")
     plan = decide(replace(w.facts(), taken=(BUDGET,)), w.now)
     assert plan.verdict.reason == "FailingOver"
-    assert "PodDisruptionBudget orders is there" in plan.verdict.message
+    assert "PodDisruptionBudget orders already exists" in plan.verdict.message
 
 
 def test_a_lease_that_says_nothing_of_us_is_a_damaged_one_where_ours_was() -> None:

@@ -80,7 +80,7 @@ def test_a_restore_in_place_ends_the_primary_first_and_starts_nobody() -> None:
     assert w.reconcile().actions == ()
     given_up = decide(replace(w.facts(), restore_problem="Restore back is over (Failed)."), START)
     assert [a for a in given_up.actions if not isinstance(a, Announce)] == [Resume("r1")]
-    assert "data that it had" in given_up.verdict.message
+    assert "keeps its existing data" in given_up.verdict.message
     w.lease = resumed(w.lease, "r1")
     assert w.settle().verdict.standing is Readiness.READY
     assert w.lease is not None

@@ -127,7 +127,7 @@ def test_a_primary_on_the_last_volume_that_stays_does_not_leave() -> None:
 def test_a_replica_is_built_anew_by_itself() -> None:
     w = ready(3, "orders-2")
     before = w.claims["orders-2"].uid
-    assert "get new volumes by that: orders-2" in decide(w.facts(), w.now).verdict.message
+    assert "whose PVCs were deleted: orders-2" in decide(w.facts(), w.now).verdict.message
     assert w.settle().verdict.standing is Readiness.READY
     assert ended(w.log) == ["orders-2"]
     assert w.claims["orders-2"].uid != before

@@ -183,7 +183,7 @@ def test_mode_async_gives_up_only_so_much(lease: LeaseState, position: WalPositi
         pytest.param(
             2,
             [PreVoteReply("api-2", age=47 * SECOND), PreVoteReply("api-3", age=None), PreVoteReply("api-4", yes=True)],
-            "no quorum: 1 of 2 voters answered; api-2 last seen 45 s ago; api-3 was never seen from here",
+            "no quorum: 1 of 2 voters answered; api-2 last seen 45 s ago; api-3 was never seen by this instance",
             id="in steps, so that it does not change with every look",
         ),
         pytest.param(

@@ -69,9 +69,9 @@ def test_in_mode_async_nothing_is_lost_by_a_hand_over() -> None:
 
 
 def test_candidates_are_no_voters() -> None:
-    with pytest.raises(ValueError, match="waits for none"):
+    with pytest.raises(ValueError, match="at least one candidate and k = 0"):
         lease_changes.voters_set(QUORUM, "async", (B,), 1)
-    with pytest.raises(ValueError, match="waits for none"):
+    with pytest.raises(ValueError, match="at least one candidate and k = 0"):
         lease_changes.voters_set(QUORUM, "async", (), 0)
     assert lease_changes.voters_set(ASYNC, "quorum", (B,), 1).wal is None
 
@@ -91,7 +91,7 @@ def test_preferred_winner_without_answers_leads_alone() -> None:
 
 
 def test_the_heir_takes_over_only_when_it_was_named() -> None:
-    with pytest.raises(ValueError, match="no heir"):
+    with pytest.raises(ValueError, match="no switchover target"):
         lease_changes.heir_takes(QUORUM, 6, WalPosition(2, 1000), "n")
     named = lease_changes.heir_named(QUORUM, C, CleanStop(2, 900))
     assert lease_changes.heir_takes(named, 6, WalPosition(2, 1000), "n").holder == C
@@ -125,7 +125,7 @@ def test_a_number_that_a_crash_used_up_is_claimed_anew() -> None:
     again = lease_changes.claimed_again(taken, B, WalPosition(3, 520))
     assert again.promoting == Promotion(4, 3, 520)
     assert again.claimed == 4
-    with pytest.raises(ValueError, match="does not hold epoch 6"):
+    with pytest.raises(ValueError, match="is not the primary of epoch 6"):
         lease_changes.claimed_again(taken, A, WalPosition(2, 1))
 
 
@@ -148,7 +148,7 @@ def test_a_restore_fills_the_first_volume_before_the_first_epoch() -> None:
     held = lease_changes.initial("orders-1", "r1")
     assert held.held
     assert lease_codec.decode(lease_codec.encode(held)) == held
-    with pytest.raises(ValueError, match="has not filled"):
+    with pytest.raises(ValueError, match="has not finished"):
         lease_changes.bootstrapped(held, A, "8", "n")
     with pytest.raises(ValueError, match="another restore"):
         lease_changes.filled(held, "r2")
@@ -180,20 +180,20 @@ def test_a_cluster_that_is_held_up_goes_on_as_if_nothing_had_been() -> None:
 
 def test_nobody_is_elected_and_nothing_handed_over_while_it_is_held_up() -> None:
     held = lease_changes.suspended(QUORUM, "r1")
-    with pytest.raises(ValueError, match="a restore replaces"):
+    with pytest.raises(ValueError, match="a restore is replacing"):
         lease_changes.taken_over(held, B, 6, WalPosition(2, 500), "n")
-    with pytest.raises(ValueError, match="a restore replaces"):
+    with pytest.raises(ValueError, match="a restore is replacing"):
         lease_changes.heir_takes(replace(held, heir=B, clean_stop=CleanStop(2, 900)), 6, WalPosition(2, 1000), "n")
-    with pytest.raises(ValueError, match="a restore replaces"):
+    with pytest.raises(ValueError, match="a restore is replacing"):
         lease_changes.heir_named(held, B, CleanStop(2, 900))
 
 
 @pytest.mark.parametrize(
     ("state", "why"),
     [
-        (lease_changes.initial("orders-1"), "nobody leads"),
-        (lease_changes.initial("orders-1", "r1"), "nobody leads"),
-        (replace(QUORUM, mode="follow"), "its source's data"),
+        (lease_changes.initial("orders-1"), "has no primary"),
+        (lease_changes.initial("orders-1", "r1"), "has no primary"),
+        (replace(QUORUM, mode="follow"), "data from its source"),
         (lease_changes.suspended(QUORUM, "r2"), "another restore"),
     ],
 )
@@ -234,9 +234,9 @@ def test_other_data_in_place_begins_an_epoch_above_all_with_nobody_of_before() -
         lease_event(LeaseSnapshot.of(led), LeaseSnapshot.of(replace(led, system_identifier="8")))
     assert not begun.opened, "roles and passwords first, then clients"
     assert lease_codec.decode(lease_codec.encode(begun)) == begun
-    with pytest.raises(ValueError, match="was to be replaced"):
+    with pytest.raises(ValueError, match="should have replaced"):
         lease_changes.bootstrapped(ready, new, "7", "n", line)
-    with pytest.raises(ValueError, match="has not filled"):
+    with pytest.raises(ValueError, match="has not finished"):
         lease_changes.bootstrapped(lease_changes.suspended(led, "r1"), new, "8", "n", line)
     with pytest.raises(ValueError, match="not the bootstrap"):
         lease_changes.bootstrapped(ready, B, "8", "n", line)

@@ -27,7 +27,7 @@ GONE = VolumeFacts(LEASE, timeline=3, reaches=False)
     [
         pytest.param(GONE, "its WAL had reached", id="a snapshot of some minutes ago"),
         pytest.param(
-            replace(GONE, timeline=1, reaches=True), "on timeline 1, and was on 3", id="from before a failover"
+            replace(GONE, timeline=1, reaches=True), "on timeline 1, but was on 3", id="from before a failover"
         ),
         pytest.param(replace(GONE, reaches=True), "", id="a crash, or a checkpoint since"),
         pytest.param(replace(GONE, timeline=4), "", id="promoted since the renewal"),

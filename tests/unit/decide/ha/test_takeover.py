@@ -41,10 +41,10 @@ MAY = TakeoverFacts(7, B, ALONE, AT, SILENCE)
     [
         (MAY, ""),
         (replace(MAY, lease=QUORUM), ""),
-        (replace(MAY, epoch=6), "for epoch 6, and the cluster is at 7"),
-        (replace(MAY, epoch=8), "for epoch 8, and the cluster is at 7"),
-        (replace(MAY, lease=replace(ALONE, mode="follow")), "promote it by spec.replica"),
-        (replace(MAY, me=A), "orders-1 is the primary already"),
+        (replace(MAY, epoch=6), "for epoch 6, but the cluster is at 7"),
+        (replace(MAY, epoch=8), "for epoch 8, but the cluster is at 7"),
+        (replace(MAY, lease=replace(ALONE, mode="follow")), "promote it through spec.replica"),
+        (replace(MAY, me=A), "orders-1 is already the primary"),
         (replace(MAY, me=A, outdated=True, silent=0), ""),
         (
             replace(MAY, me=A, outdated=True, others=[OtherInstance(C, WalPosition(3, 501), True)]),
@@ -52,9 +52,9 @@ MAY = TakeoverFacts(7, B, ALONE, AT, SILENCE)
         ),
         (replace(MAY, others=[OtherInstance(A, WalPosition(3, 400), True, outdated=True)]), ""),
         (replace(MAY, unable="orders-2 is cloning"), "orders-2 is cloning: wait"),
-        (replace(MAY, silent=SILENCE - 1), "ask again in 1 s"),
-        (replace(MAY, silent=4 * SECOND), "ask again in 11 s"),
-        (replace(MAY, others=[OtherInstance(A, holds_data=True)]), "orders-1 answers, with its data"),
+        (replace(MAY, silent=SILENCE - 1), "retry in 1 s"),
+        (replace(MAY, silent=4 * SECOND), "retry in 11 s"),
+        (replace(MAY, others=[OtherInstance(A, holds_data=True)]), "orders-1 still answers and has its data"),
         (replace(MAY, others=[OtherInstance(replace(A, incarnation="new"))]), ""),
         (replace(MAY, others=[OtherInstance(C, AT, True, streaming=True)]), "orders-3 streams from orders-1"),
         (replace(MAY, others=[OtherInstance(C, AT, True)]), ""),
@@ -67,7 +67,7 @@ MAY = TakeoverFacts(7, B, ALONE, AT, SILENCE)
         (replace(MAY, others=[OtherInstance(C, WalPosition(3, 501), True)]), "name orders-3 instead"),
         (replace(MAY, others=[OtherInstance(C, WalPosition(4, 10), True)]), "name orders-3 instead"),
         (replace(MAY, others=[OtherInstance(C, WalPosition(2, 900), True)]), ""),
-        (replace(MAY, others=[OtherInstance(C, None, True)]), "orders-3 answers and may hold more"),
+        (replace(MAY, others=[OtherInstance(C, None, True)]), "orders-3 answers and may have more WAL"),
     ],
 )
 def test_when_it_may_be(facts: TakeoverFacts, why: str) -> None:
@@ -107,7 +107,7 @@ def test_the_lost_primary_comes_back_as_a_replica_that_is_rewound(state: LeaseSt
     forced = lease_changes.history_recorded(
         lease_changes.forced_over(state, B, 9, AT, "n"), (Switch(3, 1, 100), Switch(5, 3, 500))
     )
-    with pytest.raises(ValueError, match="nobody is elected in mode alone"):
+    with pytest.raises(ValueError, match="no elections in mode alone"):
         lease_changes.taken_over(forced, A, 10, WalPosition(3, 900), "n")
     back = attach.AttachFacts(A, WalPosition(3, 900), forced, promised=0, confirmed=())
     assert attach.verdict(back).kind == "rewind"
@@ -209,7 +209,7 @@ def test_a_cluster_that_serves_refuses_it_and_does_not_remember_it_for_a_worse_d
     ask(w, f"orders-2@{w.lease.epoch}")
     (said,) = w.reconcile().actions
     assert isinstance(said, Announce)
-    assert "takes writes" in said.message
+    assert "accepts writes" in said.message
     w.lease = lease_changes.voters_set(w.lease, "alone", (), 0)
     del w.pods["orders-1"], w.claims["orders-1"], w.members["orders-1"]
     assert not any(isinstance(a, TakeOver) for _ in range(5) for a in w.reconcile().actions)
@@ -229,7 +229,7 @@ def test_the_volume_of_who_led_alone_under_a_new_claim_leads_again_when_somebody
         plan = w.reconcile()
         w.tick()
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "PrimaryMissing")
-    assert "claim orders-1, UID new" in plan.verdict.message
+    assert "PVC orders-1, UID new" in plan.verdict.message
     assert "`matriarch promote orders orders-1 --force`" in plan.verdict.message
     epoch = w.lease.epoch
     ask(w, f"orders-1@{epoch}")
@@ -242,7 +242,7 @@ def test_the_volume_of_who_led_alone_under_a_new_claim_leads_again_when_somebody
     assert w.memory.switchover.state == "done"
     ask(w, f"orders-1@{epoch + 1}")
     assert not any(isinstance(a, TakeOver) for a in w.reconcile().actions)
-    assert w.memory.switchover.message == "orders-1 is primary already."
+    assert w.memory.switchover.message == "orders-1 is already the primary."
 
 
 def test_where_all_volumes_are_gone_nothing_is_made() -> None:
@@ -256,7 +256,7 @@ def test_where_all_volumes_are_gone_nothing_is_made() -> None:
     ("answer", "state", "event"),
     [
         (None, "running", "TakenOver"),
-        (Refused("orders-3 holds more"), "aborted", "TakeoverRefused"),
+        (Refused("orders-3 has more WAL"), "aborted", "TakeoverRefused"),
         (Unavailable("orders-2: /v1/takeover answered 503: no API server"), "aborted", "TakeoverRefused"),
         (Unavailable("orders-2: /v1/takeover answered 503: the disk did not answer"), "aborted", "TakeoverRefused"),
         (AgentTimeout("any wording"), "running", None),

@@ -138,7 +138,7 @@ def test_each_raise_on_the_primary_is_answered_with_a_restart() -> None:
     signs = replace(WELL, paused_since=_ago(61), lacks=("max_connections",))
     found = diagnose(signs)
     assert found is not None
-    assert found.why == "its replay is paused, for the primary has more max_connections"
+    assert found.why == "its replay is paused because the primary has a higher max_connections"
     case, now = RepairHistory(), 1e9
     for _ in range(4):
         assert treat(found, case, signs, now).remedy == "restart"

@@ -91,7 +91,7 @@ def test_a_token_promotes_once() -> None:
     with pytest.raises(ValueError, match="only a replica cluster"):
         following.promoted(made, 3, WalPosition(2, 620), "n", TEXT)
     again = following.demoted(_settled(made), 9, replace(TOKEN, claimed=made.claimed, nonce="n2"), "n")
-    with pytest.raises(ValueError, match="used already"):
+    with pytest.raises(ValueError, match="already used"):
         following.promoted(again, 10, WalPosition(5, 700), "n", TEXT)
 
 
@@ -119,7 +119,7 @@ def test_a_demotion_ends_the_voters_and_keeps_the_timelines() -> None:
     assert token.decode(down.site.demoted) == TOKEN
     for wrong, why in (
         (replace(PRIMARY, promoting=Promotion(4, 2, 1)), "not recorded"),
-        (replace(PRIMARY, claimed=5), "another state"),
+        (replace(PRIMARY, claimed=5), "does not match"),
         (down, "only a primary"),
     ):
         with pytest.raises(ValueError, match=why):

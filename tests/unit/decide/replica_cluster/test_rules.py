@@ -235,22 +235,22 @@ SPENT = replace(FOLLOWS, site=Site(spent=(token.digest(TEXT),)))
 @pytest.mark.parametrize(
     ("given_", "kind", "said"),
     [
-        ({}, "promote", "everything up to the demotion"),
-        ({"wish": FOR_ONE, "authorities": ("new", "one")}, "promote", "everything up to the demotion"),
+        ({}, "promote", "all WAL up to the demotion"),
+        ({"wish": FOR_ONE, "authorities": ("new", "one")}, "promote", "all WAL up to the demotion"),
         (
             {"wish": FOR_ONE, "authorities": ("two",)},
             "refuse",
             "is for the cluster at dr-rw.example.com, which prod/ord",
         ),
-        ({"wish": FOR_ONE}, "refuse", "set replica.promotion: forced"),
+        ({"wish": FOR_ONE}, "refuse", "Set replica.promotion: forced"),
         ({"wish": PromotionRequest(enabled=True, token=TEXT, forced=True)}, "none", ""),
         ({"lease": replace(FOLLOWS, mode="alone")}, "none", ""),
         ({"lease": initial("dr-1")}, "none", ""),
         ({"wish": PromotionRequest(enabled=False)}, "refuse", "needs replica.promotionToken"),
         ({"wish": PromotionRequest(enabled=False, token="orders")}, "refuse", "is not a demotion token"),
         ({"wish": PromotionRequest(enabled=False, token=TEXT[:-1])}, "refuse", "checksum is wrong"),
-        ({"lease": SPENT}, "refuse", "a token promotes once"),
-        ({"lease": DEMOTED}, "refuse", "is this cluster's own"),
+        ({"lease": SPENT}, "refuse", "valid only once"),
+        ({"lease": DEMOTED}, "refuse", "issued by this cluster"),
         ({"lease": replace(FOLLOWS, system_identifier="8")}, "refuse", "is a copy of 8"),
         ({"replayed": 500}, "wait", "waiting for the last write of prod/orders, at 0/1F4 on timeline 2"),
         ({"position": WalPosition(2, 400), "replayed": 400}, "wait", "replayed up to 0/190"),
@@ -258,15 +258,15 @@ SPENT = replace(FOLLOWS, site=Site(spent=(token.digest(TEXT),)))
         (
             {"position": WalPosition(3, 800), "lease": replace(FOLLOWS, lineage=(*LINE, Switch(3, 2, 620)))},
             "refuse",
-            "of an older demotion",
+            "from an older demotion",
         ),
         (
             {"position": WalPosition(3, 800), "lease": replace(FOLLOWS, lineage=(*LINE, Switch(3, 2, 300)))},
             "refuse",
-            "of an older demotion",
+            "from an older demotion",
         ),
-        ({"wish": FORCED, "lease": SPENT}, "promote", "forced at 0/26C on timeline 2: what the source wrote after"),
-        ({"wish": FORCED, "lease": DEMOTED, "replayed": 0}, "promote", "is lost here"),
+        ({"wish": FORCED, "lease": SPENT}, "promote", "forced at 0/26C on timeline 2: any later writes"),
+        ({"wish": FORCED, "lease": DEMOTED, "replayed": 0}, "promote", "missing from this cluster"),
     ],
 )
 def test_when_it_may_be_promoted(given_: dict[str, object], kind: str, said: str) -> None:

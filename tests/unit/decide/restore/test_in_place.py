@@ -68,7 +68,7 @@ def test_the_steps_of_a_recovery_in_place() -> None:
     assert "kept on orders-2" in done.verdict.message
     assert "folder" not in done.verdict.message
     left = at(Step.START_APPLICATION, hold=NEWER, target=replace(TARGET, system="8"), left="prod/orders-7")
-    assert "stay in the folder prod/orders-7 of the backup stores" in left.verdict.message
+    assert "remain in the folder prod/orders-7 of the backup stores" in left.verdict.message
 
 
 def test_a_controller_that_was_away_takes_nothing_from_the_time_to_start() -> None:
@@ -164,7 +164,7 @@ def test_a_cluster_with_bad_pages_is_restored_and_its_safety_backup_not_taken_fo
 def test_a_recovery_in_place_that_fails_has_replaced_nothing(given: RestoreFacts, reason: str) -> None:
     plan = plan_restore(given)
     assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, reason)
-    assert "goes on with the data that it had" in plan.verdict.message
+    assert "keeps its existing data" in plan.verdict.message
     assert not acts(plan)
     assert plan.finished
 
@@ -176,7 +176,7 @@ def test_a_full_volume_is_found_before_anybody_is_stopped_or_refused(room: int, 
     assert plan.step is step
     if step is Step.VERIFY:
         assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "NoRoom")
-        assert "goes on with the data that it had" in plan.verdict.message
+        assert "keeps its existing data" in plan.verdict.message
         assert not keeps_out(plan.steps)
         assert Step.STOP_APPLICATION not in plan.steps
 
@@ -185,7 +185,7 @@ def test_a_cluster_that_does_not_start_on_what_was_restored_is_told_where_the_re
     at = facts(Mode.REPLACE, Step.START, hold=COUNTS, system="8", step_started=NOW - READY_WITHIN - MINUTE)
     plan = plan_restore(at)
     assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "ClusterNotReady")
-    assert "data of before is kept" in plan.verdict.message
+    assert "replaced data is kept" in plan.verdict.message
 
 
 def test_a_restore_in_place_is_not_over_while_large_replicas_are_copied() -> None:
@@ -199,15 +199,15 @@ def test_a_cluster_that_is_deleted_when_its_new_data_counts_is_told_so() -> None
     for hold in (COUNTS, NEWER):
         plan = plan_restore(facts(Mode.REPLACE, Step.START, hold=hold, system="8", target=None))
         assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "TargetDeleted")
-        assert "goes on with that data" in plan.verdict.message
+        assert "starts on that data" in plan.verdict.message
     before = plan_restore(facts(Mode.REPLACE, Step.START, hold=SUSPENDED, system="8", target=None))
-    assert "Nothing of the backup" in before.verdict.message
+    assert "Nothing was restored" in before.verdict.message
 
 
 def test_what_another_restore_is_about_is_not_taken_over() -> None:
     for hold, says in (
         (replace(SUSPENDED, restore="r0"), "holds orders up"),
-        (replace(COUNTS, restore="r0"), "starts on"),
+        (replace(COUNTS, restore="r0"), "is starting on"),
     ):
         plan = plan_restore(facts(Mode.REPLACE, Step.STOP, hold=hold))
         assert (plan.phase, plan.verdict.reason, acts(plan)) == (Phase.FAILED, "AnotherRestore", False)

@@ -101,7 +101,7 @@ def test_a_backup_that_gets_on_is_waited_for_however_long_it_takes() -> None:
     given = facts(Mode.IN_PLACE, created=NOW - 9 * HOUR, busy="nightly-1", busy_heard=NOW - 59 * MINUTE)
     plan = plan_restore(given)
     assert (plan.phase, plan.verdict.reason) == (Phase.PENDING, "BackupInProgress")
-    assert "for as long as it gets on" in plan.verdict.message
+    assert "for as long as it makes progress" in plan.verdict.message
     failover = replace(given, target=replace(TARGET, ready=False))
     assert plan_restore(failover).phase is Phase.PENDING, "it ends no wait of nine hours"
     assert plan_restore(replace(failover, busy=None)).phase is Phase.PENDING, "nor does one that made the backup fail"
@@ -172,7 +172,7 @@ def test_the_steps_of_a_recovery() -> None:
         pytest.param(
             facts(Mode.RECOVER, Step.PREPARE, hold=replace(HELD, restore="other")),
             "TargetHasData",
-            "somebody else",
+            "may hold other data",
             id="a Lease of somebody else",
         ),
         pytest.param(
@@ -187,7 +187,7 @@ def test_the_steps_of_a_recovery() -> None:
         pytest.param(
             facts(Mode.RECOVER, Step.RESTORE, hold=HELD, work=work(JobState.FAILED, result=WRONG_KEY)),
             "WrongKey",
-            "its volume goes with them",
+            "also deletes the volume",
             id="the Job failed",
         ),
         pytest.param(
@@ -199,7 +199,7 @@ def test_the_steps_of_a_recovery() -> None:
         pytest.param(
             facts(Mode.RECOVER, Step.RESTORE, hold=HELD, target=replace(TARGET, uid="t2"), work=work(JobState.ACTIVE)),
             "TargetDeleted",
-            "Nothing of the backup was restored",
+            "Nothing was restored",
             id="the cluster was deleted and made again",
         ),
         pytest.param(
@@ -286,13 +286,13 @@ def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
         pytest.param(
             facts(step=Step.RESTORE, target=None, work=work(JobState.ACTIVE)),
             "TargetDeleted",
-            "was being loaded into it",
+            "Loading the backup into it was aborted",
             id="target deleted while it was filled",
         ),
         pytest.param(
             facts(Mode.IN_PLACE, Step.RESTORE, target=replace(TARGET, uid="t2"), work=work(JobState.ACTIVE)),
             "TargetDeleted",
-            "was being loaded into it",
+            "Loading the backup into it was aborted",
             id="a stranger of the target's name while the Job is at work",
         ),
         pytest.param(
@@ -303,11 +303,11 @@ def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
                 work=work(JobState.ACTIVE, suspended=True),
             ),
             "TargetDeleted",
-            "Nothing of the backup",
+            "Nothing was restored",
             id="a stranger before the Job is let go",
         ),
         pytest.param(
-            facts(step=Step.CREATE, target=TARGET), "TargetExists", "was not touched", id="somebody was faster"
+            facts(step=Step.CREATE, target=TARGET), "TargetExists", "was not modified", id="somebody was faster"
         ),
         pytest.param(
             facts(step=Step.READY, target=replace(MADE, ready=False), step_started=NOW - READY_WITHIN - MINUTE),

@@ -47,7 +47,7 @@ def test_for_how_long_a_source_is_waited_for(later: timedelta, waits: bool) -> N
     said = wait_for(NOW, NOW + later)
     assert (said is not None) == waits
     if said is not None:
-        assert "Waits until what was written up to 2026-03-01T02:00:00+00:00 is archived" in said.message
+        assert "WAL up to 2026-03-01T02:00:00+00:00 to be archived" in said.message
 
 
 def test_a_commit_has_its_time_before_its_record_is_written() -> None:

@@ -124,4 +124,4 @@ def test_only_what_wants_a_backup_is_false() -> None:
     assert (found.status, found.reason) == ("False", "WalGap")
     assert "after 2026-02-26T02:00:00Z" in found.message
     for said in (found.message, condition([known]).message):  # a logical backup from then is as good as ever
-        assert "can be restored from physical backups and WAL: in the archive" in said
+        assert "cannot be restored from physical backups and WAL: in the archive" in said
