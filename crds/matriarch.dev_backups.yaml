@@ -80,20 +80,20 @@ spec:
                 - cluster
               type: object
               x-kubernetes-validations:
-                - message: 'the spec cannot change, because this runs only once: make a new object instead'
+                - message: 'the spec cannot change, because this resource runs only once: create a new one instead'
                   rule: self == oldSelf
                 - fieldPath: .incremental
-                  message: 'incremental is of physical backups alone: set method to physical, or leave incremental out'
+                  message: 'incremental applies only to physical backups: set method to physical, or remove incremental'
                   rule: '!has(self.incremental) || (has(self.method) && self.method == ''physical'')'
                 - fieldPath: .format
-                  message: 'format is of logical backups alone: leave it out, or set method to logical'
+                  message: 'format applies only to logical backups: remove it, or set method to logical'
                   rule: '!has(self.format) || !has(self.method) || self.method == ''logical'''
                 - fieldPath: .jobs
-                  message: 'jobs read the tables of a backup in a directory: set format to directory, or leave jobs out'
+                  message: 'jobs applies only to the directory format: set format to directory, or remove jobs'
                   rule: '!has(self.jobs) || (has(self.format) && self.format == ''directory'')'
                 - fieldPath: .maxRate
-                  message: 'maxRate is in bytes a second and at least 1Mi, such as 20Mi: with less, a GiB takes longer than
-                    a quarter of an hour'
+                  message: 'maxRate is in bytes per second and must be at least 1Mi, such as 20Mi: at a lower rate, one GiB
+                    takes over 15 minutes'
                   rule: '!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
               properties:
                 cluster:
@@ -215,7 +215,7 @@ spec:
                     - name
                   type: object
                   x-kubernetes-validations:
-                    - message: 'set exactly one of s3, gcs and local: a store is of one kind'
+                    - message: set exactly one of s3, gcs and local
                       rule: '[has(self.s3), has(self.gcs), has(self.local)].filter(x, x).size() == 1'
                   properties:
                     name:
@@ -346,10 +346,10 @@ spec:
                       type: object
                       x-kubernetes-validations:
                         - fieldPath: .bucket
-                          message: 'no bucket''s name begins with goog or holds google, as Google makes none: name an existing
-                            one'
+                          message: 'Google does not allow bucket names that begin with goog or contain google: name an existing
+                            bucket'
                           rule: '!self.bucket.startsWith(''goog'') && !self.bucket.contains(''google'')'
-                        - message: 'ca goes with endpoint only: Google''s own server has a public certificate'
+                        - message: 'ca requires endpoint: Google''s own endpoint has a publicly trusted certificate'
                           rule: '!has(self.ca) || has(self.endpoint)'
                       properties:
                         bucket:
@@ -413,9 +413,9 @@ spec:
                       description: An existing PVC, or one that the operator creates and retains.
                       type: object
                       x-kubernetes-validations:
-                        - message: set exactly one of claimName (a claim that exists) and size (a claim to make)
+                        - message: set exactly one of claimName (use an existing claim) and size (create a claim)
                           rule: has(self.claimName) != has(self.size)
-                        - message: 'storageClassName goes with size only: an existing claim has its class already'
+                        - message: 'storageClassName requires size: an existing claim already has a storage class'
                           rule: '!has(self.storageClassName) || has(self.size)'
                       properties:
                         claimName:

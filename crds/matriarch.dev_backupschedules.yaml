@@ -90,17 +90,17 @@ spec:
                   rule: '!self.cron.lowerAscii().matches(''^[^ ]+[ ]+[^ ]+[ ]+((30|31)([,-](30|31))*[ ]+(0?2|feb)|31[ ]+(0?[2469]|11|feb|apr|jun|sep|nov)([,](0?[2469]|11|feb|apr|jun|sep|nov))*)[
                     ]+[*]$'')'
                 - fieldPath: .incremental
-                  message: 'incremental is of physical backups alone: set method to physical, or leave incremental out'
+                  message: 'incremental applies only to physical backups: set method to physical, or remove incremental'
                   rule: '!has(self.incremental) || (has(self.method) && self.method == ''physical'')'
                 - fieldPath: .format
-                  message: 'format is of logical backups alone: leave it out, or set method to logical'
+                  message: 'format applies only to logical backups: remove it, or set method to logical'
                   rule: '!has(self.format) || !has(self.method) || self.method == ''logical'''
                 - fieldPath: .jobs
-                  message: 'jobs read the tables of a backup in a directory: set format to directory, or leave jobs out'
+                  message: 'jobs applies only to the directory format: set format to directory, or remove jobs'
                   rule: '!has(self.jobs) || (has(self.format) && self.format == ''directory'')'
                 - fieldPath: .maxRate
-                  message: 'maxRate is in bytes a second and at least 1Mi, such as 20Mi: with less, a GiB takes longer than
-                    a quarter of an hour'
+                  message: 'maxRate is in bytes per second and must be at least 1Mi, such as 20Mi: at a lower rate, one GiB
+                    takes over 15 minutes'
                   rule: '!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
               properties:
                 cluster:
@@ -254,8 +254,8 @@ spec:
                       rule: '!self.cron.lowerAscii().matches(''^[^ ]+[ ]+[^ ]+[ ]+((30|31)([,-](30|31))*[ ]+(0?2|feb)|31[
                         ]+(0?[2469]|11|feb|apr|jun|sep|nov)([,](0?[2469]|11|feb|apr|jun|sep|nov))*)[ ]+[*]$'')'
                     - fieldPath: .maxRate
-                      message: 'maxRate is in bytes a second and at least 1Mi, such as 20Mi: with less, a GiB takes longer
-                        than a quarter of an hour'
+                      message: 'maxRate is in bytes per second and must be at least 1Mi, such as 20Mi: at a lower rate, one
+                        GiB takes over 15 minutes'
                       rule: '!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
                   properties:
                     cron:

@@ -51,7 +51,7 @@ def _seen(*conditions: Object, generation: int = 2) -> Object:
     return {"observedGeneration": generation, "conditions": list(conditions)}
 
 
-NOT_YET = "The operator has not looked at it yet"
+NOT_YET = "The operator has not reconciled this resource yet"
 ROWS: tuple[Row, ...] = (
     Row("just created", {"observedGeneration": -1}, "InProgress", "Progressing", NOT_YET),
     Row(

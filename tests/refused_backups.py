@@ -10,7 +10,7 @@ BACKUPS: tuple[Bad, ...] = (
         "Backup",
         {"store": "other"},
         "spec",
-        "the spec cannot change, because this runs only once: make a new object instead",
+        "the spec cannot change, because this resource runs only once: create a new one instead",
         old={},
         twin=False,
     ),
@@ -20,7 +20,7 @@ BACKUPS: tuple[Bad, ...] = (
             kind,
             {"incremental": {}, **how},
             "spec.incremental",
-            "incremental is of physical backups alone: set method to physical, or leave incremental out",
+            "incremental applies only to physical backups: set method to physical, or remove incremental",
         )
         for kind in ("Backup", "BackupSchedule")
         for how in ({}, {"method": "logical"})
@@ -32,13 +32,13 @@ BACKUPS: tuple[Bad, ...] = (
             (
                 "format",
                 {"method": "physical", "format": "directory"},
-                "format is of logical backups alone: leave it out, or set method to logical",
+                "format applies only to logical backups: remove it, or set method to logical",
             ),
             *(
                 (
                     "jobs",
                     how,
-                    "jobs read the tables of a backup in a directory: set format to directory, or leave jobs out",
+                    "jobs applies only to the directory format: set format to directory, or remove jobs",
                 )
                 for how in ({"jobs": 4}, {"format": "plain", "jobs": 4})
             ),
@@ -50,8 +50,8 @@ BACKUPS: tuple[Bad, ...] = (
             kind,
             {"drill": {"cron": "0 5 * * 0", "maxRate": rate}} if "drill" in field else {"maxRate": rate},
             f"spec.{field}",
-            "maxRate is in bytes a second and at least 1Mi, such as 20Mi: with less, a GiB takes longer than a quarter"
-            " of an hour",
+            "maxRate is in bytes per second and must be at least 1Mi, such as 20Mi: at a lower rate, one GiB takes"
+            " over 15 minutes",
         )
         for kind, field in (
             ("Backup", "maxRate"),
@@ -87,23 +87,23 @@ BACKUPS: tuple[Bad, ...] = (
         "Restore",
         {"source": {"backup": None}},
         "spec.source",
-        "set exactly one of backup (a Backup in this namespace), schedule (the newest good one of a BackupSchedule) and"
-        " store (a backup in a store)",
+        "set exactly one of backup (a Backup in this namespace), schedule (the newest good Backup of a BackupSchedule)"
+        " and store (a backup in a store)",
     ),
     Bad(
         "restore of two things",
         "Restore",
         {"source": {"store": {"s3": S3}}},
         "spec.source",
-        "set exactly one of backup (a Backup in this namespace), schedule (the newest good one of a BackupSchedule) and"
-        " store (a backup in a store)",
+        "set exactly one of backup (a Backup in this namespace), schedule (the newest good Backup of a BackupSchedule)"
+        " and store (a backup in a store)",
     ),
     Bad(
         "restore from a store of no kind",
         "Restore",
         {"source": {"backup": None, "store": {}}},
         "spec.source.store",
-        "set exactly one of s3, gcs and local: a store is of one kind",
+        "set exactly one of s3, gcs and local",
     ),
     Bad(
         "restore from a claim that is yet to be made",
@@ -117,21 +117,21 @@ BACKUPS: tuple[Bad, ...] = (
         "Restore",
         {"source": {"backup": None, "store": {"gcs": GCS, "asOf": "2026-03-01T14:05:00Z"}}},
         "spec.source.store.asOf",
-        "asOf goes with s3 only: stores of other kinds are read as they are now",
+        "asOf requires s3: other kinds of store can be read only in their current state",
     ),
     Bad(
         "restore of a volume as it was",
         "Restore",
         {"source": {"backup": None, "store": {"local": {"claimName": "x"}, "asOf": "2026-03-01T14:05:00Z"}}},
         "spec.source.store.asOf",
-        "asOf goes with s3 only: stores of other kinds are read as they are now",
+        "asOf requires s3: other kinds of store can be read only in their current state",
     ),
     Bad(
         "restore into a name that another cluster's pooler has",
         "Restore",
         {"target": {"cluster": "orders-pooler"}},
         "spec.target.cluster",
-        "a cluster's name cannot end in -pooler, because another cluster's objects may be called so: choose another"
+        "a cluster's name cannot end in -pooler, because it may clash with another cluster's objects: choose another"
         " name",
     ),
     Bad(
@@ -139,7 +139,7 @@ BACKUPS: tuple[Bad, ...] = (
         "Restore",
         {"target": {"cluster": "orders-backup"}},
         "spec.target.cluster",
-        "a cluster's name cannot end in -backup, because another cluster's objects may be called so: choose another"
+        "a cluster's name cannot end in -backup, because it may clash with another cluster's objects: choose another"
         " name",
     ),
     Bad(
@@ -147,8 +147,8 @@ BACKUPS: tuple[Bad, ...] = (
         "Restore",
         {"target": {"overrides": {"parameters": {"fsync": "off"}}}},
         "spec.target.overrides.parameters",
-        "parameter fsync belongs to Matriarch: it stays on, because an acknowledged write must be on disk. Remove it"
-        " from parameters",
+        "parameter fsync is managed by Matriarch: it stays on, because an acknowledged write must be on disk. Remove"
+        " it from parameters",
     ),
     Bad(
         "restore for an owner that is PostgreSQL's",
@@ -156,7 +156,7 @@ BACKUPS: tuple[Bad, ...] = (
         {"target": {"overrides": {"bootstrap": {"owner": "postgres"}}}},
         "spec.target.overrides.bootstrap.owner",
         "owner cannot be postgres, public, none, current_user, current_role or session_user, nor begin with pg_ or"
-        " matriarch_, because PostgreSQL and Matriarch keep these names for themselves: choose another name",
+        " matriarch_, because PostgreSQL and Matriarch reserve these names: choose another name",
     ),
     Bad(
         "restore in place without the right word",
@@ -170,14 +170,14 @@ BACKUPS: tuple[Bad, ...] = (
         "Restore",
         {"inPlace": {"confirm": "copy"}, "target": {"overrides": {"instances": 1}}},
         "spec.target",
-        "overrides are for a new cluster: with inPlace change the DatabaseCluster itself",
+        "overrides are for a new cluster: with inPlace, edit the DatabaseCluster instead",
     ),
     Bad(
         "an application by a label that cannot be",
         "Restore",
         {"inPlace": {"confirm": "copy", "applicationSelector": {"matchLabels": {"app=shop": "x"}}}},
         "spec.inPlace.applicationSelector.matchLabels",
-        "matchLabels has a name that no label can have: write labels as `kubectl get deploy --show-labels` shows them",
+        "matchLabels has an invalid label name: write labels as `kubectl get deploy --show-labels` shows them",
     ),
     Bad(
         "a recovery to two targets",
@@ -191,14 +191,14 @@ BACKUPS: tuple[Bad, ...] = (
         "Restore",
         {"source": {"backup": None, "store": {"s3": S3, "method": "logical"}}, "recoveryTarget": {"to": "latest"}},
         "spec.source.store.method",
-        "WAL is replayed onto physical backups only: set source.store.method to physical, or leave recoveryTarget out",
+        "point-in-time recovery needs a physical backup: set source.store.method to physical, or remove recoveryTarget",
     ),
     Bad(
         "a restore run again",
         "Restore",
         {"target": {"cluster": "other"}},
         "spec",
-        "the spec cannot change, because this runs only once: make a new object instead",
+        "the spec cannot change, because this resource runs only once: create a new one instead",
         old={},
         twin=False,
     ),

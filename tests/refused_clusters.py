@@ -10,8 +10,8 @@ def _store(**kinds: Object) -> Object:
 
 
 NO_ARCHIVE_STORE = (
-    "walArchive.store names no s3 or gcs store of stores: a bucket is needed, because every instance writes to it, and"
-    " a volume can't be mounted by all of them"
+    "walArchive.store must name an s3 or gcs store in stores: every instance writes to the archive, and they cannot"
+    " all mount one volume"
 )
 
 CLUSTERS: tuple[Bad, ...] = (
@@ -20,19 +20,19 @@ CLUSTERS: tuple[Bad, ...] = (
         "unknown version",
         {"version": "16"},
         "spec.version",
-        'version 16 is not known: this release runs 17. Write version: "17"',
+        'version 16 is not supported: this release runs 17. Set version: "17"',
     ),
     cluster(
         "version as a number",
         {"version": 12},
         "spec.version",
-        'version 12 is not known: this release runs 17. Write version: "17"',
+        'version 12 is not supported: this release runs 17. Set version: "17"',
     ),
     cluster(
         "storage without a unit",
         {"storage": {"size": "10"}},
         "spec.storage.size",
-        "size must be 256Mi or more, because PostgreSQL needs that much when it is empty: write a unit, as in 10Gi",
+        "size must be 256Mi or more, because an empty PostgreSQL instance needs that much: include a unit, as in 10Gi",
     ),
     cluster(
         "storage class added later",
@@ -56,7 +56,7 @@ CLUSTERS: tuple[Bad, ...] = (
         "database renamed",
         {"bootstrap": {"database": "shop"}},
         "spec.bootstrap",
-        "bootstrap.database cannot change, because it was made when the cluster was born: put the old value back",
+        "bootstrap.database cannot change, because the database was created with the cluster: put the old value back",
         old={},
         twin=False,
     ),
@@ -64,7 +64,7 @@ CLUSTERS: tuple[Bad, ...] = (
         "owner renamed",
         {"bootstrap": {"owner": "app"}},
         "spec.bootstrap",
-        "bootstrap.owner cannot change, because it was made when the cluster was born: put the old value back",
+        "bootstrap.owner cannot change, because the role was created with the cluster: put the old value back",
         old={"bootstrap": {"owner": "shop"}},
         twin=False,
     ),
@@ -74,7 +74,7 @@ CLUSTERS: tuple[Bad, ...] = (
             {"bootstrap": {"database": name}},
             "spec.bootstrap.database",
             "database cannot be postgres, template0, template1 or pgbouncer, nor begin with matriarch_restore_,"
-            " because such a database is not the application's own: choose another name",
+            " because these names are reserved: choose another name",
         )
         for name in ("postgres", "template1", "pgbouncer", "matriarch_restore_1")
     ),
@@ -84,7 +84,7 @@ CLUSTERS: tuple[Bad, ...] = (
             {"bootstrap": {"owner": name}},
             "spec.bootstrap.owner",
             "owner cannot be postgres, public, none, current_user, current_role or session_user, nor begin with pg_ or"
-            " matriarch_, because PostgreSQL and Matriarch keep these names for themselves: choose another name",
+            " matriarch_, because PostgreSQL and Matriarch reserve these names: choose another name",
         )
         for name in ("postgres", "public", "none", "current_user", "pg_x", "matriarch_backup")
     ),
@@ -92,27 +92,27 @@ CLUSTERS: tuple[Bad, ...] = (
         "parameter of the operator",
         {"parameters": {"fsync": "off"}},
         "spec.parameters",
-        "parameter fsync belongs to Matriarch: it stays on, because an acknowledged write must be on disk. Remove it"
-        " from parameters",
+        "parameter fsync is managed by Matriarch: it stays on, because an acknowledged write must be on disk. Remove"
+        " it from parameters",
     ),
     cluster(
         "another parameter of the operator",
         {"parameters": {"work_mem": "64MB", "synchronous_standby_names": ""}},
         "spec.parameters",
-        "parameter synchronous_standby_names belongs to Matriarch: replication and failover are built on it; use"
+        "parameter synchronous_standby_names is managed by Matriarch: replication and failover depend on it; use"
         " spec.replication. Remove it from parameters",
     ),
     cluster(
         "parameter in capitals",
         {"parameters": {"Fsync": "off"}},
         "spec.parameters",
-        "parameter names are written in lower case with at most one dot, as in work_mem and pgaudit.log",
+        "parameter names must be in lower case with at most one dot, as in work_mem and pgaudit.log",
     ),
     cluster(
         "quantity with a wrong unit",
         {"resources": {"requests": {"memory": "4GB"}}},
         "spec.resources",
-        "requests and limits hold Kubernetes quantities, such as 500m, 2 and 4Gi",
+        "requests and limits must be Kubernetes quantities, such as 500m, 2 and 4Gi",
     ),
     cluster(
         "request above its limit",
@@ -124,49 +124,50 @@ CLUSTERS: tuple[Bad, ...] = (
         "half a byte of memory",
         {"resources": {"limits": {"memory": "512m"}}},
         "spec.resources",
-        "limits.memory is below 128Mi, with which no instance starts; m stands for thousandths of a byte: write 512Mi",
+        "limits.memory is below 128Mi, too little for an instance to start; the suffix m means thousandths of a byte:"
+        " use a value such as 512Mi",
     ),
     cluster(
         "a store of no kind",
         _store(),
         "spec.backup.stores[0]",
-        "set exactly one of s3, gcs and local: a store is of one kind",
+        "set exactly one of s3, gcs and local",
     ),
     cluster(
         "a store of two kinds",
         _store(s3=S3, local={"size": "1Gi"}),
         "spec.backup.stores[0]",
-        "set exactly one of s3, gcs and local: a store is of one kind",
+        "set exactly one of s3, gcs and local",
     ),
     cluster(
         "a store of two kinds of bucket",
         _store(s3=S3, gcs=GCS),
         "spec.backup.stores[0]",
-        "set exactly one of s3, gcs and local: a store is of one kind",
+        "set exactly one of s3, gcs and local",
     ),
     cluster(
         "a bucket that Google would not make",
         _store(gcs={"bucket": "my-google-backups"}),
         "spec.backup.stores[0].gcs.bucket",
-        "no bucket's name begins with goog or holds google, as Google makes none: name an existing one",
+        "Google does not allow bucket names that begin with goog or contain google: name an existing bucket",
     ),
     cluster(
         "a CA for Google's own server",
         _store(gcs={**GCS, "ca": {"secretName": "ca"}}),
         "spec.backup.stores[0].gcs",
-        "ca goes with endpoint only: Google's own server has a public certificate",
+        "ca requires endpoint: Google's own endpoint has a publicly trusted certificate",
     ),
     cluster(
         "a local store without a volume",
         _store(local={}),
         "spec.backup.stores[0].local",
-        "set exactly one of claimName (a claim that exists) and size (a claim to make)",
+        "set exactly one of claimName (use an existing claim) and size (create a claim)",
     ),
     cluster(
         "a class for an existing claim",
         _store(local={"claimName": "x", "storageClassName": "fast"}),
         "spec.backup.stores[0].local",
-        "storageClassName goes with size only: an existing claim has its class already",
+        "storageClassName requires size: an existing claim already has a storage class",
     ),
     cluster(
         "an archive in an unknown store",
@@ -184,20 +185,20 @@ CLUSTERS: tuple[Bad, ...] = (
         "an archive that is too slow for anything",
         {"backup": {"stores": [{"name": "main", "s3": S3}], "walArchive": {"store": "main", "maxRate": "100k"}}},
         "spec.backup.walArchive.maxRate",
-        "maxRate is in bytes a second and at least 1Mi: with less, a cluster that writes anything falls behind for"
-        " ever",
+        "maxRate is in bytes per second and must be at least 1Mi: at a lower rate, archiving cannot keep up with"
+        " writes",
     ),
     cluster(
         "less memory than a Job has anyhow",
         {"backup": {"stores": [{"name": "main", "s3": S3}], "jobMemory": "255Mi"}},
         "spec.backup.jobMemory",
-        "jobMemory is below 256Mi, which every Job has: write more, such as 2Gi, or leave it out",
+        "jobMemory must be at least 256Mi, the minimum for every Job: set a larger value, such as 2Gi, or remove it",
     ),
     cluster(
         "plaintext backups by accident",
         {"backup": {"stores": [{"name": "main", "s3": S3}], "encryption": {"disabled": "true"}}},
         "spec.backup.encryption.disabled",
-        "backups are encrypted: to store them readable for everybody write disabled: i-accept-plaintext-backups",
+        "backups are encrypted by default: to store them unencrypted, set disabled: i-accept-plaintext-backups",
     ),
     cluster(
         "a key for plaintext backups",
@@ -208,42 +209,42 @@ CLUSTERS: tuple[Bad, ...] = (
             }
         },
         "spec.backup.encryption",
-        "keySecret and disabled contradict each other: set one of them",
+        "keySecret and disabled are mutually exclusive: set only one of them",
     ),
     cluster(
         "a store with encryption and no key",
         _store(s3=S3, encryption={}),
         "spec.backup.stores[0].encryption",
-        "encryption of a store names no key: set its keySecret, or leave encryption out, and the store has the key of"
+        "the store's encryption names no key: set its keySecret, or remove encryption to use the key of"
         " spec.backup.encryption",
     ),
     cluster(
         "one store's plaintext backups by accident",
         _store(s3=S3, encryption={"disabled": "yes"}),
         "spec.backup.stores[0].encryption.disabled",
-        "backups are encrypted: to store them readable for everybody write disabled: i-accept-plaintext-backups",
+        "backups are encrypted by default: to store them unencrypted, set disabled: i-accept-plaintext-backups",
     ),
     cluster(
         "a name that is too long",
         {},
         "metadata.name",
-        "a cluster's name has at most 40 characters of a-z, 0-9 and -, and starts with a letter, because Services and"
-        " Pods carry it: choose another name",
+        "a cluster's name must have at most 40 characters of a-z, 0-9 and -, and start with a letter, because it is"
+        " used in Service and Pod names: choose another name",
         name="o" * 41,
     ),
     cluster(
         "a name with a dot",
         {},
         "metadata.name",
-        "a cluster's name has at most 40 characters of a-z, 0-9 and -, and starts with a letter, because Services and"
-        " Pods carry it: choose another name",
+        "a cluster's name must have at most 40 characters of a-z, 0-9 and -, and start with a letter, because it is"
+        " used in Service and Pod names: choose another name",
         name="orders.eu",
     ),
     cluster(
         "a name that another cluster's objects have",
         {},
         "metadata.name",
-        "a cluster's name cannot end in -backup, because another cluster's objects may be called so: choose another"
+        "a cluster's name cannot end in -backup, because it may clash with another cluster's objects: choose another"
         " name",
         name="orders-backup",
     ),
@@ -251,7 +252,7 @@ CLUSTERS: tuple[Bad, ...] = (
         "a name that another cluster's pooler has",
         {},
         "metadata.name",
-        "a cluster's name cannot end in -pooler, because another cluster's objects may be called so: choose another"
+        "a cluster's name cannot end in -pooler, because it may clash with another cluster's objects: choose another"
         " name",
         name="orders-pooler",
     ),
@@ -259,14 +260,12 @@ CLUSTERS: tuple[Bad, ...] = (
         "a pool that keeps more than it may open",
         {"pooler": {"minConnections": 11}},
         "spec.pooler",
-        "minConnections (2 if absent) must not exceed maxConnections (10 if absent): a pool cannot keep more than it"
-        " may open",
+        "minConnections (default 2) must not exceed maxConnections (default 10)",
     ),
     cluster(
         "a pool smaller than its minimum",
         {"pooler": {"maxConnections": 1}},
         "spec.pooler",
-        "minConnections (2 if absent) must not exceed maxConnections (10 if absent): a pool cannot keep more than it"
-        " may open",
+        "minConnections (default 2) must not exceed maxConnections (default 10)",
     ),
 )

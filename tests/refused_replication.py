@@ -5,18 +5,18 @@ from __future__ import annotations
 from tests.api_manifests import DEMOTION_TOKEN, GCS, REPLICA, SOURCE_ARCHIVE, Bad, cluster
 
 CASCADING_STRAY = (
-    "cascading names an instance that this cluster does not have, or the one that should be primary: name <cluster>-1"
-    " to <cluster>-<instances>, and not spec.primary"
+    "cascading names an instance that this cluster does not have, or the requested primary: name <cluster>-1 to"
+    " <cluster>-<instances>, and not spec.primary"
 )
 
 CASCADING_TOO_MANY = (
-    "too many instances cascade: beside the primary, sync.number instances (at least one) must be neither cascading nor"
-    " delayed, because those acknowledge nothing and are never primary; raise instances or let fewer cascade"
+    "too many instances cascade: the primary needs sync.number replicas (at least one) that are neither cascading nor"
+    " delayed, because those acknowledge no commits and are never promoted; raise instances or cascade fewer"
 )
 
 CASCADING_CHAINED = (
-    "a cascading replica streams from one that votes: an upstream can be neither cascading, which rules out itself, nor"
-    " delayed, and a delayed replica cannot cascade; name another upstream, or none"
+    "a cascading replica must stream from a voter: its upstream cannot be itself, another cascading replica or a"
+    " delayed one, and a delayed replica cannot cascade; name another upstream, or none"
 )
 
 REPLICATION: tuple[Bad, ...] = (
@@ -36,54 +36,54 @@ REPLICATION: tuple[Bad, ...] = (
         "async with a number",
         {"replication": {"sync": {"mode": "async", "number": 1}}},
         "spec.replication.sync.mode",
-        "sync.mode async waits for no replica: remove number and durability, or write mode: quorum",
+        "sync.mode async waits for no replica: remove number and durability, or set mode: quorum",
     ),
     cluster(
         "async with durability",
         {"replication": {"sync": {"mode": "async", "durability": "required"}}},
         "spec.replication.sync.mode",
-        "sync.mode async waits for no replica: remove number and durability, or write mode: quorum",
+        "sync.mode async waits for no replica: remove number and durability, or set mode: quorum",
     ),
     cluster(
         "sync.number not below instances",
         {"replication": {"sync": {"number": 3}}},
         "spec.replication.sync.number",
-        "sync.number must be below instances, because a write can wait for the other instances only: lower sync.number"
-        " or raise instances",
+        "sync.number must be below instances, because only replicas can acknowledge a commit: lower sync.number or"
+        " raise instances",
     ),
     cluster(
         "sync.number with one instance",
         {"instances": 1, "replication": {"sync": {"number": 1}}},
         "spec.replication.sync.number",
-        "sync.number must be below instances, because a write can wait for the other instances only: lower sync.number"
-        " or raise instances",
+        "sync.number must be below instances, because only replicas can acknowledge a commit: lower sync.number or"
+        " raise instances",
     ),
     cluster(
         "a replica cluster with a promotion token",
         {"replica": {**REPLICA, "promotionToken": DEMOTION_TOKEN}},
         "spec.replica",
-        "promotionToken and promotion belong to enabled: false, because they end following: remove them, or set"
-        " enabled: false to promote",
+        "promotionToken and promotion require enabled: false, because they end replication from the source: remove"
+        " them, or set enabled: false to promote",
     ),
     cluster(
         "a replica cluster that is forced",
         {"replica": {**REPLICA, "promotion": "forced"}},
         "spec.replica",
-        "promotionToken and promotion belong to enabled: false, because they end following: remove them, or set"
-        " enabled: false to promote",
+        "promotionToken and promotion require enabled: false, because they end replication from the source: remove"
+        " them, or set enabled: false to promote",
     ),
     cluster(
         "promoted by token and by force",
         {"replica": {**REPLICA, "enabled": False, "promotionToken": DEMOTION_TOKEN, "promotion": "forced"}},
         "spec.replica",
-        "promotionToken and promotion: forced exclude each other: with the token nothing is lost, so remove promotion;"
-        " without the source the token is never fulfilled, so remove promotionToken",
+        "promotionToken and promotion: forced are mutually exclusive: remove promotion to promote without data loss,"
+        " or remove promotionToken if the source is lost",
     ),
     cluster(
         "a part of a token",
         {"replica": {**REPLICA, "enabled": False, "promotionToken": DEMOTION_TOKEN[:-1]}},
         "spec.replica.promotionToken",
-        "promotionToken is not a demotion token: copy status.demotionToken of the demoted cluster whole",
+        "promotionToken is not a demotion token: copy the complete status.demotionToken of the demoted cluster",
     ),
     cluster(
         "a replica cluster that follows nothing",
@@ -96,13 +96,14 @@ REPLICATION: tuple[Bad, ...] = (
         "a source's host without what opens it",
         {"replica": {"enabled": True, "source": {"host": "orders-rw.prod.svc"}}},
         "spec.replica.source",
-        "host and secret go together: the Secret has what opens that server, and an archive has its own",
+        "host and secret must be set together: the Secret holds the credentials for that server, and an archive has"
+        " its own",
     ),
     cluster(
         "a port of no host",
         {"replica": {"enabled": True, "source": {"port": 5433, "archive": SOURCE_ARCHIVE}}},
         "spec.replica.source",
-        "port, user and sslMode say how host is reached: set host, or remove them",
+        "port, user and sslMode require host: set host, or remove them",
     ),
     cluster(
         "a source's archive in two buckets",
@@ -138,15 +139,15 @@ REPLICATION: tuple[Bad, ...] = (
         "a delay of an instance that does not exist",
         {"replication": {"delayed": [{"instance": "orders-4", "delaySeconds": 60}]}},
         "spec.replication.delayed",
-        "delayed names an instance that this cluster does not have, or the one that should be primary: name"
-        " <cluster>-1 to <cluster>-<instances>, and not spec.primary",
+        "delayed names an instance that this cluster does not have, or the requested primary: name <cluster>-1 to"
+        " <cluster>-<instances>, and not spec.primary",
     ),
     cluster(
         "a delay of the wanted primary",
         {"primary": "orders-3", "replication": {"delayed": [{"instance": "orders-3", "delaySeconds": 60}]}},
         "spec.replication.delayed",
-        "delayed names an instance that this cluster does not have, or the one that should be primary: name"
-        " <cluster>-1 to <cluster>-<instances>, and not spec.primary",
+        "delayed names an instance that this cluster does not have, or the requested primary: name <cluster>-1 to"
+        " <cluster>-<instances>, and not spec.primary",
     ),
     cluster(
         "more delayed instances than a quorum can spare",
@@ -157,8 +158,8 @@ REPLICATION: tuple[Bad, ...] = (
             }
         },
         "spec.replication.delayed",
-        "too many instances are delayed: beside the primary, sync.number instances must not be, because delayed ones"
-        " acknowledge nothing and are never primary; raise instances or delay fewer",
+        "too many instances are delayed: the primary needs sync.number replicas that are not, because delayed replicas"
+        " acknowledge no commits and are never promoted; raise instances or delay fewer",
     ),
     cluster(
         "a cascading instance that does not exist",
@@ -255,7 +256,7 @@ REPLICATION: tuple[Bad, ...] = (
         "health time-out above its interval",
         {"replication": {"healthCheck": {"intervalMilliseconds": 2000}}},
         "spec.replication.healthCheck",
-        "timeoutMilliseconds (5000 if absent) must not exceed intervalMilliseconds (10000 if absent): a look must end"
+        "timeoutMilliseconds (default 5000) must not exceed intervalMilliseconds (default 10000): a probe must end"
         " before the next begins",
     ),
 )

@@ -115,13 +115,13 @@ async def test_the_job_s_pod_is_restricted_bounded_and_holds_no_secret(world: Wo
         (
             "credentials",
             "MissingSecret",
-            "Secret s3 does not exist, and it should hold the credentials of store offsite",
+            "Secret s3 does not exist; it must hold the credentials of store offsite",
         ),
         ("entry", "MissingSecretKey", "Secret s3 has no SECRET_ACCESS_KEY"),
-        ("matriarch.dev/cluster", "InvalidSecret", "Secret s3 is a cluster's own"),
-        ("matriarch.dev/backup-of", "InvalidSecret", "Secret s3 is a cluster's own"),  # as the key that we make
-        ("key", "MissingSecret", "Secret mine does not exist, and it should hold the key"),
-        ("bad key", "InvalidSecret", "holds no encryption key"),
+        ("matriarch.dev/cluster", "InvalidSecret", "Secret s3 belongs to a cluster"),
+        ("matriarch.dev/backup-of", "InvalidSecret", "Secret s3 belongs to a cluster"),  # as the key that we make
+        ("key", "MissingSecret", "Secret mine does not exist; it must hold the backup encryption key"),
+        ("bad key", "InvalidSecret", "does not contain a valid encryption key"),
         ("cluster", "MissingCluster", "There is no DatabaseCluster orders"),
         ("store", "UnknownStore", "has no store 'nowhere', only offsite"),
         ("any store", "NoStore", "has no backup store"),

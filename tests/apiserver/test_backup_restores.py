@@ -209,9 +209,9 @@ async def test_a_database_that_no_cluster_can_name(world: World) -> None:
 @pytest.mark.parametrize(
     ("case", "reason", "says"),
     [
-        ("target exists", "TargetExists", "exists already"),
-        ("volumes left", "TargetHasData", "PersistentVolumeClaim again-1 is left"),
-        ("failed source", "BackupFailed", "holds nothing to restore"),
+        ("target exists", "TargetExists", "already exists"),
+        ("volumes left", "TargetHasData", "PersistentVolumeClaim again-1 remains"),
+        ("failed source", "BackupFailed", "cannot be restored"),
         ("no store for safety", "NoStore", "only after a safety backup"),
     ],
 )

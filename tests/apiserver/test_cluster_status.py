@@ -73,7 +73,7 @@ class TestStatus:
         assert set(await cluster_world.objects()) == set(before)
         stalled = await cluster_world.condition("Stalled")
         assert stalled is not None
-        assert "kept by the spec of before" in stalled["message"]
+        assert "runs with its previous spec" in stalled["message"]
         await cluster_world.change(parameters=None, instances=3)
         await cluster_world.reconcile()
         assert await cluster_world.condition("Stalled") is None
@@ -107,7 +107,7 @@ class TestStatus:
         assert await cluster_world.get("Pod", "orders-3") is not None
         advice = await cluster_world.condition("Advice")
         assert advice is not None
-        assert "write their size there" in advice["message"]
+        assert "set spec.storage.size to their size" in advice["message"]
 
     async def test_a_step_that_is_refused_is_told(self, cluster_world: ClusterWorld) -> None:
         """An object of ours that cannot become what it should be."""

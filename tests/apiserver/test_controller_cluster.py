@@ -306,8 +306,8 @@ async def test_volumes_grow_once_they_are_bound(cluster_world: ClusterWorld) -> 
     assert await cluster_world.reconcile() == MEANWHILE
     ready = await cluster_world.condition("Ready")
     assert ready is not None
-    assert "does not let volumes grow" in ready["message"]  # there is no storage class here that could
-    assert "Put 1Gi back" in ready["message"]
+    assert "does not allow volume expansion" in ready["message"]  # there is no storage class here that could
+    assert "Set it back to 1Gi" in ready["message"]
     lease = await cluster_world.get("Lease", "orders")
     assert lease is not None
     assert from_manifest(lease).state.leaving == ("orders-3",), "it held up the rest"

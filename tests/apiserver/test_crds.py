@@ -73,8 +73,8 @@ def test_kubectl_shows_those_words(crds: Kubectl, namespace: str) -> None:
     with pytest.raises(KubectlError) as refused:
         _apply(crds, namespace, manifest("DatabaseCluster", {"parameters": {"fsync": "off"}}))
     assert refused.value.said == (
-        'The DatabaseCluster "orders" is invalid: spec.parameters: Invalid value: "object": parameter fsync belongs to'
-        " Matriarch: it stays on, because an acknowledged write must be on disk. Remove it from parameters"
+        'The DatabaseCluster "orders" is invalid: spec.parameters: Invalid value: "object": parameter fsync is managed'
+        " by Matriarch: it stays on, because an acknowledged write must be on disk. Remove it from parameters"
     )
 
 
@@ -138,8 +138,8 @@ def test_storage_can_shrink_to_what_the_volumes_have_and_no_further(http: Http, 
     ((field, said),) = refused.causes
     assert field == "spec.storage.size"
     assert said.endswith(
-        "size cannot shrink from 10Gi to 9.9Gi, because no volume can: put the old size back, or restore a backup into"
-        " a new cluster"
+        "size cannot shrink from 10Gi to 9.9Gi, because volumes can only grow: put the old size back, or restore a"
+        " backup into a new cluster"
     )
     larger = {"volumeSize": "30Gi"}  # somebody grew the claims: the status must be taken all the same
     assert _status(http, namespace, larger, "matriarch-controller") == (200, "")

@@ -456,9 +456,9 @@ def test_an_agent_leads_clients_of_no_other_service(kubectl: Kubectl, accounts: 
 
     label("pod", "orders-1", "matriarch.dev/role=primary", agent)
     kubectl.run("annotate", "endpointslice", "orders-rw", "matriarch.dev/epoch=2", "-n", accounts, agent)
-    with pytest.raises(KubectlError, match="which Services lead"):
+    with pytest.raises(KubectlError, match="which Services select"):
         label("pod", "orders-1", "app=billing", agent)
-    with pytest.raises(KubectlError, match="stays with its Service"):
+    with pytest.raises(KubectlError, match="moves the slice to another Service"):
         label("endpointslice", "orders-rw", "kubernetes.io/service-name=billing", agent)
     label("endpointslice", "orders-rw", "kubernetes.io/service-name=orders-ro")
 
@@ -470,7 +470,7 @@ def test_the_only_copy_of_a_key_is_not_deleted_by_mistake(kubectl: Kubectl, acco
         "metadata": {"name": "orders-backup-key", "labels": labels("orders", "key")},
     }
     kubectl.apply(secret, namespace=accounts)
-    with pytest.raises(KubectlError, match="keep one outside"):
+    with pytest.raises(KubectlError, match="store a copy outside"):
         kubectl.run("delete", "secret", "orders-backup-key", "-n", accounts)
     kubectl.run("annotate", "secret", "orders-backup-key", "matriarch.dev/saved=true", "-n", accounts)
     kubectl.run("delete", "secret", "orders-backup-key", "-n", accounts)

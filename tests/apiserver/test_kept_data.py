@@ -177,7 +177,7 @@ class TestData:
         await cluster_world.reconcile()
         advice = await cluster_world.condition("Advice")
         assert advice is not None
-        assert "no volume can shrink" in advice["message"]
+        assert "cannot shrink" in advice["message"]
         await cluster_world.reconcile(2)
         assert "Pod" in {kind for kind, _ in await cluster_world.objects()}
 
@@ -202,7 +202,7 @@ class TestData:
         await cluster_world.reconcile()
         kubectl.run("delete", "crd", "databaseclusters.matriarch.dev")
         try:
-            with pytest.raises(Unavailable, match="definition"):
+            with pytest.raises(Unavailable, match="CRD"):
                 await cluster_world.reconcile()
             assert len(await cluster_world.kube.list("Pod", cluster_world.namespace)) == 3
         finally:

@@ -62,7 +62,7 @@ async def test_a_new_cluster_touches_nothing_of_others(cluster_world: ClusterWor
     stalled = await cluster_world.condition("Stalled")
     assert stalled is not None
     assert stalled["reason"] == "NameTaken"
-    assert f"{kind} {name} is there" in stalled["message"]
+    assert f"{kind} {name} already exists" in stalled["message"]
     await cluster_world.kube.delete("DatabaseCluster", cluster_world.namespace, "orders")
     await cluster_world.reconcile(2)
     assert version(await cluster_world.get(kind, name)) == version(made)

@@ -193,7 +193,7 @@ async def test_step_by_step(world: World) -> None:
     done = await world.look("Restore", "back")
     assert condition(done, "Complete") == ("True", "Complete")
     (said,) = (c["message"] for c in done["status"]["conditions"] if c["type"] == "Complete")
-    assert f"stay in the folder {world.namespace}/orders-{SYSTEM} of the backup stores" in said
+    assert f"remain in the folder {world.namespace}/orders-{SYSTEM} of the backup stores" in said
     assert {s["state"] for s in done["status"]["steps"]} == {"done"}
     assert done["status"]["recovered"]["systemIdentifier"] == NEW_SYSTEM
     after = await orders.lease()
@@ -240,7 +240,7 @@ async def test_a_job_that_fails_leaves_the_cluster_as_it_was(world: World) -> No
     await world.refuse(job, failure("recover", Reason.OBJECT_CORRUPT, "Pack 3 is not what it was."))
     restore = await world.look("Restore", "back")
     assert condition(restore, "Failed") == ("True", "ObjectCorrupt")
-    assert "goes on with the data that it had" in restore["status"]["error"]["message"]
+    assert "keeps its existing data" in restore["status"]["error"]["message"]
     await orders.reconcile()
     assert same_but_later(await orders.lease(), before)
     await orders.reconcile()

@@ -75,7 +75,9 @@ async def test_the_status_says_which_store_has_which_key(world: World) -> None:
     assert said["BackupsEncrypted"] == (
         f"Backups are encrypted, in store near with Secret {MADE}; in store far with Secret far-key."
     )
-    assert said["BackupKeySaved"].startswith(f"Backups in store near can be read with the key in Secret {MADE} alone")
+    assert said["BackupKeySaved"].startswith(
+        f"Backups in store near can be decrypted only with the key in Secret {MADE},"
+    )
 
 
 async def test_a_lost_key_holds_up_its_store_alone(world: World) -> None:

@@ -175,8 +175,8 @@ async def test_a_gap_in_the_archive_is_said_looked_at_each_hour_and_over_with_a_
     cluster, _ = await look(world)
     assert condition(cluster, "WalContinuous") == ("False", "WalGap")
     message = next(c["message"] for c in cluster["status"]["conditions"] if c["type"] == "WalContinuous")
-    assert "after 2026-03-01T14:05:00Z can be restored" in message
-    assert "000000010000000000000007 is missing. Make a physical backup now" in message
+    assert "after 2026-03-01T14:05:00Z cannot be restored" in message
+    assert "000000010000000000000007 is missing. Take a physical backup now" in message
     assert len(await world.jobs("tend")) == 1
     world.env.ahead[0] += HOUR + 2
     await look(world)

@@ -35,7 +35,7 @@ def upgrade(world: World, orders: Orders) -> None:
 
 async def hear_of_others(orders: Orders) -> None:
     """The first look of a process: it is to begin, and only then hears who did."""
-    with pytest.raises(Unavailable, match="others are updated first"):
+    with pytest.raises(Unavailable, match="other clusters are being updated first"):
         await orders.reconcile()
 
 

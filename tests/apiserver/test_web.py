@@ -105,7 +105,7 @@ def web(api_server: ApiServer, kubectl: Kubectl, tmp_path_factory: pytest.TempPa
     with process(config, log, ports[0]), process(config, log, ports[1]):
         wait(
             "two that serve",
-            lambda: log.read_text().count("serving at port") == 2 or None,
+            lambda: log.read_text().count("serving on port") == 2 or None,
             timeout=60,
             show=log.read_text,
         )

@@ -34,7 +34,7 @@ def _until_done(cluster: Cluster, instance: str) -> str:
 
     def seen() -> str | None:
         code, said = _force(cluster, instance)
-        assert not code or "ask again in" in said or "answers, with its data" in said, said
+        assert not code or "retry in" in said or "still answers and has its data" in said, said
         return None if code else said
 
     return wait(f"{instance} to take over by force", seen, timeout=60, show=cluster.describe)
@@ -69,7 +69,7 @@ def test_two_instances_of_which_one_led_alone_and_is_lost(
     try:
         wait_condition(pair, "SyncDegraded", "Alone", status="True")
         pair.database().execute("INSERT INTO kept VALUES ('alone')")
-        assert "takes writes" in _force(pair, left)[1]
+        assert "[PrimaryServes]" in _force(pair, left)[1]
         if comes_back:
             nodes.cut(at)  # there it leads on, and nobody can tell it
         else:
@@ -105,5 +105,5 @@ def test_a_lost_quorum_and_clients_that_wait_for_the_next(kubectl: Kubectl, name
     trio.wait_primary(left, timeout=180)
     assert trio.status()["leadership"]["mode"] == "quorum", "nobody is let in before a replica holds everything"
     assert trio.database().value("SELECT what FROM kept") == "before"
-    assert "When it last said so its WAL ended at" in condition_of(trio, "PossibleLoss")["message"]
+    assert "Its last reported WAL position was" in condition_of(trio, "PossibleLoss")["message"]
     trio.wait_ready(timeout=240)

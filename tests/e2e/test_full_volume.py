@@ -96,7 +96,7 @@ def test_the_primary_hands_over_to_a_replica_that_has_room(kubectl: Kubectl, nam
     try:
         wait("another primary", lambda: (cluster.status().get("primary") or before) != before or None, timeout=60)
         cluster.database().execute("INSERT INTO t VALUES (1001)")
-        assert any("takes over" in m for m in events(cluster, "VolumeFull"))
+        assert any("switching over to" in m for m in events(cluster, "VolumeFull"))
         assert condition_of(cluster, "VolumePressure")["status"] == "True"
     finally:
         inside.vacate()

@@ -68,7 +68,7 @@ def test_the_files_of_a_replica_are_in_the_store(
         [*command, "--backup", status["backupName"]], env=environment, capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "is whole" in done.stdout
+    assert "is intact" in done.stdout
 
     cluster.database().execute("UPDATE t SET m = 'changed' WHERE g <= 100")
     wanted = resource("Backup", "changes", {"cluster": "ledger", "method": "physical", "incremental": {}})

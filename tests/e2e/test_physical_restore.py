@@ -115,7 +115,7 @@ def test_a_moment_out_of_reach_is_refused_and_nothing_is_made(ledger: Ledger) ->
 
         failed = condition(wait(f"the end of Restore {name}", ended, timeout=END), "Failed")
         assert failed["reason"] == reason, failed
-        assert "restorable is" in failed["message"]
+        assert "the recovery window is" in failed["message"]
     assert ledger.kubectl.get("DatabaseCluster", "never", ledger.namespace) is None
     assert ledger.kubectl.get("pvc", "never-1", ledger.namespace) is None
 

@@ -17,12 +17,12 @@ from tests.e2e.inside import condition_of, wait_condition
     [
         ({"replication": {"sync": {"number": 3}}}, "sync.number must be below instances"),
         ({"replication": {"sync": {"mode": "async", "number": 1}}}, "sync.mode async waits for no replica"),
-        ({"version": "9.6"}, "version 9.6 is not known"),
+        ({"version": "9.6"}, "version 9.6 is not supported"),
         ({"engine": "sqlite"}, "engine sqlite is not yet supported"),
         ({"replication": {"mode": "master-master"}}, "not yet supported"),
         ({"replication": {"mode": "cluster"}}, "not yet supported"),
-        ({"parameters": {"synchronous_standby_names": ""}}, "parameter synchronous_standby_names belongs to Matriarch"),
-        ({"parameters": {"fsync": "off"}}, "parameter fsync belongs to Matriarch"),
+        ({"parameters": {"synchronous_standby_names": ""}}, "synchronous_standby_names is managed by Matriarch"),
+        ({"parameters": {"fsync": "off"}}, "parameter fsync is managed by Matriarch"),
         ({"instances": 10}, "should be less than or equal to 9"),
         ({"instances": 0}, "should be greater than or equal to 1"),
         ({"storage": {"size": "1Mi"}}, "size must be"),
@@ -44,7 +44,7 @@ def test_a_bad_cluster_is_refused_by_the_api_server(
     [
         ({"storage": {"size": "512Mi"}}, "size cannot shrink from 1Gi to 512Mi"),
         ({"bootstrap": {"database": "other"}}, "cannot change"),
-        ({"version": "16"}, "version 16 is not known"),
+        ({"version": "16"}, "version 16 is not supported"),
     ],
 )
 def test_a_bad_change_is_refused_and_the_cluster_goes_on(orders: Cluster, change: dict[str, Any], said: str) -> None:
@@ -140,7 +140,7 @@ def test_a_size_that_the_storage_class_does_not_allow_can_be_taken_back(kubectl:
         cluster.patch({"storage": {"size": "2Gi"}})
         found = wait_condition(cluster, "Ready", "VolumeNotGrown", status="False")
         assert storage_class in found["message"]
-        assert "Put 1Gi back" in found["message"]
+        assert "Set it back to 1Gi" in found["message"]
         assert condition_of(cluster, "Available")["status"] == "True"
         cluster.patch({"storage": {"size": "1Gi"}})
         cluster.wait_ready()

@@ -52,7 +52,7 @@ def test_it_follows_the_archive_alone_and_takes_over(
     away.apply(instances=2, replica=replica, backup=archiving)
     away.wait_ready(timeout=END)
     said = wait_condition(away, "FollowsSource", "ReplayingArchive", timeout=60)
-    assert "replays the WAL archive of the source, up to a transaction of" in said["message"]
+    assert "replays the WAL archive of the source, up to a transaction committed at" in said["message"]
 
     # Over a new timeline of the source, to every instance.
     first = home.primary

@@ -147,7 +147,7 @@ def test_the_role_moves_to_the_other_site_and_back(
     back = wait("the token", lambda: away.status().get("demotionToken"), timeout=180, show=away.describe)
     away.patch({"replica": {"enabled": False, "promotionToken": token}})
     stalled = wait_condition(away, "Stalled", "PromotionRefused", timeout=60)
-    assert "a token promotes once" in stalled["message"]
+    assert "is valid only once" in stalled["message"]
     away.patch({"replica": {"enabled": True, "promotionToken": None}})
     home.patch({"replica": {"enabled": False, "promotionToken": back}})
     home.wait_ready(timeout=240)
@@ -181,7 +181,7 @@ def test_the_place_is_moved_and_a_promotion_is_refused_waits_or_is_forced(sites:
     wait("the token", lambda: home.status().get("demotionToken"), timeout=180, show=home.describe)
     wait(
         "what home says",
-        lambda: "without its last writes" in home.status().get("replica", {}).get("message", "") or None,
+        lambda: "lacks its last writes" in home.status().get("replica", {}).get("message", "") or None,
         timeout=180,
         show=home.describe,
     )

@@ -94,7 +94,7 @@ def test_a_standby_that_crashes_in_recovery_is_copied_anew(sick: Cluster) -> Non
     replica.signal("startup", signal.SIGKILL)
     wait("another copy", lambda: replica.status().get("incarnation") not in (None, "", before) or None, timeout=200)
     _follows(sick, replica)
-    assert any("ended" in m for m in events(sick, "ReplicaRepair"))
+    assert any("exited" in m for m in events(sick, "ReplicaRepair"))
 
 
 def test_a_data_directory_that_cannot_be_read_is_copied_anew(sick: Cluster) -> None:

@@ -92,5 +92,5 @@ def test_wal_that_nothing_needs_goes_and_a_robbed_store_is_known(
     one_shot(kubectl, resource("Backup", "after", {"cluster": "ledger"}), namespace, timeout=240)
     lost = wait_condition(cluster, "StoreIntact", "BackupsLost", status="False", timeout=240)
     assert manifest.rsplit("-", 1)[1].removesuffix(".json") in lost["message"]
-    assert "had" in entry()["lost"][0] or "gone without a trace" in entry()["lost"][0]
+    assert "had" in entry()["lost"][0] or "no record of a deletion" in entry()["lost"][0]
     assert entry()["wal"]["frozen"]

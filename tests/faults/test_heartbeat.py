@@ -123,7 +123,7 @@ def test_cut_off_silently_it_ends_before_its_voters_leases_do(trio: Trio) -> Non
         assert view["granted_until"] + 0.2 * SECOND > ended  # one machine here, so the clocks compare
         assert trio.peer(number, 0)["presence"] == "connected"  # silence is no refusal
     trio.pods[0].child("matriarch.agent.heartbeat")
-    assert "the deadline passed" in trio.pods[0].said
+    assert "the fencing deadline passed" in trio.pods[0].said
 
 
 @pytest.mark.parametrize("victim", ["agent", "both voters' agents"])

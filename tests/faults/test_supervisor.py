@@ -57,7 +57,7 @@ def test_it_starts_its_two_and_postgres_at_the_agents_word(pod: Pod) -> None:
     assert os.getsid(postmaster) == postmaster
     assert os.getpriority(os.PRIO_PROCESS, postmaster) == 5
     assert os.getpriority(os.PRIO_PROCESS, pod.child("stand_in_heartbeat")) == 0
-    assert "runs already" in pod.try_call("start_postgres", POSTMASTER, {})["error"]
+    assert "already running" in pod.try_call("start_postgres", POSTMASTER, {})["error"]
     assert alive(backend)
 
 
@@ -102,7 +102,7 @@ def test_a_hung_heartbeat_is_replaced(pod: Pod) -> None:
     pod.deadline_in(50)
     pod.hang_heartbeat()
     pod.child("stand_in_heartbeat", other_than=former)
-    assert "the heartbeat hangs" in pod.said
+    assert "the heartbeat is not responding" in pod.said
 
 
 def test_backends_of_a_dead_postmaster_are_ended_on_request(pod: Pod) -> None:
@@ -132,7 +132,7 @@ def test_arming_needs_a_deadline_that_is_still_to_come(pod: Pod) -> None:
     assert "no deadline is known" in pod.try_call("arm")["error"]
     pod.deadline_in(0.05)
     time.sleep(0.1)
-    assert "is past" in pod.try_call("arm")["error"]
+    assert "has passed" in pod.try_call("arm")["error"]
     assert pod.call("state")["fences"] == 0
     pod.deadline_in(50)
     pod.call("arm")
@@ -262,7 +262,7 @@ def test_other_users_get_no_answer(pod: Pod) -> None:
         finally:
             os.seteuid(0)
         assert connection.recv(100) == b""
-    assert f"only user {USER} may ask" in pod.said
+    assert f"only user {USER} may connect" in pod.said
 
 
 def test_nonsense_is_answered_and_harms_nothing(pod: Pod) -> None:

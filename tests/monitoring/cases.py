@@ -50,7 +50,9 @@ RESTORED = {condition("Restoring", "True", "RestoreInProgress"): YES}
 
 
 def _unavailable(what: str, trouble: Mapping[str, Value | None], well: Mapping[str, Value | None]) -> Case:
-    return Case("MatriarchClusterUnavailable", "critical", trouble, well, "prod/orders takes no writes.", what=what)
+    return Case(
+        "MatriarchClusterUnavailable", "critical", trouble, well, "prod/orders is not accepting writes.", what=what
+    )
 
 
 def _condition(
@@ -63,7 +65,7 @@ def _condition(
 
 def _not_archived(what: str, trouble: Mapping[str, Value | None], well: Mapping[str, Value | None]) -> Case:
     failing = {"matriarch_wal_archive_failing": YES}
-    summary = "WAL of prod/orders is not archived."
+    summary = "WAL archiving is failing for prod/orders."
     return Case(
         "MatriarchWalArchiveFailing", "critical", {**failing, **trouble}, {**failing, **well}, summary, what=what
     )
@@ -87,7 +89,7 @@ OF_CLUSTERS = (
         "MatriarchClusterStalled",
         "warning",
         _STALLED,
-        "prod/orders needs a person: what its spec says is not made true.",
+        "prod/orders cannot reach its desired state and needs manual intervention.",
         no_primary={**GONE, _STALLED: YES},
     ),
     *_condition(
@@ -106,7 +108,7 @@ OF_CLUSTERS = (
         "MatriarchSyncDegraded",
         "warning",
         _ALONE,
-        "Too few replicas of prod/orders keep up: a loss of its primary could lose writes.",
+        "prod/orders has too few synchronous replicas: losing the primary could lose writes.",
         synchronous={**SERVES, condition("SyncDegraded", "False", "Synchronous"): YES},
         writes_stand={**SERVES, _TOO_FEW: YES},
         no_primary={**GONE, _ALONE: YES},
@@ -116,7 +118,7 @@ OF_CLUSTERS = (
         "MatriarchReplicasUnhealthy",
         "warning",
         _NO_STREAM,
-        "A replica of prod/orders gets no WAL or needs repair.",
+        "A replica of prod/orders is not receiving WAL or needs repair.",
         healthy={**SERVES, condition("ReplicasHealthy", "True", "NothingFound"): YES},
         no_primary={**GONE, _NO_STREAM: YES},
         restored={**SERVES, **RESTORED, _NO_STREAM: YES},
@@ -126,7 +128,7 @@ OF_CLUSTERS = (
         "warning",
         {**FOLLOWS, _NO_STREAM: YES},
         FOLLOWS,
-        "A replica of prod/orders gets no WAL or needs repair.",
+        "A replica of prod/orders is not receiving WAL or needs repair.",
         what="replica-cluster",
     ),
     Case(
@@ -134,13 +136,13 @@ OF_CLUSTERS = (
         "warning",
         {"matriarch_cluster_replica_lag_seconds": Value(301)},
         {"matriarch_cluster_replica_lag_seconds": Value(300)},
-        "A replica of prod/orders shows data that is older than five minutes.",
+        "A replica of prod/orders is lagging by more than five minutes.",
     ),
     *_condition(
         "MatriarchPoolerUnavailable",
         "warning",
         _NO_POOLER,
-        "No client gets in through a pooler of prod/orders.",
+        "A pooler of prod/orders is not accepting connections.",
         ready={**SERVES, condition("PoolerAvailable", "True", "PodsReady"): YES},
         new={_NO_POOLER: YES, "matriarch_cluster_new": YES},
     ),
@@ -150,7 +152,7 @@ OF_CLUSTERS = (
             "warning",
             {**FOLLOWS, _NO_SOURCE: YES},
             well,
-            "The replica cluster prod/orders gets nothing from its source.",
+            "The replica cluster prod/orders is not receiving WAL from its source.",
             what=what,
         )
         for what, well in {
@@ -167,7 +169,7 @@ CASES = (
         "critical",
         {},
         {"matriarch_controller_active": YES},
-        "No active Matriarch controller is seen: no other alert of Matriarch can fire.",
+        "No active Matriarch controller is reporting metrics, so no other Matriarch alert can fire.",
         {},
     ),
     Case(
@@ -175,7 +177,7 @@ CASES = (
         "critical",
         {"matriarch_controller_active": NO},
         {"matriarch_controller_active": YES},
-        "No active Matriarch controller is seen: no other alert of Matriarch can fire.",
+        "No active Matriarch controller is reporting metrics, so no other Matriarch alert can fire.",
         {},
         "standing-by",
     ),
@@ -184,7 +186,7 @@ CASES = (
         "warning",
         {"matriarch_reconcile_failing_seconds": Value(901)},
         {"matriarch_reconcile_failing_seconds": Value(900)},
-        "Restore prod/shop has not been looked at with success for 15 minutes: what its spec says is not made true.",
+        "Restore prod/shop has failed to reconcile for 15 minutes, so its spec is not being applied.",
         RESOURCE,
     ),
     Case(
@@ -213,21 +215,21 @@ CASES = (
         "MatriarchBackupUnhealthy",
         "critical",
         "matriarch_backup_unhealthy",
-        "Backups of prod/orders fail, are late or were never made.",
+        "Backups of prod/orders are failing, overdue or have never run.",
     ),
     Case(
         "MatriarchBackupUnhealthy",
         "critical",
         {"matriarch_backup_schedule_stalled": YES},
         {"matriarch_backup_schedule_stalled": NO},
-        "Backups of prod/orders fail, are late or were never made.",
+        "Backups of prod/orders are failing, overdue or have never run.",
         what="no-such-cluster",
     ),
     _flag(
         "MatriarchBackupKeyGone",
         "critical",
         "matriarch_backup_key_gone",
-        "The key of backups of prod/orders is gone from its Secret.",
+        "A backup encryption key of prod/orders is missing from its Secret.",
     ),
     _not_archived("", {**SERVES, _NO_STORE: YES}, {"matriarch_wal_archive_failing": NO}),
     _not_archived("no-word", {**SERVES, _NO_WORD: YES}, {**GONE, **RESTORED, _NO_WORD: YES}),
@@ -239,33 +241,33 @@ CASES = (
         "warning",
         {"matriarch_wal_archive_oldest_pending_seconds": Value(301)},
         {"matriarch_wal_archive_oldest_pending_seconds": Value(300)},
-        "WAL of prod/orders waits for the store for over five minutes.",
+        "WAL archiving for prod/orders is more than five minutes behind.",
     ),
     _flag(
         "MatriarchWalArchiveGap",
         "critical",
         "matriarch_wal_archive_gap",
-        "WAL is missing in the archive of prod/orders: what was written since can't be restored.",
+        "The WAL archive of prod/orders has a gap: later writes cannot be restored.",
     ),
     Case(
         "MatriarchWalSummariesBehind",
         "warning",
         {"matriarch_wal_summaries_behind_bytes": Value((256 << 20) + 1)},
         {"matriarch_wal_summaries_behind_bytes": Value(256 << 20)},
-        "An instance of prod/orders has not summarized over 256 MiB of WAL for half an hour.",
+        "The WAL summarizer of an instance of prod/orders has been over 256 MiB behind for 30 minutes.",
     ),
     _flag(
         "MatriarchBackupStoreLost",
         "critical",
         "matriarch_backup_store_lost",
-        "A store of prod/orders lacks backups or WAL that it had.",
+        "Backups or WAL have disappeared from a store of prod/orders.",
     ),
     Case(
         "MatriarchWalExpiryFrozen",
         "warning",
         {"matriarch_wal_expiry_frozen_seconds": Value(259201), "matriarch_backup_store_look_failures": NO},
         {"matriarch_wal_expiry_frozen_seconds": Value(259200), "matriarch_backup_store_look_failures": NO},
-        "Old WAL of prod/orders is not deleted, or its store can't be looked at.",
+        "Old WAL of prod/orders is not being deleted, or its store cannot be checked.",
         what="in-doubt",
     ),
     Case(
@@ -273,7 +275,7 @@ CASES = (
         "warning",
         {"matriarch_wal_expiry_frozen_seconds": NO, "matriarch_backup_store_look_failures": Value(3)},
         {"matriarch_wal_expiry_frozen_seconds": NO, "matriarch_backup_store_look_failures": Value(2)},
-        "Old WAL of prod/orders is not deleted, or its store can't be looked at.",
+        "Old WAL of prod/orders is not being deleted, or its store cannot be checked.",
         what="not-seen",
     ),
     Case(
@@ -281,27 +283,27 @@ CASES = (
         "warning",
         {"matriarch_wal_expiry_frozen_seconds": Value(259201), "matriarch_backup_store_look_failures": Value(3)},
         {"matriarch_wal_expiry_frozen_seconds": Value(259200), "matriarch_backup_store_look_failures": Value(2)},
-        "Old WAL of prod/orders is not deleted, or its store can't be looked at.",
+        "Old WAL of prod/orders is not being deleted, or its store cannot be checked.",
         what="both-and-still-one-alert",
     ),
     _flag(
         "MatriarchDrillFailed",
         "critical",
         "matriarch_drill_failed",
-        "The newest backup of prod/orders by schedule nightly failed its restore drill.",
+        "The newest backup of prod/orders from schedule nightly failed its restore drill.",
         SCHEDULE,
     ),
     _flag(
         "MatriarchDrillOverdue",
         "warning",
         "matriarch_drill_overdue",
-        "A restore drill of prod/orders by schedule nightly was not made at its time.",
+        "A restore drill of prod/orders for schedule nightly is overdue.",
         SCHEDULE,
     ),
     _flag(
         "MatriarchObjectiveMissed",
         "critical",
         "matriarch_objectives_missed",
-        "prod/orders could not be recovered within its RPO and RTO.",
+        "A recovery of prod/orders would miss its RPO or RTO.",
     ),
 )

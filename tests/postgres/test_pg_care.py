@@ -147,7 +147,7 @@ async def test_settings_that_keep_a_standby_down_are_named(box: Box) -> None:
     last_good_config.note(agent)
     assert await two.server.stop("fast")
     await two.server.configure(replace(two.settings, preload=("nowhere",)))
-    with pytest.raises(Unavailable, match="ended while it started"):
+    with pytest.raises(Unavailable, match="exited during startup"):
         await two.server.start_standby(two.upstream(one))
     assert await last_good_config.changed(agent) == ("shared_preload_libraries",)
     await eventually(files.settings, "it is on the volume")

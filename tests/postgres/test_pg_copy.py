@@ -29,7 +29,7 @@ PROJECT = Path(__file__).parents[2]
 async def test_a_database_is_never_initialised_twice(box: Box) -> None:
     one = box.member(1)
     await one.server.initdb()
-    with pytest.raises(Refused, match="never initialised again"):
+    with pytest.raises(Refused, match="refusing to run initdb"):
         await one.server.initdb()
 
 
@@ -97,7 +97,7 @@ async def test_a_clone_tells_its_progress_and_ends_when_it_stalls(box: Box) -> N
     assert told[-1].done_bytes > 1 << 20
     (checkpointer,) = one.children("checkpointer")
     os.kill(checkpointer, signal.SIGSTOP)
-    with pytest.raises(Unavailable, match="did not go on"):
+    with pytest.raises(Unavailable, match="made no progress"):
         await two.server.clone(two.upstream(one), stall=1.5)
     os.kill(checkpointer, signal.SIGCONT)
     assert processes.strays(two.paths.pgdata) == []
@@ -187,7 +187,7 @@ async def test_a_clone_must_not_lead_before_it_is_consistent(box: Box) -> None:
     two = box.member(2)
     await one.server.ensure_slots({two.slot: None})
     await two.server.clone(two.upstream(one))
-    with pytest.raises(Refused, match="must not lead"):
+    with pytest.raises(Refused, match="cannot start as primary"):
         await two.server.start_primary()
 
 
@@ -207,7 +207,7 @@ async def test_a_rewind_killed_half_way_is_never_started(box: Box) -> None:
     await one.restart_agent()
     assert processes.strays(one.paths.pgdata) == []
     for start in (one.server.start_primary(), one.server.start_standby(one.upstream(two))):
-        with pytest.raises(Refused, match="clone it anew"):
+        with pytest.raises(Refused, match="re-clone it"):
             await start
     result = await one.server.rewind(one.upstream(two))
     assert (result.done, result.unusable) == (False, True)

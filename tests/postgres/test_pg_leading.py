@@ -32,7 +32,7 @@ async def test_the_volume_of_a_lost_primary_leads_under_a_new_claim_when_somebod
         back = home.files.ensure_incarnation("another claim")
         await home.start()
         await eventually(lambda: home.instance.server_role == "standby", "it runs as a standby", within=30)
-        with pytest.raises(Refused, match="ask again in"):
+        with pytest.raises(Refused, match="retry in"):
             await take_over(home.instance, lost.epoch)
         await asyncio.sleep(2)
         assert (home.instance.following, home.instance.state) == (None, "waiting"), "it would follow itself"
@@ -105,7 +105,7 @@ async def test_databases_that_want_a_vacuum_or_new_indexes_are_told_of(
         await home.member.sql("UPDATE pg_database SET datcollversion = '0' WHERE datname = 'app'")
         await eventually(lambda: home.instance.ageing, "another collation")
         (said,) = home.instance.ageing
-        assert "indexes of database app" in said
+        assert "differs from that of database app" in said
         for statement in said.rpartition(": ")[2].split("; "):
             await home.member.sql(statement)
         await eventually(lambda: not home.instance.ageing, "what is said undoes it")
@@ -115,6 +115,6 @@ async def test_databases_that_want_a_vacuum_or_new_indexes_are_told_of(
         """)
         await eventually(lambda: home.instance.ageing, "an old one")
         (said,) = home.instance.ageing
-        assert said.startswith("database app was not frozen for 1100 million transactions")
+        assert said.startswith("database app has not been frozen for 1100 million transactions")
         await home.member.sql(said.rpartition(": ")[2])
         await eventually(lambda: not home.instance.ageing, "what is said undoes it")

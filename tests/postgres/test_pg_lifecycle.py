@@ -235,7 +235,7 @@ async def test_a_new_agent_finds_the_server_that_runs(box: Box) -> None:
     await one.restart_agent()
     assert one.server.postmaster() == pid
     assert await one.server.status() is not None
-    with pytest.raises(Refused, match="still work"):
+    with pytest.raises(Refused, match="still using"):
         await one.server.start_primary()
     one.kill()
     assert one.server.postmaster() is None
@@ -255,7 +255,7 @@ async def test_what_outlives_a_killed_postmaster_keeps_others_out(box: Box) -> N
     assert one.spawner.child is not None
     one.spawner.child.wait()
     await eventually(lambda: processes.working_in(one.paths.pgdata) == [pid], "one backend is left")
-    with pytest.raises(Refused, match="still work"):
+    with pytest.raises(Refused, match="still using"):
         await one.server.start_primary()
     os.kill(pid, signal.SIGKILL)
     await eventually(lambda: not processes.working_in(one.paths.pgdata), "nothing is left")

@@ -212,7 +212,7 @@ async def test_an_old_primary_that_has_diverged_is_rewound(box: Box) -> None:
     assert mine.timeline == 1
     assert mine.lsn > promotion.switch_lsn
     assert not follows(mine, 2, promotion.line)
-    with pytest.raises(Refused, match="end them"):
+    with pytest.raises(Refused, match="stop them first"):
         await one.server.rewind(one.upstream(two))
     assert await one.server.stop("fast")
     result = await one.server.rewind(one.upstream(two))
@@ -254,7 +254,7 @@ async def test_a_rewind_waits_for_the_first_checkpoint_of_its_source(box: Box) -
     await two.server.ensure_slots({one.slot: None})
     await one.server.start_standby(None)
     assert await one.server.stop("fast")  # a rewind does both first
-    assert "not done yet" in await one.server.awaits_checkpoint(one.upstream(two))
+    assert "first checkpoint" in await one.server.awaits_checkpoint(one.upstream(two))
     os.kill(checkpointer, signal.SIGCONT)
     await eventually(lambda: _may_begin(one, two), "its checkpoint is done", within=30)
     assert await two.value("SELECT timeline_id FROM pg_control_checkpoint()") == 2

@@ -72,7 +72,7 @@ async def test_the_barrier_ends_a_sender_that_did_not_read_the_new_rule(box: Box
     stuck = _sender(await one.server.replication(), names[2])
     os.kill(stuck, signal.SIGSTOP)
     await one.server.set_standby_names(render_names(2, names))
-    with pytest.raises(Unavailable, match="not in force"):
+    with pytest.raises(Unavailable, match="did not take effect"):
         await one.server.barrier(names, 2, timeout=1.0)  # it is told to end, and cannot
     os.kill(stuck, signal.SIGCONT)
     await one.server.barrier(names, 2)

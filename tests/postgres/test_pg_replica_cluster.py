@@ -117,7 +117,7 @@ async def test_the_source_says_who_it_is_and_why_not(box: Box) -> None:
     with pytest.raises(Unavailable, match="SSL error"):
         await two.server.identify(outside(two, one))
     await one.server.stop("fast")
-    with pytest.raises(Unavailable, match="does not answer"):
+    with pytest.raises(Unavailable, match="cannot query"):
         await two.server.identify(outside(two, one))
 
 

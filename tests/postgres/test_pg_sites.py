@@ -70,7 +70,7 @@ async def test_a_token_is_refused_waits_and_is_used_once(sites: tuple[Site, Site
     await away.demoted()
     away.wish(enabled=False, token=token)
     await eventually(lambda: away.instance.site.get("promotion") == "refuse", "refused the second time", within=30)
-    assert "a token promotes once" in away.instance.site["message"]
+    assert "is valid only once" in away.instance.site["message"]
     assert away.api.state.epoch > used
     assert away.instance.server_role == "standby"
 
@@ -142,7 +142,7 @@ async def test_nothing_is_rewound_by_an_old_copy_of_the_lease(sites: tuple[Site,
     await home.member.sql("INSERT INTO t VALUES (7), (8)")
     await away.member.sql("INSERT INTO t VALUES (2), (3), (4)")  # acknowledged by the primary of its own Lease
     await started_by(before, away)
-    said = "nothing is rewound or copied anew"
+    said = "cannot justify a rewind or re-clone"
     await eventually(lambda: said in away.instance.site.get("problem", ""), "it says why it waits", within=40)
     away.api.away = False
     await away.leads()
@@ -160,7 +160,7 @@ async def test_force_parts_the_sites_and_the_old_one_keeps_what_it_acknowledged(
     await home.member.sql("INSERT INTO t VALUES (2), (3)")
     home.wish(enabled=True)
     await home.demoted()
-    said = "without its last writes"
+    said = "lacks its last writes"
     await eventually(lambda: said in home.instance.site.get("problem", ""), "it says what it has", within=40)
     assert await home.count() == 2
 
@@ -173,7 +173,7 @@ async def test_a_source_that_is_another_database_stops_nothing(sites: tuple[Site
     await other.server.bootstrap_sql("app", "app", "secret", None)
     home.wish(enabled=True, host=other.address)
     await eventually(lambda: home.instance.site.get("promotion") == "refuse", "refused", within=30)
-    assert "could never follow it" in home.instance.site["message"]
+    assert "can never follow the source" in home.instance.site["message"]
     assert home.api.state.mode == "alone"
     await home.member.sql("INSERT INTO t VALUES (1)")
 
@@ -299,6 +299,6 @@ async def test_a_demotion_waits_until_logical_slots_are_dropped(sites: tuple[Sit
     await home.member.sql("SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")
     home.wish(enabled=True)
     await eventually(lambda: home.instance.site.get("promotion") == "refuse", "refused", within=30)
-    assert "the logical slots cdc exist" in home.instance.site["message"]
+    assert "the logical slots cdc cannot move" in home.instance.site["message"]
     await home.member.sql("INSERT INTO t VALUES (1)")
     assert home.api.state.mode == "alone"

@@ -252,7 +252,7 @@ async def test_what_is_wrong_with_the_archive_is_said(far: Far) -> None:
     assert good is not None
     away.replica = replace(away.replica, archive=replace(good, prefix=f"{good.prefix}0"))
     await away.start()
-    await eventually(lambda: "is no cluster's folder" in away.instance.reason, "another folder", within=60)
+    await eventually(lambda: "is not a cluster's folder" in away.instance.reason, "another folder", within=60)
     away.wish(archive=good)
     await far.replays()
 
@@ -300,7 +300,7 @@ async def test_a_gap_is_named_and_a_new_copy_leads_over_it(far: Far) -> None:
         if lost in entry.key:
             far.store.delete(entry.key)
     await away.start()
-    await eventually(lambda: f"lacks {lost}" in away.instance.site.get("problem", ""), "it is named", within=120)
+    await eventually(lambda: f"missing {lost}" in away.instance.site.get("problem", ""), "it is named", within=120)
     assert not away.instance.site["replays"]
     assert await away.count() == 1
 

@@ -95,7 +95,7 @@ async def test_a_primary_sees_whether_its_heir_replays(box: Box, monkeypatch: py
     reader = await two.connect()
     await reader.execute("BEGIN; SELECT count(*) FROM t")
     await one.sql("DROP TABLE t")
-    with pytest.raises(Refused, match="orders-2 replays WAL late"):
+    with pytest.raises(Refused, match="WAL replay on orders-2 is lagging"):
         await demotion.await_replay(holder, heir)
     waits = asyncio.create_task(demotion.await_replay(holder, heir))
     await asyncio.sleep(0.2)

@@ -99,7 +99,7 @@ def test_old_wal_goes_and_the_backup_that_stays_replays_to_the_end(
     monkeypatch.setattr(wal_retention, "WAIT", timedelta(minutes=-1))  # S3 tells whole seconds
     where.put(catalog.marker_key("abc"), b"{}")
     assert run(where)[0] is Step.UNMARK
-    assert "being made" in (expire.look(where, [KEY], None).plan.frozen or "")
+    assert "is running" in (expire.look(where, [KEY], None).plan.frozen or "")
     where.delete(catalog.marker_key("abc"))
     assert [s.name.text for s in read_listing(where).files] == names
     assert run(where, timedelta(days=1))[0] is Step.NOTHING  # the window has all of it

@@ -116,10 +116,10 @@ def test_all_of_it_is_read_below_any_prefix(world: World) -> None:
     assert done.exit_code == 0, done.output
     assert f"{world.root}/prod/orders:" in done.stdout
     assert f"{world.root}/prod/other:" in done.stdout
-    assert "4 of 4 backups are whole: every byte of them was read" in done.stdout
-    (whole, files) = re.findall(r"(\d+) of (\d+) WAL files are whole", done.stdout)[0]
+    assert "4 of 4 backups are intact: verified every byte of them" in done.stdout
+    (whole, files) = re.findall(r"(\d+) of (\d+) WAL files are intact", done.stdout)[0]
     assert whole == files == str(len(list((world.folder / "wal").glob("*/*"))))
-    assert "Every moment from 20" in done.stdout
+    assert "Any point in time from 20" in done.stdout
     (told, other) = json.loads(verify(world.root, "--all", "-o", "json").stdout)["clusters"]
     assert (told["whole"], len(told["backups"]), len(other["backups"])) == (True, 4, 1)
     assert verify(world.folder, key=OTHER).exit_code == 0, "the key that was added opens all of it"
@@ -170,7 +170,7 @@ def test_a_changed_byte_is_found(world: World, pattern: str) -> None:
         with flipped(file, at):
             done = verify(world.folder)
         assert done.exit_code == 1, f"byte {at} of {file}: {done.output}"
-        said = (file.name, "was not written by a holder of its key")  # the second of a backup, which it names
+        said = (file.name, "was written without its key")  # the second of a backup, which it names
         assert any(words in done.output for words in said), f"byte {at}: {done.output}"
 
 
@@ -181,7 +181,7 @@ def test_what_damage_means_for_what_can_be_restored(world: World) -> None:
         done = verify(world.folder)
     (line,) = [line for line in done.stderr.splitlines() if line.startswith("damaged: wal/")]
     assert segments[-1].name in line
-    assert re.search(r"Points after 20\S+ \(0/[0-9A-F]+\) of backup \S+, \S+ can.t be reached", line), line
+    assert re.search(r"Recovery from backup \S+, \S+ cannot continue past 20\S+ \(0/[0-9A-F]+\)", line), line
     assert f"{segments[-1].name[:24]} is damaged" in done.stdout
     with flipped(world.one("physical/{full}/*.pack*"), -20):
         told = json.loads(verify(world.folder, "-o", "json").stdout)
@@ -217,6 +217,6 @@ def test_the_quick_look_reads_the_newest_backup_only(world: World) -> None:
     with flipped(world.one("logical/*{plain}.sql*"), -20):
         quick = verify(world.folder, "--quick")
         assert quick.exit_code == 0, quick.output
-        assert "No other backup of the store was read, and no WAL" in quick.stderr
+        assert "No other backup and no WAL was read" in quick.stderr
     with flipped(world.one("logical/*{apart}/before.sql*"), -20):
         assert verify(world.folder, "--quick").exit_code == 1

@@ -79,7 +79,7 @@ def test_to_what_is_older_than_the_newest_backup(
 
     words = ["--store", str(tmp_path / "store"), "--wal-archive", "--to-directory"]
     said = matriarch("restore", *words, str(place / "half"), "--target-name", "half", said=True)
-    assert f"{first} was taken" in said
+    assert f"the restore uses {first}" in said
     for option, value in (("xid", xids[3]), ("time", moment_of_3.isoformat()), ("lsn", lsn)):
         assert first in matriarch("restore", *words, str(place / option), f"--target-{option}", value), option
     monkeypatch.setattr(test_physical_cli, "KEY", Kek.of(b"o" * 32))

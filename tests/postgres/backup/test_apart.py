@@ -133,7 +133,7 @@ def test_rows_that_get_lost_on_the_way_fail_the_backup(
     monkeypatch.setattr(copy_reader._Reader, "__init__", lossy)
     error = fails(source, tmp_path / "store", big)
     assert error.reason == "DumpFailed"
-    assert re.search(r"Of (\d+) bytes of SQL that big has (?!\1)\d+ came to be stored", str(error))
+    assert re.search(r"big has (\d+) bytes of SQL, but (?!\1)\d+ were passed to the store", str(error))
 
 
 def test_a_function_that_holds_a_line_like_copys(

@@ -27,15 +27,15 @@ def test_one_changed_row_is_seen(store: LocalDirectory, shop: Postgres, monkeypa
     compare = restore._compare
     for number, (statement, what) in enumerate(
         (
-            ("UPDATE t SET w = w || ' ' WHERE i = 700", "table public.t: has other content"),
-            ("UPDATE t SET w = NULL WHERE i = 1", "table public.t: has other content"),
-            ("DELETE FROM t WHERE i = 3", "has 999 rows, the backup 1000"),
+            ("UPDATE t SET w = w || ' ' WHERE i = 700", "table public.t: the content of its"),
+            ("UPDATE t SET w = NULL WHERE i = 1", "table public.t: the content of its"),
+            ("DELETE FROM t WHERE i = 3", "has 999 rows, but the backup has 1000"),
             ("INSERT INTO t SELECT * FROM t LIMIT 1", "has 1001 rows"),
-            ("UPDATE t a SET w = b.w FROM t b WHERE a.i + b.i = 11 AND a.i IN (1, 10)", "has other content"),
+            ("UPDATE t a SET w = b.w FROM t b WHERE a.i + b.i = 11 AND a.i IN (1, 10)", "the content of its"),
             ("DROP TABLE t", "table public.t: is missing"),
             ("CREATE TABLE extra ()", "table public.extra: is not in the backup"),
-            ("SELECT nextval('s'), nextval('s')", "sequence public.s: stands at"),
-            ("SELECT lo_create(1)", "large objects: are 1, in the backup 0"),
+            ("SELECT nextval('s'), nextval('s')", "sequence public.s: is at"),
+            ("SELECT lo_create(1)", "large objects: found 1, but the backup has 0"),
         )
     ):
 

@@ -155,7 +155,7 @@ def test_a_manifest_made_by_somebody_without_the_key(store: Store, target: Postg
     outer["body"]["object"]["text_size"] -= 1
     outer["sha256"] = hashlib.sha256(canonical(outer["body"])).hexdigest()
     path.write_bytes(canonical(outer))
-    assert "not written by a holder of its key" in str(refused(store, target, "ManifestCorrupt"))
+    assert "written without its key" in str(refused(store, target, "ManifestCorrupt"))
 
 
 def test_a_backup_in_the_clear_in_the_place_of_an_encrypted_one(

@@ -114,7 +114,7 @@ def test_one_session_for_a_large_database_is_told(
     monkeypatch.setattr(directory_objects, "LARGE", 0)
     warnings = spread(local(tmp_path / "store"), source, ODD, big).body.warnings
     assert [w for w in warnings if "one session" in w] == [
-        f"All rows of {ODD} were read by one session; docs/backup.md, Large databases, says when that is so."
+        f"All rows of {ODD} were read by one session; for the possible causes, see Large databases in docs/backup.md."
     ]
 
 
@@ -296,7 +296,7 @@ def test_rows_that_get_lost_on_the_way_fail_the_backup(
         original(reader, rows, lambda text: take(text[:-910]))  # a row
 
     monkeypatch.setattr(copy_reader._Reader, "__init__", lossy)
-    assert "came to be stored" in str(fails(source, tmp_path / "store", big))
+    assert "were passed to the store" in str(fails(source, tmp_path / "store", big))
 
 
 def test_killed_at_any_moment(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:

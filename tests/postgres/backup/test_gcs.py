@@ -146,7 +146,7 @@ def test_an_object_that_changes_under_the_reader_is_noticed(own_server: GcsServe
         own_server.stop()
         own_server.start()
         store.put("big", b"\1" * (40 << 20))
-        with pytest.raises(Corrupt, match="was replaced while it was read"):
+        with pytest.raises(Corrupt, match="was replaced while it was being read"):
             b"".join(pieces)
 
 
@@ -165,7 +165,7 @@ def test_an_upload_that_the_store_forgot_is_begun_anew_by_another_try(
         upload.write(bytes(12 << 20))
         upload.finish()
 
-    with pytest.raises(Unavailable, match="does not know the upload any more"):
+    with pytest.raises(Unavailable, match="upload session no longer exists"):
         go_on()
     upload.abort()
     assert list(store.list("")) == []

@@ -188,6 +188,6 @@ def test_what_arrives_altered_is_not_kept(
         return pass_on(proxy, request)
 
     monkeypatch.setattr(Google, "_pass_on", altered)
-    with pytest.raises(Unavailable, match="altered"):
+    with pytest.raises(Unavailable, match="corrupted in transit"):
         upload("new", BIG)(store)  # type: ignore[arg-type]  # a store is a store
     assert straight.size("new") is None

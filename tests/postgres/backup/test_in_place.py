@@ -105,7 +105,7 @@ def test_nothing_is_replaced_once_clients_are_let_in_again(store: LocalDirectory
     with subprocess.Popen(["psql", "-X", "-d", shop.url("shop")], stdin=subprocess.PIPE) as client:
         while not (there := shop.sql(connected)):
             time.sleep(0.1)
-        with pytest.raises(Refused, match="lets clients in again"):
+        with pytest.raises(Refused, match="accepts client connections again"):
             do_restore(store, shop, mode="in-place", amcheck=False, behind_door=True)
         assert shop.sql(connected) == there, "somebody who was let in was sent away"
         client.communicate()
@@ -114,7 +114,7 @@ def test_nothing_is_replaced_once_clients_are_let_in_again(store: LocalDirectory
     door = shop.folder / "data" / CLOSED
     for word in ("", "refuses"):
         door.write_text(word)
-        with pytest.raises(Unavailable, match="just begun to lead"):
+        with pytest.raises(Unavailable, match="just become the primary"):
             do_restore(store, shop, mode="in-place", amcheck=False, behind_door=True)
     door.write_text("closed")
     do_restore(store, shop, mode="in-place", amcheck=False, behind_door=True)
@@ -214,7 +214,7 @@ def test_the_database_that_restores_are_led_from_is_refused(
     make_backup(made, shop, **how)
     shop.sql("DROP DATABASE shop")
     for mode in ("in-place", "new"):
-        with pytest.raises(Refused, match="led from there"):
+        with pytest.raises(Refused, match="restores run from it"):
             do_restore(made, shop, mode=mode, amcheck=False)
 
 

@@ -264,7 +264,7 @@ def test_another_backup_can_not_take_the_parents_place(
     other = write(replace(made[1].body, rows=7), made[1].details, made[1].dek)
     store.delete(other.key)
     store.put(other.key, other.raw)
-    with pytest.raises(Corrupt, match="not the one that it was made on"):
+    with pytest.raises(Corrupt, match="whose manifest has been replaced"):
         physical_restore(store, tmp_path / "new", backup=made[2].body.id)
     assert not (tmp_path / "new").exists()
 
@@ -272,10 +272,10 @@ def test_another_backup_can_not_take_the_parents_place(
 def test_a_parent_is_not_deleted_before_its_increments(chain: tuple[Store, list[OpenedManifest]]) -> None:
     store, made = chain
     ids = [m.body.id for m in made]
-    with pytest.raises(Refused, match="builds on") as error:
+    with pytest.raises(Refused, match="depends on") as error:
         expire.delete(store, [ids[0]], [KEY], allow_last_good=True)
     assert error.value.reason == Reason.NEEDED_BY_INCREMENT
-    with pytest.raises(Refused, match="builds on"):
+    with pytest.raises(Refused, match="depends on"):
         lineage.delete(store, made[1].manifest)
     assert keys_in(store, "tombstones") == []
     assert expire.retain(store, [KEY], Retention(count=1), None).deleted == ()  # the newest one needs all of them
@@ -372,7 +372,7 @@ def test_missing_and_damaged_summaries_end_in_a_full_backup(server: Postgres, tm
     first.unlink()
     _, own = incremental(store, server)
     assert own.type == "full"
-    assert "No WAL summary holds" in (own.because or "")
+    assert "No WAL summary covers" in (own.because or "")
     server.sql("CHECKPOINT")
     summarizing(server, on=False)
     try:

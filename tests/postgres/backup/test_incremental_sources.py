@@ -136,7 +136,7 @@ def test_also_where_another_backup_began_at_the_same_place(
     _, own = incremental(store, primary)
     same_as(primary, store, short_folder / f"x{time.monotonic_ns() % 10**9}")
     assert own.type == "full"
-    assert "was set back" in str(own.because)
+    assert "was rolled back" in str(own.because)
     primary.sql("CREATE TABLE last AS SELECT 1 AS n")
     _, own = incremental(store, primary)
     assert own.type == "incremental"
@@ -224,14 +224,14 @@ def test_by_the_command_line(primary: Postgres, short_folder: Path, tmp_path: Pa
     assert second["physical"]["lineage"]["type"] == "incremental"
     listed = matriarch("backups", "--store", store)
     assert [line.split()[1] for line in listed.splitlines()[1:]] == ["incremental", "physical"]
-    assert "is whole" in matriarch("verify", "--store", store, "--quick")
-    assert "2 of 2 backups are whole" in matriarch("verify", "--store", store)
+    assert "is intact" in matriarch("verify", "--store", store, "--quick")
+    assert "2 of 2 backups are intact" in matriarch("verify", "--store", store)
     third = json.loads(matriarch(*words, "--max-increments", "1", "-o", "json"))
     assert "which is the most" in third["physical"]["lineage"]["because"]
     matriarch("restore", "--store", store, "--backup", second["id"], "--to-directory", str(tmp_path / "d" / "data"))
     for path in (tmp_path / "store" / "manifests").glob(f"*{full.rpartition('-')[2]}*"):
         path.unlink()
-    assert "which is gone" in matriarch("verify", "--store", store, "--backup", second["id"], code=1)
+    assert "which is missing" in matriarch("verify", "--store", store, "--backup", second["id"], code=1)
     environment = {**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": KEY.secret.hex()}
     shown = subprocess.run(
         [sys.executable, "-m", "matriarch.cli.main", "backups", "--store", store],

@@ -14,7 +14,7 @@ from matriarch.repository.manifest_body import LargeObjects
 from tests.postgres.backup.bed import Postgres, do_restore, in_loop, local, make_backup
 
 PIECE = 4096
-OTHER = [Difference("large objects", "have other content than in the backup")]
+OTHER = [Difference("large objects", "their content differs from the backup")]
 
 
 @pytest.fixture

@@ -177,12 +177,12 @@ def test_extensions_with_which_a_logical_backup_may_not_be_restorable(target: Po
     )
     store = local(tmp_path / "store")
     opened = make_backup(store, target, servers=[target.server()])
-    assert [w.split(",")[0] for w in opened.body.warnings if "take physical ones" in w] == [
+    assert [w.split(",")[0] for w in opened.body.warnings if "use physical backups" in w] == [
         "app has the extension timescaledb",
         "app has the extension pg_cron",
     ]
     target.sql("DROP DATABASE app")
-    with pytest.raises(Refused, match="pg_cron, which can't be made in a database that a restore fills"):
+    with pytest.raises(Refused, match="pg_cron, which cannot be created in the restore's temporary database"):
         do_restore(store, target, amcheck=False)
 
 
@@ -209,7 +209,7 @@ def test_of_a_role_that_comes_while_the_backup_runs_there_is_the_name(
     store = local(tmp_path / "store")
     task = {"form": form, "compression": False}
     opened = make_backup(store, target, key=None, servers=[target.server()], task=task)
-    (said,) = [w for w in opened.body.warnings if "came while" in w]
+    (said,) = [w for w in opened.body.warnings if "created during the backup" in w]
     assert "without login: Käthe. " in said
     look = """SELECT pg_get_userbyid(datdba)::text, has_table_privilege('Käthe', 'public.t', 'SELECT'), rolcanlogin
               FROM pg_database, pg_roles WHERE datname = 'app' AND rolname = 'Käthe'"""
@@ -255,7 +255,7 @@ def test_a_role_whose_name_a_database_reads_by_another_encoding_did_not_come_lat
     for encoding in ("LATIN1", "WIN1251"):
         target.sql(f"CREATE DATABASE {encoding} ENCODING '{encoding}' LOCALE 'C' TEMPLATE template0")
     opened = make_backup(local(tmp_path / "store"), target, servers=[target.server()])
-    assert not [w for w in opened.body.warnings if "came while" in w]
+    assert not [w for w in opened.body.warnings if "created during the backup" in w]
 
 
 @pytest.mark.usefixtures("every_table_apart")

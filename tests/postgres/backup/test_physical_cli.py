@@ -40,14 +40,14 @@ def test_from_backup_to_a_server(source: Postgres, short_folder: Path, tmp_path:
     assert "complete, authentic" in listed
     (found,) = json.loads(matriarch("backups", "--store", str(cluster), "-o", "json"))["backups"]
     assert (found["type"], found["suspect"], found["physical"]["pages"]) == ("physical", False, "passed")
-    assert "is whole" in matriarch("verify", "--store", store, "--quick")
+    assert "is intact" in matriarch("verify", "--store", store, "--quick")
     assert "can be restored" in matriarch("verify", "--store", store, "--recovery")
     folder = short_folder / "cli"
     matriarch("restore", "--store", store, "--to-directory", str(folder / "data"), "--target", "immediate")
     assert "not empty" in matriarch("restore", "--store", store, "--to-directory", str(folder / "data"), code=1)
     onto = ["--store", store, "--to-directory", str(tmp_path / "beside"), "--reuse"]
-    assert "no directory" in matriarch("restore", *onto, str(tmp_path / "gone"), code=2)
-    assert "read and filled" in matriarch("restore", *onto, str(tmp_path), code=2)
+    assert "readable data directory" in matriarch("restore", *onto, str(tmp_path / "gone"), code=2)
+    assert "overlaps the destination" in matriarch("restore", *onto, str(tmp_path), code=2)
     assert "--to-directory" in matriarch("restore", "--store", store, "--to", source.url(), "--reuse", data, code=2)
     # As by who keeps the server: this one has a single object, of which no byte may differ.
     (folder / "data" / "pg_hba.conf.source").rename(folder / "data" / "pg_hba.conf")

@@ -150,7 +150,7 @@ def test_keys(store: Store, tmp_path: Path) -> None:
 
 
 def test_a_directory_that_is_not_empty(store: Store, tmp_path: Path) -> None:
-    for name, word in (("postmaster.pid", "a server runs"), ("mine", "not empty")):
+    for name, word in (("postmaster.pid", "a server is or was running"), ("mine", "not empty")):
         directory = tmp_path / name
         directory.mkdir()
         (directory / name).write_text("1")

@@ -116,7 +116,7 @@ async def test_a_replica_is_read_by_its_own_name_and_a_promotion_ends_it(
 
 
 def test_a_physical_task_says_where_the_files_are() -> None:
-    with pytest.raises(ValueError, match="needs pgdata"):
+    with pytest.raises(ValueError, match="pgdata must be set"):
         JobSpec(
             task="backup",
             cluster=CLUSTER,

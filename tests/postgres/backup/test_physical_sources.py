@@ -218,7 +218,7 @@ def test_wal_that_is_gone_at_the_end_leaves_no_backup(
             monkeypatch.setattr(engine, "end", partial(losing, which))
             with pytest.raises(Unavailable) as error:
                 physical_backup(store, server)
-            assert f"needs the WAL file {lost.name}, and" in str(error.value)
+            assert f"cannot use the WAL file {lost.name}:" in str(error.value)
             assert keys_in(store, "physical", "manifests") == []
             away.rename(lost)
     finally:

@@ -79,7 +79,7 @@ def test_a_bucket_without_lock_is_refused_before_anything_is_written(s3server: S
     with pytest.raises(Refused) as error:
         S3(replace(spec, lock=ObjectLock(mode="COMPLIANCE", days=1))).check()
     assert error.value.reason == "BucketNotLocked"
-    assert "make a bucket" in str(error.value)
+    assert "create a bucket" in str(error.value)
     S3(spec).check()
 
 
@@ -190,7 +190,7 @@ def test_an_earlier_state_is_read_as_if_nothing_had_happened_since(versioned: S3
     with pytest.raises(Corrupt), was.read("manifests/3") as pieces:
         next(pieces)
     for change in (lambda: was.put("a", b""), lambda: was.delete("manifests/1"), lambda: was.upload("a", estimate=1)):
-        with pytest.raises(Refused, match="is the past"):
+        with pytest.raises(Refused, match="is a read-only view"):
             change()
     assert [e.key for e in store.list("manifests")] == ["manifests/1", "manifests/3", "manifests/gone"]
 

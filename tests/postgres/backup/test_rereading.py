@@ -27,9 +27,9 @@ def test_a_changed_byte_in_any_backup_is_found(target: Postgres, tmp_path: Path,
     else:
         make_backup(store, target, servers=[target.server()])
     last = make_backup(store, target, servers=[target.server()])
-    assert "3 of 3 backups are whole: every byte of them was read" in matriarch("verify", *where)
+    assert "3 of 3 backups are intact: verified every byte of them" in matriarch("verify", *where)
     only = matriarch("verify", *where, "--quick", said=True)
-    assert "No other backup of the store was read" in only
+    assert "No other backup and no WAL was read" in only
 
     (second,) = [
         b for b in json.loads(matriarch("backups", *where, "-o", "json"))["backups"]

@@ -375,10 +375,10 @@ def test_a_directory_that_changes_all_the_while(store: Counted, old: Path, made:
 
 def test_refusals_come_before_anything_is_done(store: Counted, old: Path, tmp_path: Path) -> None:
     for reuse, new, word in (
-        (tmp_path / "gone", tmp_path / "new", "no directory"),
-        (old, old / "new", "read and filled"),
-        (old, old, "read and filled"),
-        (old / "base", old, "read and filled"),
+        (tmp_path / "gone", tmp_path / "new", "readable data directory"),
+        (old, old / "new", "overlaps the destination"),
+        (old, old, "overlaps the destination"),
+        (old / "base", old, "overlaps the destination"),
     ):
         with pytest.raises(Refused, match=word):
             physical_restore(store, new, reuse=reuse)

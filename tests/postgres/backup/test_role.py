@@ -76,6 +76,6 @@ def test_the_role_of_the_pod_is_used_and_renewed(s3server: S3Server, asked: list
 
 
 def test_without_a_role_it_is_said_what_is_missing(s3server: S3Server, tmp_path: Path) -> None:
-    with pytest.raises(Refused, match="give the Pod's account a role") as error:
+    with pytest.raises(Refused, match="ServiceAccount an IAM role") as error:
         _store(s3server, tmp_path).check()
     assert error.value.reason == "CredentialsMissing"

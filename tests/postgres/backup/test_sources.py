@@ -258,8 +258,8 @@ def test_rows_that_are_left_to_extensions_are_said(target: Postgres, tmp_path: P
     finally:
         target.sql("DROP EXTENSION pg_stat_statements")
     maintenance, own = (w for w in opened.body.warnings if "not in the backup" in w)
-    assert maintenance.startswith("Tables of the database postgres are not in the backup: public.jobs. ")
-    assert own.startswith("Tables of app that belong to extensions are not in the backup: public.queue. ")
+    assert maintenance.startswith("Tables in the database postgres are not in the backup: public.jobs. ")
+    assert own.startswith("Tables in app that belong to extensions are not in the backup: public.queue. ")
 
 
 def test_what_only_a_superuser_can_dump_is_said(source: Postgres, tmp_path: Path) -> None:
@@ -280,7 +280,7 @@ def test_what_only_a_superuser_can_dump_is_said(source: Postgres, tmp_path: Path
         source.sql("DROP SUBSCRIPTION u", database="linked")
         source.sql("DROP DATABASE linked WITH (FORCE)")
     assert len(said) == 1
-    assert "Of linked the backup lacks its subscriptions (1) and the options" in said[0]
+    assert "The backup of linked omits its subscriptions (1) and the options" in said[0]
     assert "user mappings (1)" in said[0]
     assert whole == ()
 

@@ -61,7 +61,7 @@ def test_a_store_becomes_servers_again(tools: Path, short_folder: Path, tmp_path
         store = open_store(spec)
         logical = make_backup(store, server)
         physical = physical_backup(store, server, key=PAIR.public)
-        with pytest.raises(Exception, match="only the public half"):
+        with pytest.raises(Exception, match="only the public key"):
             physical.manifest.open([PAIR.public])
         server.sql("CREATE TABLE later AS SELECT generate_series(1, 1000) AS i")
         server.sql("SELECT pg_switch_wal()")
@@ -166,10 +166,10 @@ def test_increments_come_back_as_by_the_command(tools: Path, short_folder: Path,
 
     manifest = here / made[1].manifest.key
     manifest.rename(tmp_path / "taken")
-    assert f"builds on backup {made[1].body.id}, whose manifest is not here" in decrypt(
+    assert f"depends on backup {made[1].body.id}, whose manifest is missing" in decrypt(
         "backup", tmp_path / "key", here, tmp_path / "no", fails=True
     )
-    assert "whose manifest is not here" in decrypt("verify", tmp_path / "key", here, fails=True)
+    assert "whose manifest is missing" in decrypt("verify", tmp_path / "key", here, fails=True)
 
 
 def files(data: Path) -> dict[str, tuple[int, int, bytes]]:

@@ -72,7 +72,7 @@ def test_an_empty_backup(folder_store: StoreSpec, place: Path, tmp_path: Path) -
     server, store = Postgres(place / "p").create(), open_store(folder_store)
     try:
         server.sql("CREATE DATABASE app")
-        nothing = "holds no table"
+        nothing = "the server was empty"
         made = make_backup(store, server, servers=[server.server()])
         refused(drill(folder_store, tmp_path / "drill", made), Reason.EMPTY_BACKUP, nothing)
         made = physical_backup(store, server)
@@ -199,12 +199,12 @@ def test_a_question_that_is_answered(instance: TemporaryServer, sql: str, expect
 @pytest.mark.parametrize(
     ("sql", "expect", "says"),
     [
-        ("SELECT false", None, "it gave false in place of true"),
-        ("SELECT null::bool", None, "it gave nothing in place of true"),
-        ("SELECT i < 3 FROM t", None, "it gave false in place of true"),
-        ("SELECT true FROM t WHERE i > 5", None, "it gave no row in place of true"),
-        ("SELECT count(*) FROM t", "4", "it gave '3' in place of '4'"),
-        ("SELECT i FROM t WHERE i > 5", "4", "it gave nothing in place of '4'"),
+        ("SELECT false", None, "it returned false instead of true"),
+        ("SELECT null::bool", None, "it returned nothing instead of true"),
+        ("SELECT i < 3 FROM t", None, "it returned false instead of true"),
+        ("SELECT true FROM t WHERE i > 5", None, "it returned no row instead of true"),
+        ("SELECT count(*) FROM t", "4", "it returned '3' instead of '4'"),
+        ("SELECT i FROM t WHERE i > 5", "4", "it returned nothing instead of '4'"),
         ("SELECT i FROM t", "1", "more than one row"),
         ("SELECT * FROM gone", None, "gone"),
         ("SELECT 1/0", None, "division by zero"),

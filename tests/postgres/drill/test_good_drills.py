@@ -178,7 +178,7 @@ def test_it_ends_at_its_own_limit_and_says_where(store: StoreSpec, source: Postg
     backup = make_backup(open_store(store), source)
     result = drill(store, tmp_path / "drill", backup, timeout=0.5)
     assert (result.ok, result.reason, result.retryable) == (False, Reason.TIMED_OUT, False)
-    assert "in its step" in result.message
+    assert " s in step " in result.message
 
 
 def test_by_hand_where_the_programs_are(source: Postgres, tmp_path: Path) -> None:

@@ -44,7 +44,7 @@ def test_retention_freezes_by_a_clock_that_is_far_ahead_of_the_operator_s(store:
     add(store, 60), add(store, 0)
     done = expire.retain(store, [KEY], Retention(count=1, asked="2020-01-01T00:00:00Z"), SYSTEM)
     assert done.deleted == ()
-    assert "set the clocks" in (done.frozen or "")
+    assert "correct the clocks" in (done.frozen or "")
 
 
 def announced_ago(store: LocalDirectory, hours: float) -> None:

@@ -224,7 +224,7 @@ def test_the_condition_says_whether_clients_get_in() -> None:
         "PodsReady",
         "orders-pooler-rw: 1 of 2 Pods are ready",
     )
-    assert _condition(Pooler("orders-pooler-rw", 2, 2, 2))[2] == "orders-pooler-rw let clients in."
+    assert _condition(Pooler("orders-pooler-rw", 2, 2, 2))[2] == "Connections are accepted by orders-pooler-rw."
 
 
 def test_the_library_is_always_asked_for_and_a_users_image_may_lack_it() -> None:

@@ -88,39 +88,39 @@ spec:
                   message: 'engine sqlite is not yet supported: use postgresql'
                   rule: '!has(self.engine) || self.engine != ''sqlite'''
                 - fieldPath: .engine
-                  message: 'engine cannot change: make a new cluster and move the data'
+                  message: 'engine cannot change: create a new cluster and migrate the data'
                   rule: '(has(self.engine) ? self.engine : ''postgresql'') == (has(oldSelf.engine) ? oldSelf.engine : ''postgresql'')'
                 - fieldPath: .version
-                  message: 'version is not known: this release runs 17. Write version: "17"'
-                  messageExpression: '''version '' + string(self.version) + '' is not known: this release runs 17. Write version:
-                    "17"'''
+                  message: 'version is not supported: this release runs 17. Set version: "17"'
+                  messageExpression: '''version '' + string(self.version) + '' is not supported: this release runs 17. Set
+                    version: "17"'''
                   rule: string(self.version) in ['17']
                 - fieldPath: .replication.sync.number
-                  message: 'sync.number must be below instances, because a write can wait for the other instances only: lower
-                    sync.number or raise instances'
+                  message: 'sync.number must be below instances, because only replicas can acknowledge a commit: lower sync.number
+                    or raise instances'
                   rule: '!has(self.replication) || !has(self.replication.sync) || !has(self.replication.sync.number) || self.replication.sync.number
                     < self.instances'
                 - fieldPath: .replication.delayed
-                  message: 'too many instances are delayed: beside the primary, sync.number instances must not be, because
-                    delayed ones acknowledge nothing and are never primary; raise instances or delay fewer'
+                  message: 'too many instances are delayed: the primary needs sync.number replicas that are not, because delayed
+                    replicas acknowledge no commits and are never promoted; raise instances or delay fewer'
                   rule: '!has(self.replication) || !has(self.replication.delayed) || self.replication.delayed.size() == 0
                     || (has(self.replication.sync) && has(self.replication.sync.number) ? self.replication.sync.number : 0)
                     + self.replication.delayed.size() < self.instances'
                 - fieldPath: .replication.cascading
-                  message: 'too many instances cascade: beside the primary, sync.number instances (at least one) must be neither
-                    cascading nor delayed, because those acknowledge nothing and are never primary; raise instances or let
-                    fewer cascade'
+                  message: 'too many instances cascade: the primary needs sync.number replicas (at least one) that are neither
+                    cascading nor delayed, because those acknowledge no commits and are never promoted; raise instances or
+                    cascade fewer'
                   rule: '!has(self.replication) || !has(self.replication.cascading) || self.replication.cascading.size() ==
                     0 || (has(self.replication.sync) && has(self.replication.sync.number) ? self.replication.sync.number :
                     1) + (has(self.replication.delayed) ? self.replication.delayed.size() : 0) + self.replication.cascading.size()
                     < self.instances'
                 - fieldPath: .bootstrap
-                  message: 'bootstrap.database cannot change, because it was made when the cluster was born: put the old value
-                    back'
+                  message: 'bootstrap.database cannot change, because the database was created with the cluster: put the old
+                    value back'
                   rule: '(has(self.bootstrap) && has(self.bootstrap.database) ? self.bootstrap.database : ''app'') == (has(oldSelf.bootstrap)
                     && has(oldSelf.bootstrap.database) ? oldSelf.bootstrap.database : ''app'')'
                 - fieldPath: .bootstrap
-                  message: 'bootstrap.owner cannot change, because it was made when the cluster was born: put the old value
+                  message: 'bootstrap.owner cannot change, because the role was created with the cluster: put the old value
                     back'
                   rule: '(has(self.bootstrap) && has(self.bootstrap.owner) ? self.bootstrap.owner : ''app'') == (has(oldSelf.bootstrap)
                     && has(oldSelf.bootstrap.owner) ? oldSelf.bootstrap.owner : ''app'')'
@@ -129,366 +129,366 @@ spec:
                     false with a promotionToken first'
                   rule: '!has(oldSelf.replica) || !oldSelf.replica.enabled || has(self.replica)'
                 - fieldPath: .parameters
-                  message: parameter names are written in lower case with at most one dot, as in work_mem and pgaudit.log
+                  message: parameter names must be in lower case with at most one dot, as in work_mem and pgaudit.log
                   rule: '!has(self.parameters) || self.parameters.all(name, name.matches(''^[a-z_][a-z0-9_]*([.][a-z_][a-z0-9_]*)?$''))'
                 - fieldPath: .parameters
-                  message: 'parameter fsync belongs to Matriarch: it stays on, because an acknowledged write must be on disk.
-                    Remove it from parameters'
+                  message: 'parameter fsync is managed by Matriarch: it stays on, because an acknowledged write must be on
+                    disk. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''fsync'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter full_page_writes belongs to Matriarch: it stays on, because an acknowledged write must
-                    be on disk. Remove it from parameters'
+                  message: 'parameter full_page_writes is managed by Matriarch: it stays on, because an acknowledged write
+                    must be on disk. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''full_page_writes'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter data_checksums belongs to Matriarch: it stays on, because an acknowledged write must
+                  message: 'parameter data_checksums is managed by Matriarch: it stays on, because an acknowledged write must
                     be on disk. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''data_checksums'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter synchronous_commit belongs to Matriarch: it stays on, because a failover would lose
-                    writes acknowledged under less; a session may lower it for itself. Remove it from parameters'
+                  message: 'parameter synchronous_commit is managed by Matriarch: it stays on, because a failover could otherwise
+                    lose acknowledged writes; a session may lower it for itself. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''synchronous_commit'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter data_sync_retry belongs to Matriarch: it hides damaged data, and damage must stop the
-                    instance. Remove it from parameters'
+                  message: 'parameter data_sync_retry is managed by Matriarch: it hides damaged data, and damage must stop
+                    the instance. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''data_sync_retry'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ignore_checksum_failure belongs to Matriarch: it hides damaged data, and damage must
+                  message: 'parameter ignore_checksum_failure is managed by Matriarch: it hides damaged data, and damage must
                     stop the instance. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''ignore_checksum_failure'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ignore_invalid_pages belongs to Matriarch: it hides damaged data, and damage must stop
-                    the instance. Remove it from parameters'
+                  message: 'parameter ignore_invalid_pages is managed by Matriarch: it hides damaged data, and damage must
+                    stop the instance. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''ignore_invalid_pages'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter zero_damaged_pages belongs to Matriarch: it hides damaged data, and damage must stop
+                  message: 'parameter zero_damaged_pages is managed by Matriarch: it hides damaged data, and damage must stop
                     the instance. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''zero_damaged_pages'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter hot_standby belongs to Matriarch: replication and failover are built on it; use spec.replication.
+                  message: 'parameter hot_standby is managed by Matriarch: replication and failover depend on it; use spec.replication.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''hot_standby'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter hot_standby_feedback belongs to Matriarch: replication and failover are built on it;
+                  message: 'parameter hot_standby_feedback is managed by Matriarch: replication and failover depend on it;
                     use spec.replication. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''hot_standby_feedback'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter max_slot_wal_keep_size belongs to Matriarch: replication and failover are built on it;
+                  message: 'parameter max_slot_wal_keep_size is managed by Matriarch: replication and failover depend on it;
                     use spec.replication. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''max_slot_wal_keep_size'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter primary_conninfo belongs to Matriarch: replication and failover are built on it; use
+                  message: 'parameter primary_conninfo is managed by Matriarch: replication and failover depend on it; use
                     spec.replication. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''primary_conninfo'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter primary_slot_name belongs to Matriarch: replication and failover are built on it; use
+                  message: 'parameter primary_slot_name is managed by Matriarch: replication and failover depend on it; use
                     spec.replication. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''primary_slot_name'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter recovery_min_apply_delay belongs to Matriarch: replication and failover are built on
+                  message: 'parameter recovery_min_apply_delay is managed by Matriarch: replication and failover depend on
                     it; use spec.replication. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''recovery_min_apply_delay'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter sync_replication_slots belongs to Matriarch: replication and failover are built on it;
+                  message: 'parameter sync_replication_slots is managed by Matriarch: replication and failover depend on it;
                     use spec.replication. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''sync_replication_slots'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter synchronized_standby_slots belongs to Matriarch: replication and failover are built
+                  message: 'parameter synchronized_standby_slots is managed by Matriarch: replication and failover depend
                     on it; use spec.replication. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''synchronized_standby_slots'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter synchronous_standby_names belongs to Matriarch: replication and failover are built on
+                  message: 'parameter synchronous_standby_names is managed by Matriarch: replication and failover depend on
                     it; use spec.replication. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''synchronous_standby_names'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter wal_level belongs to Matriarch: replication and failover are built on it; use spec.replication.
+                  message: 'parameter wal_level is managed by Matriarch: replication and failover depend on it; use spec.replication.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''wal_level'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter wal_log_hints belongs to Matriarch: replication and failover are built on it; use spec.replication.
+                  message: 'parameter wal_log_hints is managed by Matriarch: replication and failover depend on it; use spec.replication.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''wal_log_hints'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter wal_receiver_create_temp_slot belongs to Matriarch: replication and failover are built
+                  message: 'parameter wal_receiver_create_temp_slot is managed by Matriarch: replication and failover depend
                     on it; use spec.replication. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''wal_receiver_create_temp_slot'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter wal_receiver_status_interval belongs to Matriarch: replication and failover are built
+                  message: 'parameter wal_receiver_status_interval is managed by Matriarch: replication and failover depend
                     on it; use spec.replication. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''wal_receiver_status_interval'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter wal_receiver_timeout belongs to Matriarch: replication and failover are built on it;
+                  message: 'parameter wal_receiver_timeout is managed by Matriarch: replication and failover depend on it;
                     use spec.replication. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''wal_receiver_timeout'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter wal_retrieve_retry_interval belongs to Matriarch: replication and failover are built
+                  message: 'parameter wal_retrieve_retry_interval is managed by Matriarch: replication and failover depend
                     on it; use spec.replication. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''wal_retrieve_retry_interval'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter wal_sender_timeout belongs to Matriarch: replication and failover are built on it; use
+                  message: 'parameter wal_sender_timeout is managed by Matriarch: replication and failover depend on it; use
                     spec.replication. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''wal_sender_timeout'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter archive_cleanup_command belongs to Matriarch: recovery is run by the agent; make a Restore
-                    to go back in time. Remove it from parameters'
+                  message: 'parameter archive_cleanup_command is managed by Matriarch: the agent manages recovery; create
+                    a Restore for point-in-time recovery. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''archive_cleanup_command'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter recovery_end_command belongs to Matriarch: recovery is run by the agent; make a Restore
-                    to go back in time. Remove it from parameters'
+                  message: 'parameter recovery_end_command is managed by Matriarch: the agent manages recovery; create a Restore
+                    for point-in-time recovery. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''recovery_end_command'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter recovery_target belongs to Matriarch: recovery is run by the agent; make a Restore to
-                    go back in time. Remove it from parameters'
+                  message: 'parameter recovery_target is managed by Matriarch: the agent manages recovery; create a Restore
+                    for point-in-time recovery. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''recovery_target'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter recovery_target_action belongs to Matriarch: recovery is run by the agent; make a Restore
-                    to go back in time. Remove it from parameters'
+                  message: 'parameter recovery_target_action is managed by Matriarch: the agent manages recovery; create a
+                    Restore for point-in-time recovery. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''recovery_target_action'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter recovery_target_inclusive belongs to Matriarch: recovery is run by the agent; make a
-                    Restore to go back in time. Remove it from parameters'
+                  message: 'parameter recovery_target_inclusive is managed by Matriarch: the agent manages recovery; create
+                    a Restore for point-in-time recovery. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''recovery_target_inclusive'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter recovery_target_lsn belongs to Matriarch: recovery is run by the agent; make a Restore
-                    to go back in time. Remove it from parameters'
+                  message: 'parameter recovery_target_lsn is managed by Matriarch: the agent manages recovery; create a Restore
+                    for point-in-time recovery. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''recovery_target_lsn'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter recovery_target_name belongs to Matriarch: recovery is run by the agent; make a Restore
-                    to go back in time. Remove it from parameters'
+                  message: 'parameter recovery_target_name is managed by Matriarch: the agent manages recovery; create a Restore
+                    for point-in-time recovery. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''recovery_target_name'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter recovery_target_time belongs to Matriarch: recovery is run by the agent; make a Restore
-                    to go back in time. Remove it from parameters'
+                  message: 'parameter recovery_target_time is managed by Matriarch: the agent manages recovery; create a Restore
+                    for point-in-time recovery. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''recovery_target_time'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter recovery_target_timeline belongs to Matriarch: recovery is run by the agent; make a
-                    Restore to go back in time. Remove it from parameters'
+                  message: 'parameter recovery_target_timeline is managed by Matriarch: the agent manages recovery; create
+                    a Restore for point-in-time recovery. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''recovery_target_timeline'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter recovery_target_xid belongs to Matriarch: recovery is run by the agent; make a Restore
-                    to go back in time. Remove it from parameters'
+                  message: 'parameter recovery_target_xid is managed by Matriarch: the agent manages recovery; create a Restore
+                    for point-in-time recovery. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''recovery_target_xid'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter restore_command belongs to Matriarch: recovery is run by the agent; make a Restore to
-                    go back in time. Remove it from parameters'
+                  message: 'parameter restore_command is managed by Matriarch: the agent manages recovery; create a Restore
+                    for point-in-time recovery. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''restore_command'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter update_process_title belongs to Matriarch: the agent sees by it what a recovery waits
-                    for. Remove it from parameters'
+                  message: 'parameter update_process_title is managed by Matriarch: the agent reads the process title to see
+                    what recovery is waiting for. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''update_process_title'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter archive_command belongs to Matriarch: the WAL archive is run by Matriarch; use spec.backup.
+                  message: 'parameter archive_command is managed by Matriarch: WAL archiving depends on it; use spec.backup.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''archive_command'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter archive_library belongs to Matriarch: the WAL archive is run by Matriarch; use spec.backup.
+                  message: 'parameter archive_library is managed by Matriarch: WAL archiving depends on it; use spec.backup.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''archive_library'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter archive_mode belongs to Matriarch: the WAL archive is run by Matriarch; use spec.backup.
+                  message: 'parameter archive_mode is managed by Matriarch: WAL archiving depends on it; use spec.backup.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''archive_mode'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter archive_timeout belongs to Matriarch: the WAL archive is run by Matriarch; use spec.backup.
+                  message: 'parameter archive_timeout is managed by Matriarch: WAL archiving depends on it; use spec.backup.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''archive_timeout'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter bonjour belongs to Matriarch: clients and instances find each other by it. Remove it
-                    from parameters'
+                  message: 'parameter bonjour is managed by Matriarch: clients and instances rely on it to connect. Remove
+                    it from parameters'
                   rule: '!has(self.parameters) || !(''bonjour'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter bonjour_name belongs to Matriarch: clients and instances find each other by it. Remove
+                  message: 'parameter bonjour_name is managed by Matriarch: clients and instances rely on it to connect. Remove
                     it from parameters'
                   rule: '!has(self.parameters) || !(''bonjour_name'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter cluster_name belongs to Matriarch: clients and instances find each other by it. Remove
+                  message: 'parameter cluster_name is managed by Matriarch: clients and instances rely on it to connect. Remove
                     it from parameters'
                   rule: '!has(self.parameters) || !(''cluster_name'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter listen_addresses belongs to Matriarch: clients and instances find each other by it.
+                  message: 'parameter listen_addresses is managed by Matriarch: clients and instances rely on it to connect.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''listen_addresses'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter port belongs to Matriarch: clients and instances find each other by it. Remove it from
-                    parameters'
+                  message: 'parameter port is managed by Matriarch: clients and instances rely on it to connect. Remove it
+                    from parameters'
                   rule: '!has(self.parameters) || !(''port'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter unix_socket_directories belongs to Matriarch: clients and instances find each other
-                    by it. Remove it from parameters'
+                  message: 'parameter unix_socket_directories is managed by Matriarch: clients and instances rely on it to
+                    connect. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''unix_socket_directories'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter unix_socket_group belongs to Matriarch: clients and instances find each other by it.
+                  message: 'parameter unix_socket_group is managed by Matriarch: clients and instances rely on it to connect.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''unix_socket_group'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter unix_socket_permissions belongs to Matriarch: clients and instances find each other
-                    by it. Remove it from parameters'
+                  message: 'parameter unix_socket_permissions is managed by Matriarch: clients and instances rely on it to
+                    connect. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''unix_socket_permissions'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter gss_accept_delegation belongs to Matriarch: certificates and logins are managed by Matriarch.
+                  message: 'parameter gss_accept_delegation is managed by Matriarch: the operator configures TLS and authentication.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''gss_accept_delegation'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter krb_caseins_users belongs to Matriarch: certificates and logins are managed by Matriarch.
+                  message: 'parameter krb_caseins_users is managed by Matriarch: the operator configures TLS and authentication.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''krb_caseins_users'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter krb_server_keyfile belongs to Matriarch: certificates and logins are managed by Matriarch.
+                  message: 'parameter krb_server_keyfile is managed by Matriarch: the operator configures TLS and authentication.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''krb_server_keyfile'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter password_encryption belongs to Matriarch: certificates and logins are managed by Matriarch.
+                  message: 'parameter password_encryption is managed by Matriarch: the operator configures TLS and authentication.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''password_encryption'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ssl belongs to Matriarch: certificates and logins are managed by Matriarch. Remove it
-                    from parameters'
+                  message: 'parameter ssl is managed by Matriarch: the operator configures TLS and authentication. Remove
+                    it from parameters'
                   rule: '!has(self.parameters) || !(''ssl'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ssl_ca_file belongs to Matriarch: certificates and logins are managed by Matriarch.
+                  message: 'parameter ssl_ca_file is managed by Matriarch: the operator configures TLS and authentication.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''ssl_ca_file'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ssl_cert_file belongs to Matriarch: certificates and logins are managed by Matriarch.
+                  message: 'parameter ssl_cert_file is managed by Matriarch: the operator configures TLS and authentication.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''ssl_cert_file'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ssl_ciphers belongs to Matriarch: certificates and logins are managed by Matriarch.
+                  message: 'parameter ssl_ciphers is managed by Matriarch: the operator configures TLS and authentication.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''ssl_ciphers'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ssl_crl_dir belongs to Matriarch: certificates and logins are managed by Matriarch.
+                  message: 'parameter ssl_crl_dir is managed by Matriarch: the operator configures TLS and authentication.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''ssl_crl_dir'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ssl_crl_file belongs to Matriarch: certificates and logins are managed by Matriarch.
+                  message: 'parameter ssl_crl_file is managed by Matriarch: the operator configures TLS and authentication.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''ssl_crl_file'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ssl_dh_params_file belongs to Matriarch: certificates and logins are managed by Matriarch.
+                  message: 'parameter ssl_dh_params_file is managed by Matriarch: the operator configures TLS and authentication.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''ssl_dh_params_file'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ssl_ecdh_curve belongs to Matriarch: certificates and logins are managed by Matriarch.
+                  message: 'parameter ssl_ecdh_curve is managed by Matriarch: the operator configures TLS and authentication.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''ssl_ecdh_curve'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ssl_key_file belongs to Matriarch: certificates and logins are managed by Matriarch.
+                  message: 'parameter ssl_key_file is managed by Matriarch: the operator configures TLS and authentication.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''ssl_key_file'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ssl_max_protocol_version belongs to Matriarch: certificates and logins are managed by
-                    Matriarch. Remove it from parameters'
+                  message: 'parameter ssl_max_protocol_version is managed by Matriarch: the operator configures TLS and authentication.
+                    Remove it from parameters'
                   rule: '!has(self.parameters) || !(''ssl_max_protocol_version'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ssl_min_protocol_version belongs to Matriarch: certificates and logins are managed by
-                    Matriarch. Remove it from parameters'
+                  message: 'parameter ssl_min_protocol_version is managed by Matriarch: the operator configures TLS and authentication.
+                    Remove it from parameters'
                   rule: '!has(self.parameters) || !(''ssl_min_protocol_version'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ssl_passphrase_command belongs to Matriarch: certificates and logins are managed by
-                    Matriarch. Remove it from parameters'
+                  message: 'parameter ssl_passphrase_command is managed by Matriarch: the operator configures TLS and authentication.
+                    Remove it from parameters'
                   rule: '!has(self.parameters) || !(''ssl_passphrase_command'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ssl_passphrase_command_supports_reload belongs to Matriarch: certificates and logins
-                    are managed by Matriarch. Remove it from parameters'
+                  message: 'parameter ssl_passphrase_command_supports_reload is managed by Matriarch: the operator configures
+                    TLS and authentication. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''ssl_passphrase_command_supports_reload'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ssl_prefer_server_ciphers belongs to Matriarch: certificates and logins are managed
-                    by Matriarch. Remove it from parameters'
+                  message: 'parameter ssl_prefer_server_ciphers is managed by Matriarch: the operator configures TLS and authentication.
+                    Remove it from parameters'
                   rule: '!has(self.parameters) || !(''ssl_prefer_server_ciphers'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter config_file belongs to Matriarch: files have their fixed places in the container. Remove
+                  message: 'parameter config_file is managed by Matriarch: file locations in the container are fixed. Remove
                     it from parameters'
                   rule: '!has(self.parameters) || !(''config_file'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter data_directory belongs to Matriarch: files have their fixed places in the container.
-                    Remove it from parameters'
+                  message: 'parameter data_directory is managed by Matriarch: file locations in the container are fixed. Remove
+                    it from parameters'
                   rule: '!has(self.parameters) || !(''data_directory'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter dynamic_library_path belongs to Matriarch: files have their fixed places in the container.
+                  message: 'parameter dynamic_library_path is managed by Matriarch: file locations in the container are fixed.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''dynamic_library_path'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter external_pid_file belongs to Matriarch: files have their fixed places in the container.
+                  message: 'parameter external_pid_file is managed by Matriarch: file locations in the container are fixed.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''external_pid_file'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter hba_file belongs to Matriarch: files have their fixed places in the container. Remove
+                  message: 'parameter hba_file is managed by Matriarch: file locations in the container are fixed. Remove
                     it from parameters'
                   rule: '!has(self.parameters) || !(''hba_file'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter ident_file belongs to Matriarch: files have their fixed places in the container. Remove
+                  message: 'parameter ident_file is managed by Matriarch: file locations in the container are fixed. Remove
                     it from parameters'
                   rule: '!has(self.parameters) || !(''ident_file'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter jit_provider belongs to Matriarch: files have their fixed places in the container. Remove
+                  message: 'parameter jit_provider is managed by Matriarch: file locations in the container are fixed. Remove
                     it from parameters'
                   rule: '!has(self.parameters) || !(''jit_provider'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter stats_temp_directory belongs to Matriarch: files have their fixed places in the container.
+                  message: 'parameter stats_temp_directory is managed by Matriarch: file locations in the container are fixed.
                     Remove it from parameters'
                   rule: '!has(self.parameters) || !(''stats_temp_directory'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter allow_alter_system belongs to Matriarch: the agent decides when PostgreSQL restarts
+                  message: 'parameter allow_alter_system is managed by Matriarch: the agent decides when PostgreSQL restarts
                     and with which settings. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''allow_alter_system'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter exit_on_error belongs to Matriarch: the agent decides when PostgreSQL restarts and with
-                    which settings. Remove it from parameters'
+                  message: 'parameter exit_on_error is managed by Matriarch: the agent decides when PostgreSQL restarts and
+                    with which settings. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''exit_on_error'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter restart_after_crash belongs to Matriarch: the agent decides when PostgreSQL restarts
+                  message: 'parameter restart_after_crash is managed by Matriarch: the agent decides when PostgreSQL restarts
                     and with which settings. Remove it from parameters'
                   rule: '!has(self.parameters) || !(''restart_after_crash'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter event_source belongs to Matriarch: logs go to the container''s output. Remove it from
-                    parameters'
+                  message: 'parameter event_source is managed by Matriarch: logs go to the container''s output. Remove it
+                    from parameters'
                   rule: '!has(self.parameters) || !(''event_source'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter log_destination belongs to Matriarch: logs go to the container''s output. Remove it
-                    from parameters'
+                  message: 'parameter log_destination is managed by Matriarch: logs go to the container''s output. Remove
+                    it from parameters'
                   rule: '!has(self.parameters) || !(''log_destination'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter log_directory belongs to Matriarch: logs go to the container''s output. Remove it from
-                    parameters'
+                  message: 'parameter log_directory is managed by Matriarch: logs go to the container''s output. Remove it
+                    from parameters'
                   rule: '!has(self.parameters) || !(''log_directory'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter log_file_mode belongs to Matriarch: logs go to the container''s output. Remove it from
-                    parameters'
+                  message: 'parameter log_file_mode is managed by Matriarch: logs go to the container''s output. Remove it
+                    from parameters'
                   rule: '!has(self.parameters) || !(''log_file_mode'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter log_filename belongs to Matriarch: logs go to the container''s output. Remove it from
-                    parameters'
+                  message: 'parameter log_filename is managed by Matriarch: logs go to the container''s output. Remove it
+                    from parameters'
                   rule: '!has(self.parameters) || !(''log_filename'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter log_rotation_age belongs to Matriarch: logs go to the container''s output. Remove it
-                    from parameters'
+                  message: 'parameter log_rotation_age is managed by Matriarch: logs go to the container''s output. Remove
+                    it from parameters'
                   rule: '!has(self.parameters) || !(''log_rotation_age'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter log_rotation_size belongs to Matriarch: logs go to the container''s output. Remove it
-                    from parameters'
+                  message: 'parameter log_rotation_size is managed by Matriarch: logs go to the container''s output. Remove
+                    it from parameters'
                   rule: '!has(self.parameters) || !(''log_rotation_size'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter log_truncate_on_rotation belongs to Matriarch: logs go to the container''s output. Remove
-                    it from parameters'
+                  message: 'parameter log_truncate_on_rotation is managed by Matriarch: logs go to the container''s output.
+                    Remove it from parameters'
                   rule: '!has(self.parameters) || !(''log_truncate_on_rotation'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter logging_collector belongs to Matriarch: logs go to the container''s output. Remove it
-                    from parameters'
+                  message: 'parameter logging_collector is managed by Matriarch: logs go to the container''s output. Remove
+                    it from parameters'
                   rule: '!has(self.parameters) || !(''logging_collector'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter syslog_facility belongs to Matriarch: logs go to the container''s output. Remove it
-                    from parameters'
+                  message: 'parameter syslog_facility is managed by Matriarch: logs go to the container''s output. Remove
+                    it from parameters'
                   rule: '!has(self.parameters) || !(''syslog_facility'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter syslog_ident belongs to Matriarch: logs go to the container''s output. Remove it from
-                    parameters'
+                  message: 'parameter syslog_ident is managed by Matriarch: logs go to the container''s output. Remove it
+                    from parameters'
                   rule: '!has(self.parameters) || !(''syslog_ident'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter syslog_sequence_numbers belongs to Matriarch: logs go to the container''s output. Remove
-                    it from parameters'
+                  message: 'parameter syslog_sequence_numbers is managed by Matriarch: logs go to the container''s output.
+                    Remove it from parameters'
                   rule: '!has(self.parameters) || !(''syslog_sequence_numbers'' in self.parameters)'
                 - fieldPath: .parameters
-                  message: 'parameter syslog_split_messages belongs to Matriarch: logs go to the container''s output. Remove
+                  message: 'parameter syslog_split_messages is managed by Matriarch: logs go to the container''s output. Remove
                     it from parameters'
                   rule: '!has(self.parameters) || !(''syslog_split_messages'' in self.parameters)'
               properties:
@@ -525,8 +525,8 @@ spec:
                       message: 'replication mode cluster is not yet supported: use primary-replica'
                       rule: '!has(self.mode) || self.mode != ''cluster'''
                     - fieldPath: .cascading
-                      message: 'a cascading replica streams from one that votes: an upstream can be neither cascading, which
-                        rules out itself, nor delayed, and a delayed replica cannot cascade; name another upstream, or none'
+                      message: 'a cascading replica must stream from a voter: its upstream cannot be itself, another cascading
+                        replica or a delayed one, and a delayed replica cannot cascade; name another upstream, or none'
                       rule: '!has(self.cascading) || self.cascading.all(c, (!has(c.upstream) || !self.cascading.exists(o,
                         o.instance == c.upstream)) && (!has(self.delayed) || !self.delayed.exists(d, d.instance == c.instance
                         || (has(c.upstream) && d.instance == c.upstream))))'
@@ -544,7 +544,7 @@ spec:
                       type: object
                       x-kubernetes-validations:
                         - fieldPath: .mode
-                          message: 'sync.mode async waits for no replica: remove number and durability, or write mode: quorum'
+                          message: 'sync.mode async waits for no replica: remove number and durability, or set mode: quorum'
                           rule: '!has(self.mode) || self.mode != ''async'' || !(has(self.number) || has(self.durability))'
                       properties:
                         mode:
@@ -648,8 +648,8 @@ spec:
                       description: How often the controller polls each instance. Failover does not depend on it.
                       type: object
                       x-kubernetes-validations:
-                        - message: 'timeoutMilliseconds (5000 if absent) must not exceed intervalMilliseconds (10000 if absent):
-                            a look must end before the next begins'
+                        - message: 'timeoutMilliseconds (default 5000) must not exceed intervalMilliseconds (default 10000):
+                            a probe must end before the next begins'
                           rule: '(has(self.timeoutMilliseconds) ? self.timeoutMilliseconds : 5000) <= (has(self.intervalMilliseconds)
                             ? self.intervalMilliseconds : 10000)'
                       properties:
@@ -686,14 +686,15 @@ spec:
                       message: 'replica.source names nothing to follow: set host (a server to stream from), archive (its WAL
                         archive), or both'
                       rule: has(self.source.host) || has(self.source.archive) || has(self.promotion)
-                    - message: 'promotionToken and promotion belong to enabled: false, because they end following: remove
-                        them, or set enabled: false to promote'
+                    - message: 'promotionToken and promotion require enabled: false, because they end replication from the
+                        source: remove them, or set enabled: false to promote'
                       rule: '!self.enabled || (!has(self.promotionToken) && !has(self.promotion))'
-                    - message: 'promotionToken and promotion: forced exclude each other: with the token nothing is lost, so
-                        remove promotion; without the source the token is never fulfilled, so remove promotionToken'
+                    - message: 'promotionToken and promotion: forced are mutually exclusive: remove promotion to promote without
+                        data loss, or remove promotionToken if the source is lost'
                       rule: '!has(self.promotionToken) || !has(self.promotion)'
                     - fieldPath: .promotionToken
-                      message: 'promotionToken is not a demotion token: copy status.demotionToken of the demoted cluster whole'
+                      message: 'promotionToken is not a demotion token: copy the complete status.demotionToken of the demoted
+                        cluster'
                       rule: '!has(self.promotionToken) || self.promotionToken.matches(''^mt1[.][-_a-zA-Z0-9]+[.][0-9a-f]{8}$'')'
                   properties:
                     enabled:
@@ -705,10 +706,10 @@ spec:
                         cannot.
                       type: object
                       x-kubernetes-validations:
-                        - message: 'host and secret go together: the Secret has what opens that server, and an archive has
-                            its own'
+                        - message: 'host and secret must be set together: the Secret holds the credentials for that server,
+                            and an archive has its own'
                           rule: has(self.host) == has(self.secret)
-                        - message: 'port, user and sslMode say how host is reached: set host, or remove them'
+                        - message: 'port, user and sslMode require host: set host, or remove them'
                           rule: has(self.host) || !(has(self.port) || has(self.user) || has(self.sslMode))
                       properties:
                         host:
@@ -837,10 +838,10 @@ spec:
                               type: object
                               x-kubernetes-validations:
                                 - fieldPath: .bucket
-                                  message: 'no bucket''s name begins with goog or holds google, as Google makes none: name
-                                    an existing one'
+                                  message: 'Google does not allow bucket names that begin with goog or contain google: name
+                                    an existing bucket'
                                   rule: '!self.bucket.startsWith(''goog'') && !self.bucket.contains(''google'')'
-                                - message: 'ca goes with endpoint only: Google''s own server has a public certificate'
+                                - message: 'ca requires endpoint: Google''s own endpoint has a publicly trusted certificate'
                                   rule: '!has(self.ca) || has(self.endpoint)'
                               properties:
                                 bucket:
@@ -938,8 +939,8 @@ spec:
                   type: object
                   x-kubernetes-validations:
                     - fieldPath: .size
-                      message: 'size must be 256Mi or more, because PostgreSQL needs that much when it is empty: write a unit,
-                        as in 10Gi'
+                      message: 'size must be 256Mi or more, because an empty PostgreSQL instance needs that much: include
+                        a unit, as in 10Gi'
                       rule: '!has(self.size) || quantity(self.size).compareTo(quantity(''256Mi'')) >= 0'
                     - message: 'storageClassName cannot change, because volumes keep their class: put the old value back,
                         or restore a backup into a new cluster'
@@ -962,7 +963,7 @@ spec:
                   description: Compute resources of each instance.
                   type: object
                   x-kubernetes-validations:
-                    - message: requests and limits hold Kubernetes quantities, such as 500m, 2 and 4Gi
+                    - message: requests and limits must be Kubernetes quantities, such as 500m, 2 and 4Gi
                       rule: (!has(self.requests) || ['cpu', 'memory', 'ephemeral-storage'].all(n, !(n in self.requests) ||
                         isQuantity(string(self.requests[n])))) && (!has(self.limits) || ['cpu', 'memory', 'ephemeral-storage'].all(n,
                         !(n in self.limits) || isQuantity(string(self.limits[n]))))
@@ -970,8 +971,8 @@ spec:
                       rule: '!has(self.requests) || !has(self.limits) || [''cpu'', ''memory'', ''ephemeral-storage''].all(n,
                         !(n in self.requests) || !(n in self.limits) || !isQuantity(string(self.requests[n])) || !isQuantity(string(self.limits[n]))
                         || quantity(string(self.requests[n])).compareTo(quantity(string(self.limits[n]))) <= 0)'
-                    - message: 'limits.memory is below 128Mi, with which no instance starts; m stands for thousandths of a
-                        byte: write 512Mi'
+                    - message: 'limits.memory is below 128Mi, too little for an instance to start; the suffix m means thousandths
+                        of a byte: use a value such as 512Mi'
                       rule: '!has(self.limits) || !(''memory'' in self.limits) || !isQuantity(string(self.limits[''memory'']))
                         || quantity(string(self.limits[''memory''])).compareTo(quantity(''128Mi'')) >= 0'
                   properties:
@@ -1085,13 +1086,12 @@ spec:
                   x-kubernetes-validations:
                     - fieldPath: .database
                       message: 'database cannot be postgres, template0, template1 or pgbouncer, nor begin with matriarch_restore_,
-                        because such a database is not the application''s own: choose another name'
+                        because these names are reserved: choose another name'
                       rule: '!has(self.database) || !(self.database in [''postgres'', ''template0'', ''template1'', ''pgbouncer'']
                         || self.database.startsWith(''matriarch_restore_''))'
                     - fieldPath: .owner
                       message: 'owner cannot be postgres, public, none, current_user, current_role or session_user, nor begin
-                        with pg_ or matriarch_, because PostgreSQL and Matriarch keep these names for themselves: choose another
-                        name'
+                        with pg_ or matriarch_, because PostgreSQL and Matriarch reserve these names: choose another name'
                       rule: '!has(self.owner) || !(self.owner in [''postgres'', ''public'', ''none'', ''current_user'', ''current_role'',
                         ''session_user''] || self.owner.startsWith(''pg_'') || self.owner.startsWith(''matriarch_''))'
                   properties:
@@ -1111,8 +1111,7 @@ spec:
                   description: PgBouncer pooling. Off by default.
                   type: object
                   x-kubernetes-validations:
-                    - message: 'minConnections (2 if absent) must not exceed maxConnections (10 if absent): a pool cannot
-                        keep more than it may open'
+                    - message: minConnections (default 2) must not exceed maxConnections (default 10)
                       rule: '(has(self.minConnections) ? self.minConnections : 2) <= (has(self.maxConnections) ? self.maxConnections
                         : 10)'
                   properties:
@@ -1181,7 +1180,7 @@ spec:
                       description: Compute resources of each pooler container.
                       type: object
                       x-kubernetes-validations:
-                        - message: requests and limits hold Kubernetes quantities, such as 500m, 2 and 4Gi
+                        - message: requests and limits must be Kubernetes quantities, such as 500m, 2 and 4Gi
                           rule: (!has(self.requests) || ['cpu', 'memory', 'ephemeral-storage'].all(n, !(n in self.requests)
                             || isQuantity(string(self.requests[n])))) && (!has(self.limits) || ['cpu', 'memory', 'ephemeral-storage'].all(n,
                             !(n in self.limits) || isQuantity(string(self.limits[n]))))
@@ -1215,11 +1214,12 @@ spec:
                   type: object
                   x-kubernetes-validations:
                     - fieldPath: .jobMemory
-                      message: 'jobMemory is below 256Mi, which every Job has: write more, such as 2Gi, or leave it out'
+                      message: 'jobMemory must be at least 256Mi, the minimum for every Job: set a larger value, such as 2Gi,
+                        or remove it'
                       rule: '!has(self.jobMemory) || quantity(self.jobMemory).compareTo(quantity(''256Mi'')) >= 0'
                     - fieldPath: .walArchive.store
-                      message: 'walArchive.store names no s3 or gcs store of stores: a bucket is needed, because every instance
-                        writes to it, and a volume can''t be mounted by all of them'
+                      message: 'walArchive.store must name an s3 or gcs store in stores: every instance writes to the archive,
+                        and they cannot all mount one volume'
                       rule: '!has(self.walArchive) || (has(self.walArchive.enabled) && !self.walArchive.enabled) || (has(self.walArchive.store)
                         ? self.stores.exists(s, s.name == self.walArchive.store && (has(s.s3) || has(s.gcs))) : size(self.stores)
                         > 0 && (has(self.stores[0].s3) || has(self.stores[0].gcs)))'
@@ -1237,11 +1237,11 @@ spec:
                           - name
                         type: object
                         x-kubernetes-validations:
-                          - message: 'set exactly one of s3, gcs and local: a store is of one kind'
+                          - message: set exactly one of s3, gcs and local
                             rule: '[has(self.s3), has(self.gcs), has(self.local)].filter(x, x).size() == 1'
                           - fieldPath: .encryption
-                            message: 'encryption of a store names no key: set its keySecret, or leave encryption out, and
-                              the store has the key of spec.backup.encryption'
+                            message: 'the store''s encryption names no key: set its keySecret, or remove encryption to use
+                              the key of spec.backup.encryption'
                             rule: '!has(self.encryption) || has(self.encryption.keySecret) || has(self.encryption.disabled)'
                         properties:
                           name:
@@ -1373,10 +1373,10 @@ spec:
                             type: object
                             x-kubernetes-validations:
                               - fieldPath: .bucket
-                                message: 'no bucket''s name begins with goog or holds google, as Google makes none: name an
-                                  existing one'
+                                message: 'Google does not allow bucket names that begin with goog or contain google: name
+                                  an existing bucket'
                                 rule: '!self.bucket.startsWith(''goog'') && !self.bucket.contains(''google'')'
-                              - message: 'ca goes with endpoint only: Google''s own server has a public certificate'
+                              - message: 'ca requires endpoint: Google''s own endpoint has a publicly trusted certificate'
                                 rule: '!has(self.ca) || has(self.endpoint)'
                             properties:
                               bucket:
@@ -1440,9 +1440,9 @@ spec:
                             description: An existing PVC, or one that the operator creates and retains.
                             type: object
                             x-kubernetes-validations:
-                              - message: set exactly one of claimName (a claim that exists) and size (a claim to make)
+                              - message: set exactly one of claimName (use an existing claim) and size (create a claim)
                                 rule: has(self.claimName) != has(self.size)
-                              - message: 'storageClassName goes with size only: an existing claim has its class already'
+                              - message: 'storageClassName requires size: an existing claim already has a storage class'
                                 rule: '!has(self.storageClassName) || has(self.size)'
                             properties:
                               claimName:
@@ -1468,9 +1468,9 @@ spec:
                             type: object
                             x-kubernetes-validations:
                               - fieldPath: .disabled
-                                message: 'backups are encrypted: to store them readable for everybody write disabled: i-accept-plaintext-backups'
+                                message: 'backups are encrypted by default: to store them unencrypted, set disabled: i-accept-plaintext-backups'
                                 rule: '!has(self.disabled) || self.disabled == ''i-accept-plaintext-backups'''
-                              - message: 'keySecret and disabled contradict each other: set one of them'
+                              - message: 'keySecret and disabled are mutually exclusive: set only one of them'
                                 rule: '!(has(self.disabled) && has(self.keySecret))'
                             properties:
                               keySecret:
@@ -1501,9 +1501,9 @@ spec:
                       type: object
                       x-kubernetes-validations:
                         - fieldPath: .disabled
-                          message: 'backups are encrypted: to store them readable for everybody write disabled: i-accept-plaintext-backups'
+                          message: 'backups are encrypted by default: to store them unencrypted, set disabled: i-accept-plaintext-backups'
                           rule: '!has(self.disabled) || self.disabled == ''i-accept-plaintext-backups'''
-                        - message: 'keySecret and disabled contradict each other: set one of them'
+                        - message: 'keySecret and disabled are mutually exclusive: set only one of them'
                           rule: '!(has(self.disabled) && has(self.keySecret))'
                       properties:
                         keySecret:
@@ -1540,8 +1540,8 @@ spec:
                       type: object
                       x-kubernetes-validations:
                         - fieldPath: .maxRate
-                          message: 'maxRate is in bytes a second and at least 1Mi: with less, a cluster that writes anything
-                            falls behind for ever'
+                          message: 'maxRate is in bytes per second and must be at least 1Mi: at a lower rate, archiving cannot
+                            keep up with writes'
                           rule: '!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
                       properties:
                         enabled:
@@ -1806,8 +1806,8 @@ spec:
                       description: How often the controller polls each instance. Failover does not depend on it.
                       type: object
                       x-kubernetes-validations:
-                        - message: 'timeoutMilliseconds (5000 if absent) must not exceed intervalMilliseconds (10000 if absent):
-                            a look must end before the next begins'
+                        - message: 'timeoutMilliseconds (default 5000) must not exceed intervalMilliseconds (default 10000):
+                            a probe must end before the next begins'
                           rule: '(has(self.timeoutMilliseconds) ? self.timeoutMilliseconds : 5000) <= (has(self.intervalMilliseconds)
                             ? self.intervalMilliseconds : 10000)'
                       properties:
@@ -2295,15 +2295,15 @@ spec:
                 observedGeneration: -1
           x-kubernetes-validations:
             - fieldPath: .metadata.name
-              message: 'a cluster''s name has at most 40 characters of a-z, 0-9 and -, and starts with a letter, because Services
-                and Pods carry it: choose another name'
+              message: 'a cluster''s name must have at most 40 characters of a-z, 0-9 and -, and start with a letter, because
+                it is used in Service and Pod names: choose another name'
               rule: self.metadata.name.size() <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
             - fieldPath: .metadata.name
-              message: 'a cluster''s name cannot end in -backup, because another cluster''s objects may be called so: choose
+              message: 'a cluster''s name cannot end in -backup, because it may clash with another cluster''s objects: choose
                 another name'
               rule: '!self.metadata.name.endsWith(''-backup'')'
             - fieldPath: .metadata.name
-              message: 'a cluster''s name cannot end in -pooler, because another cluster''s objects may be called so: choose
+              message: 'a cluster''s name cannot end in -pooler, because it may clash with another cluster''s objects: choose
                 another name'
               rule: '!self.metadata.name.endsWith(''-pooler'')'
             - fieldPath: .spec.primary
@@ -2311,9 +2311,10 @@ spec:
               rule: '!has(self.spec.primary) || (self.spec.primary.size() == self.metadata.name.size() + 2 && self.spec.primary.startsWith(self.metadata.name)
                 && int(self.spec.primary.substring(self.spec.primary.size() - 1)) <= self.spec.instances)'
             - fieldPath: .spec.storage.size
-              message: 'size cannot shrink, because no volume can: put the old size back, or restore a backup into a new cluster'
+              message: 'size cannot shrink, because volumes can only grow: put the old size back, or restore a backup into
+                a new cluster'
               messageExpression: '''size cannot shrink from '' + self.status.volumeSize + '' to '' + self.spec.storage.size
-                + '', because no volume can: put the old size back, or restore a backup into a new cluster'''
+                + '', because volumes can only grow: put the old size back, or restore a backup into a new cluster'''
               rule: '!has(self.status) || !has(self.status.volumeSize) || self.spec.storage.size == oldSelf.spec.storage.size
                 || quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0'
             - fieldPath: .spec.replication.priorities
@@ -2323,14 +2324,14 @@ spec:
                 p.instance.size() == self.metadata.name.size() + 2 && p.instance.startsWith(self.metadata.name) && int(p.instance.substring(p.instance.size()
                 - 1)) <= self.spec.instances)'
             - fieldPath: .spec.replication.delayed
-              message: 'delayed names an instance that this cluster does not have, or the one that should be primary: name
-                <cluster>-1 to <cluster>-<instances>, and not spec.primary'
+              message: 'delayed names an instance that this cluster does not have, or the requested primary: name <cluster>-1
+                to <cluster>-<instances>, and not spec.primary'
               rule: '!has(self.spec.replication) || !has(self.spec.replication.delayed) || self.spec.replication.delayed.all(d,
                 d.instance.size() == self.metadata.name.size() + 2 && d.instance.startsWith(self.metadata.name) && int(d.instance.substring(d.instance.size()
                 - 1)) <= self.spec.instances && (!has(self.spec.primary) || d.instance != self.spec.primary))'
             - fieldPath: .spec.replication.cascading
-              message: 'cascading names an instance that this cluster does not have, or the one that should be primary: name
-                <cluster>-1 to <cluster>-<instances>, and not spec.primary'
+              message: 'cascading names an instance that this cluster does not have, or the requested primary: name <cluster>-1
+                to <cluster>-<instances>, and not spec.primary'
               rule: '!has(self.spec.replication) || !has(self.spec.replication.cascading) || self.spec.replication.cascading.all(c,
                 c.instance.size() == self.metadata.name.size() + 2 && c.instance.startsWith(self.metadata.name) && int(c.instance.substring(c.instance.size()
                 - 1)) <= self.spec.instances && (!has(self.spec.primary) || c.instance != self.spec.primary) && (!has(c.upstream)

@@ -43,7 +43,7 @@ async def test_after_an_outage_of_the_api_server_the_holder_comes_first(monkeypa
         with pytest.raises(Unavailable):
             await herd.b.leases.read()
     herd.api.down = False
-    with pytest.raises(ElectionDeferred, match="the Lease was renewed a moment ago"):
+    with pytest.raises(ElectionDeferred, match="the Lease was renewed recently"):
         await run_election(herd.b)
     herd.now += ASYNC_LEASE
     assert await run_election(herd.b) is not None

@@ -114,7 +114,7 @@ async def test_who_still_hears_a_holder_that_is_final_is_asked_again_soon(monkey
     herd.c.heartbeat.view = replace(  # type: ignore[misc]
         herd.c.heartbeat.view, granted_until=herd.now + SECOND, granted_epoch=5
     )
-    with pytest.raises(ElectionDeferred, match="orders-3: the holder was heard a moment ago") as why:
+    with pytest.raises(ElectionDeferred, match="orders-3: the primary sent a heartbeat recently") as why:
         await run_election(herd.b)
     assert why.value.wait <= candidate.SOON
 

@@ -51,15 +51,15 @@ async def test_it_takes_the_lease_above_all_promises_and_says_the_loss(monkeypat
     assert state.promoting is not None
     assert (lone.b.promised, lone.b.leases.authority) == (12, 12)
     assert lone.b.server.cut  # type: ignore[attr-defined]
-    with pytest.raises(Refused, match="for epoch 5, and the cluster is at 12"):
+    with pytest.raises(Refused, match="for epoch 5, but the cluster is at 12"):
         await take_over(lone.b, 5)
 
 
 @pytest.mark.parametrize(
     ("says", "why"),
     [
-        ({"orders-3": replica(WAL + 8)}, "orders-3 holds more"),
-        ({"orders-3": {}}, "orders-3 answers and may hold more"),
+        ({"orders-3": replica(WAL + 8)}, "orders-3 has more WAL"),
+        ({"orders-3": {}}, "orders-3 answers and may have more WAL"),
         ({"orders-3": replica(WAL, streaming=True)}, "streams from orders-1"),
         ({"orders-1": {"incarnation": A.incarnation}}, "orders-1 answers"),
     ],
@@ -91,6 +91,6 @@ async def test_a_renewal_ends_it(monkeypatch: pytest.MonkeyPatch, when: str) -> 
         lone.api.write(ALONE, "t1")
     else:
         lone.api.before = lambda: lone.api.write(ALONE, "t1")
-    with pytest.raises(Refused, match="sign of life"):
+    with pytest.raises(Refused, match="was alive"):
         await take_over(lone.b, 5)
     assert lone.api.state.holder == A

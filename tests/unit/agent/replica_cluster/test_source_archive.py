@@ -150,10 +150,13 @@ def test_it_says_how_far_it_is_and_why_no_stream_comes() -> None:
     assert decide(facts(site=replays), NOW).verdict.standing == Readiness.READY
     (_, said) = replica_cluster_status.conditions(facts(site=replays))
     assert (said.type, said.status, said.reason) == ("FollowsSource", "True", "ReplayingArchive")
-    assert said.message == "dr-1 replays the WAL archive of the source, up to a transaction of 2026-03-01 14:05 UTC."
+    assert (
+        said.message
+        == "dr-1 replays the WAL archive of the source, up to a transaction committed at 2026-03-01 14:05 UTC."
+    )
     later = replace(replays, last_commit=AT + timedelta(milliseconds=500), problem="orders-rw does not answer")
     (_, said) = replica_cluster_status.conditions(facts(site=later))
-    assert said.message.endswith("14:05 UTC, because no stream comes: orders-rw does not answer.")
+    assert said.message.endswith("14:05 UTC, because streaming is unavailable: orders-rw does not answer.")
     gap = Site(problem="the archive lacks 000000010000000000000005")
     (_, said) = replica_cluster_status.conditions(facts(site=gap))
     assert (said.status, said.message) == ("False", "the archive lacks 000000010000000000000005.")
@@ -194,18 +197,18 @@ def reader(report: FollowerReport) -> SourceArchive:
 @pytest.mark.parametrize(
     ("report", "waits_for"),
     [
-        pytest.param(FollowerReport(timeline=2, line=((2, 1, 100),)), "is replayed first", id="it gives"),
+        pytest.param(FollowerReport(timeline=2, line=((2, 1, 100),)), "replayed first", id="it gives"),
         pytest.param(FollowerReport(timeline=2, line=((2, 1, 100),), ended=5.0), "", id="at its end"),
         pytest.param(FollowerReport(timeline=1, looked=5.0), "", id="older than what is here"),
-        pytest.param(FollowerReport(timeline=1, looked=40.0), "is replayed first", id="older when it was last read"),
+        pytest.param(FollowerReport(timeline=1, looked=40.0), "replayed first", id="older when it was last read"),
         pytest.param(
             FollowerReport(timeline=3, line=((2, 1, 100), (3, 2, 600)), ended=5.0),
-            "copied anew",
+            "re-cloned",
             id="left before the end",
         ),
         pytest.param(
             FollowerReport(failing=1e6, error="The key is wrong.", refused=True),
-            "The key is wrong. Correct",
+            "The key is wrong. Fix",
             id="refused",
         ),
     ],
@@ -280,6 +283,6 @@ async def test_what_was_read_ahead_is_removed_after_a_promotion(tmp_path: Path) 
 def test_an_archive_of_another_database_is_told_by_its_folder() -> None:
     assert source.other_system("a/prod/orders-7412345678901234567", "7412345678901234567") == ""
     assert source.other_system("a/by-hand", "7412345678901234567") == ""
-    assert "is of database system 7412345678901234568" in source.other_system(
+    assert "belongs to database system 7412345678901234568" in source.other_system(
         "prod/orders-7412345678901234568", "7412345678901234567"
     )

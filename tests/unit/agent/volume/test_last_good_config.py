@@ -88,7 +88,7 @@ async def test_a_replica_that_new_settings_keep_down_keeps_its_data(
     assert 100 < await standby.starts(600) < 200, "about every five seconds"
     assert not standby.clone.called
     assert standby.instance.illness["ailment"] == "SettingsFail"
-    assert standby.instance.illness["why"] == "PostgreSQL does not start since huge_pages changed"
+    assert standby.instance.illness["why"] == "PostgreSQL has failed to start since huge_pages changed"
     standby.instance.ends.append((standby.now, False))
     assert await standby.doctor.examine(None) == 5
     standby.instance.config = object()

@@ -171,7 +171,7 @@ async def test_backups_in_a_store_that_lost_some_meet_no_objective() -> None:
     stores[0]["lost"] = ["b1 is gone."]
     seen = objectives.look(await gather("prod", "orders", there.env()))
     assert (seen.figures["matriarch_rpo_exposure_seconds"], seen.conditions[0].reason) == (3 * 86_400, "RpoMissed")
-    assert "store near lacks" in seen.conditions[0].message
+    assert "store near has lost data" in seen.conditions[0].message
 
 
 async def test_the_figures_of_a_deleted_cluster_go(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -40,7 +40,7 @@ def test_it_waits_for_others_and_is_as_its_spec_wants_it(others: dict[str, objec
     plan = decide(replace(facts, **others), w.now)  # type: ignore[arg-type]  # fields by name
     assert plan.actions == (Apply(Ref("Service", "orders-rw")),)
     assert plan.verdict.standing is Readiness.READY
-    assert "when it is its turn" in plan.verdict.message
+    assert "waiting for their turn" in plan.verdict.message
     absent = decide(replace(facts, poolers=(), **others), w.now)  # type: ignore[arg-type]
     assert Apply(DEPLOYMENT) in absent.actions, "one that is not there waits for nobody"
 

@@ -215,7 +215,7 @@ async def test_a_store_of_several_clusters_or_none_is_refused_by_what_it_holds(t
         cluster_in(tmp_path, folder)
     found = await check(tmp_path)
     assert found.reason == Reason.BACKUP_NOT_FOUND
-    assert "(prod/orders-1, prod/shop-2): source.store.cluster has to lead" in found.message
+    assert "(prod/orders-1, prod/shop-2): set source.store.cluster" in found.message
 
 
 def test_a_command_finds_the_only_cluster_of_a_bucket_and_names_several(tmp_path: Path) -> None:
@@ -224,7 +224,7 @@ def test_a_command_finds_the_only_cluster_of_a_bucket_and_names_several(tmp_path
     assert cluster_store(str(tmp_path), None) == parse_store(str(tmp_path), None).below("prod/orders-1")
     assert cluster_store(f"{tmp_path}/prod/orders-1", None) == parse_store(f"{tmp_path}/prod/orders-1", None)
     cluster_in(tmp_path, "prod/shop-2")
-    with pytest.raises(Refused, match=r"prod/orders-1, prod/shop-2\): add the one that is meant to the address"):
+    with pytest.raises(Refused, match=r"prod/orders-1, prod/shop-2\): append one of them to the store URL"):
         cluster_store(str(tmp_path), None)
 
 

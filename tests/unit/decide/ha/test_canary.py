@@ -67,7 +67,7 @@ async def test_a_hang_that_nobody_can_take_over_from_is_told_until_it_ends(monke
     now = canary._succeeded + 3 * S
     canary._failed = 2
     await canary._act(now)
-    assert "does not commit" in instance.stuck
+    assert "does not complete commits" in instance.stuck
     assert list(instance.warnings) == ["canary"]
 
     for out_of_ids, told in ((True, "PostgreSQL is out of transaction IDs"), (False, "")):

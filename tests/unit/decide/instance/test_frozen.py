@@ -124,7 +124,7 @@ async def test_readers_are_led_elsewhere_until_it_says_otherwise(monkeypatch: py
 
 
 async def test_it_is_no_heir() -> None:
-    with pytest.raises(Refused, match="orders-2 takes no connections now"):
+    with pytest.raises(Refused, match="orders-2 does not accept connections"):
         await demotion.check_heir(primary([sender(END)], frozen=["orders-2"]), "orders-2")
 
 
@@ -135,15 +135,15 @@ async def test_it_is_elected_neither(monkeypatch: pytest.MonkeyPatch, more: int)
     herd = herd_of(monkeypatch, b=0, more=more)
     herd.b.frozen_since = 1
     if more:
-        with pytest.raises(ElectionDeferred, match="orders-2 was asked to stand"):
+        with pytest.raises(ElectionDeferred, match="orders-2 was asked to run for election"):
             await run_election(herd.c)
-        with pytest.raises(ElectionDeferred, match="PostgreSQL of orders-2 takes no connections"):
+        with pytest.raises(ElectionDeferred, match="PostgreSQL on orders-2 does not accept connections"):
             await run_election(herd.b)
         assert (herd.api.state.holder, herd.b.promised) == (A, 0)
         herd.b.frozen_since = 0
         assert await run_election(herd.b) is not None
     else:
-        with pytest.raises(ElectionDeferred, match="orders-3 was asked to stand"):
+        with pytest.raises(ElectionDeferred, match="orders-3 was asked to run for election"):
             await run_election(herd.b)
         assert await run_election(herd.c) is not None
         assert herd.api.state.holder == C

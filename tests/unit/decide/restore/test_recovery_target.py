@@ -89,7 +89,7 @@ async def test_the_end_is_that_of_the_first_replay(tmp_path: Path, ends: int) ->
     route = Route(timeline=2, end=9 * SEGMENT_SIZE, until=datetime(2026, 3, 1, tzinfo=UTC))
     known = cast("RecoveryPlan", type("Known", (), {"whole": 5 * SEGMENT_SIZE, "route": route}))
     if ends < 5:
-        with pytest.raises(Unavailable, match="a file in between"):
+        with pytest.raises(Unavailable, match="a WAL file in between"):
             await _or_to_its_end(TIME, known, tmp_path, run)
     else:
         assert (await _or_to_its_end(TIME, known, tmp_path, run)).timeline == 3
@@ -129,8 +129,8 @@ def test_the_check_waits_until_the_segment_is_archived(monkeypatch: pytest.Monke
 @pytest.mark.parametrize(
     ("archived", "says"),
     [
-        pytest.param((), "its own end, 2026-03-01T02:00:00Z", id="no archive"),
-        pytest.param((2,), "its own end", id="switched off before the backup"),
+        pytest.param((), "the end of the backup, 2026-03-01T02:00:00Z", id="no archive"),
+        pytest.param((2,), "the end of the backup", id="switched off before the backup"),
         pytest.param((3, 4), "", id="WAL follows"),
     ],
 )

@@ -58,7 +58,7 @@ LAST = "LOG:  last completed transaction was at log time 2026-03-01 14:05:00.123
                 f'FATAL:  could not restore file "{FIVE}" from archive: child process exited with exit code 200',
             ],
             Corrupt,
-            f"{FIVE}: The object is damaged: chunk 0 is not authentic. Take an earlier target.",
+            f"{FIVE}: The object is damaged: chunk 0 is not authentic. Choose an earlier target.",
             id="a damaged file",
         ),
         pytest.param(
@@ -73,11 +73,11 @@ LAST = "LOG:  last completed transaction was at log time 2026-03-01 14:05:00.123
             "the disk is full",
             id="what is missing explains nothing",
         ),
-        pytest.param([], Unavailable, "said nothing", id="killed"),
+        pytest.param([], Unavailable, "no output", id="killed"),
         pytest.param(
             ["FATAL:  requested recovery stop point is before consistent recovery point"],
             Refused,
-            "name an earlier backup",
+            "choose an earlier backup",
             id="a moment within the backup",
         ),
     ],
@@ -160,5 +160,5 @@ def test_the_task_and_its_result_come_back_as_they_went() -> None:
     task = RecoverTask(backup="b", restore_id="r", volume="/v", moment=RecoveryTarget(kind="latest"))
     spec = JobSpec(task="recover", cluster=identity_of, store=store, recover=task)
     assert JobSpec.from_json(spec.to_json()) == spec
-    with pytest.raises(ValueError, match="needs the member recover"):
+    with pytest.raises(ValueError, match="needs the field recover"):
         JobSpec(task="recover", cluster=identity_of, store=store)

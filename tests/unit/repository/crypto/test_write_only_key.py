@@ -116,7 +116,7 @@ def test_from_a_key_to_a_pair_and_back(store: LocalDirectory) -> None:
         name, wal(1, 1, system=int(SYSTEM))
     )
     before = files(store)
-    with pytest.raises(Refused, match="only its private key can prove"):
+    with pytest.raises(Refused, match="cannot verify the new key slots"):
         key_rotation.rotate(store, [KEY], PAIR.public)
     assert files(store) == before
     done = key_rotation.rotate(store, [KEY], PAIR)

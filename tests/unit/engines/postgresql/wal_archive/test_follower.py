@@ -264,5 +264,5 @@ def test_a_forced_promotion_takes_what_the_archive_has(facts: FollowerProgress, 
 
 def test_a_refusal_is_said_with_the_way_out() -> None:
     said = rest(FollowerProgress(streams=False, asked=1.0, refusal="The key is wrong."))
-    assert "it can't be read: The key is wrong. Correct that, or" in said
-    assert said.endswith("take replica.source.archive out of the spec")
+    assert "cannot be read: The key is wrong. Fix that or" in said
+    assert said.endswith("remove replica.source.archive from the spec")

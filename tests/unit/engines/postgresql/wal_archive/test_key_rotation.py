@@ -59,9 +59,9 @@ def test_a_folder_above_the_cluster_s_is_refused_and_not_called_done(tmp_path: P
     ownership.claim(LocalDirectory(LocalStore(path=str(tmp_path / "above" / "orders-1"))), None, SYSTEM, "now")
     above = LocalDirectory(LocalStore(path=str(tmp_path / "above")))
     for look in (False, True):
-        with pytest.raises(Refused, match=r"no cluster's folder.*orders-1"):
+        with pytest.raises(Refused, match=r"not a cluster's directory.*orders-1"):
             key_rotation.rotate(above, [] if look else [KEY], NEW, look=look)
-    with pytest.raises(Refused, match="no cluster's folder"):
+    with pytest.raises(Refused, match="not a cluster's directory"):
         list(key_rotation.holders(above))
 
 
