@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from matriarch.web import requests, responses
-from matriarch.web.api import MOST
+from matriarch.web.api import MAX_LIMIT
 
 PATH = Path(__file__).parents[2] / "docs/reference/openapi.json"
 Schema = dict[str, Any]
@@ -198,7 +198,7 @@ def document() -> Schema:
                             "The maximum number of backups to list.",
                             type="integer",
                             minimum=1,
-                            maximum=MOST,
+                            maximum=MAX_LIMIT,
                             default=100,
                         ),
                     ],

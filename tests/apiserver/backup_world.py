@@ -138,7 +138,7 @@ class World:
 
     async def serve_authority(self, name: str) -> None:
         """The cluster's certificate authority, as its reconciler makes it."""
-        pair = pki.make_authority(name, self.namespace, datetime.now(UTC))
+        pair = pki.create_ca(name, self.namespace, datetime.now(UTC))
         data = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": pair.certificate}
         await self.make("Secret", f"{name}-ca", stringData=data)
 

@@ -129,7 +129,7 @@ class Orders:
             for name in sorted(INSTANCES, key=lambda i: (i != state.bootstrap, i))
         )
         await self.swap(lambda s: lease_changes.bootstrapped(s, me, system, "n", promises=[s.epoch + 1]))
-        await self.swap(lambda s: lease_changes.voters_set(lease_changes.opened_set(s), "quorum", others, 1))
+        await self.swap(lambda s: lease_changes.set_voters(lease_changes.mark_opened(s), "quorum", others, 1))
 
     async def answer(self, *, free: int = 10 * GIB, kept: tuple[str, ...] = ()) -> None:
         """As the agents of a cluster at work would."""

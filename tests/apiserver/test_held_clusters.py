@@ -57,7 +57,7 @@ async def test_a_lifted_hold_starts_instances_and_keeps_their_data(cluster_world
     await world.reconcile(2)
     found = await world.get("Lease", "orders")
     assert found is not None
-    state = lease_changes.filled(lease_codec.from_manifest(found).state, "u1")
+    state = lease_changes.mark_restored(lease_codec.from_manifest(found).state, "u1")
     found["metadata"]["annotations"][lease_codec.ANNOTATION] = lease_codec.encode(state)
     await world.kube.replace(found)
     await world.reconcile(2)
@@ -79,7 +79,7 @@ async def test_a_restored_cluster_that_loses_its_lease_keeps_its_volumes(
     await world.reconcile(2)
     found = await world.get("Lease", "orders")
     assert found is not None
-    state = lease_changes.filled(lease_codec.from_manifest(found).state, "u1")
+    state = lease_changes.mark_restored(lease_codec.from_manifest(found).state, "u1")
     state = lease_changes.bootstrapped(state, Member("orders-1", "abc"), SYSTEM, "n")
     found["metadata"]["annotations"][lease_codec.ANNOTATION] = lease_codec.encode(state)
     found["metadata"]["annotations"][names.DELETION_POLICY] = "Retain"

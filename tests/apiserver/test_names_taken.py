@@ -115,7 +115,7 @@ async def test_deletion_with_the_data_spares_a_secret_that_was_put_in_the_place_
 
 async def test_secrets_of_the_user_s_are_taken_over_by_their_label(cluster_world: ClusterWorld) -> None:
     """With the types that users and other tools give them."""
-    ca = pki.make_authority("mine", cluster_world.namespace, cluster_world.env.now())
+    ca = pki.create_ca("mine", cluster_world.namespace, cluster_world.env.now())
     for name, kind, content in (
         ("orders-app", "kubernetes.io/basic-auth", {"username": "app", "password": "theirs"}),
         ("orders-ca", "kubernetes.io/tls", {"tls.crt": ca.certificate, "tls.key": ca.key}),

@@ -265,7 +265,7 @@ async def test_when_it_is_deleted_while_nobody_listens_and_clients_are_not_refus
     await verified(world, "back")
     assert (await replicas(world))["web"] == 0
     await world.kube.delete("Restore", world.namespace, "back")
-    await application.start_again(world.env, None)  # as each resync does
+    await application.restart_workloads(world.env, None)  # as each resync does
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
 
 
@@ -288,7 +288,7 @@ async def test_a_workload_that_cannot_be_started_keeps_nothing_else_back(
     assert await closed_by(world) == ""
     assert await replicas(world) == {"web": 0, "queue": 2, "idle": 0, "other": 5}
     monkeypatch.undo()
-    await application.start_again(world.env, world.namespace)
+    await application.restart_workloads(world.env, world.namespace)
     assert (await replicas(world))["web"] == 3
 
 

@@ -50,7 +50,7 @@ class Webhook(BaseHTTPRequestHandler):
 async def rewriting(cluster_world: ClusterWorld, kubectl: Kubectl, tmp_path: Path) -> AsyncIterator[ClusterWorld]:
     """The namespace, with a webhook for what is made in it."""
     now = datetime.now(UTC)
-    authority = pki.make_authority("webhook", "test", now)
+    authority = pki.create_ca("webhook", "test", now)
     leaf = pki.issue(authority, "localhost", ["localhost"], now, server=True)
     (tmp_path / "pair.pem").write_text(leaf.certificate + leaf.key)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from matriarch.agent.heartbeat.client import HeartbeatClient
-from matriarch.agent.heartbeat.messages import state_of
+from matriarch.agent.heartbeat.messages import parse_state
 from matriarch.agent.supervisor.client import SupervisorClient
 from matriarch.common.errors import MatriarchError
 
@@ -49,7 +49,7 @@ async def main(run: Path) -> None:
                     case "state":
                         answer["result"] = asdict(await supervisor.state())
                     case "beat":
-                        sent = state_of(order["state"])
+                        sent = parse_state(order["state"])
                         await heartbeat.send(sent)
                         answer["result"] = await heartbeat.in_force(sent.sequence, 5)
                     case "views":

@@ -275,7 +275,7 @@ def looks(data: bytes) -> None:
     for look in (
         lambda: catalog.read_catalog(store),
         lambda: catalog.find(store, "latest"),
-        lambda: list(key_rotation.holders(store)),
+        lambda: list(key_rotation.list_data_keys(store)),
         lambda: key_rotation.rotate(store, [KEK], Kek.of(bytes(32))),
         lambda: wal_listing.histories(store, wal_listing.read_listing(store), (KEK,)),
         lambda: catalog.sweep(store),

@@ -144,8 +144,8 @@ def test_every_alert_fires_for_the_cluster_that_is_ill_and_for_no_other(engine: 
 
 
 def test_a_cluster_of_which_nothing_is_known_raises_no_alert(engine: Engine) -> None:
-    nothing = {**metrics_backup.figures({}, {}, []), **metrics_cluster.figures({}).gauges}
-    assert drill_status.figures({}, asked=True, overdue=False) == {}
+    nothing = {**metrics_backup.backup_gauges({}, {}, []), **metrics_cluster.cluster_gauges({}).gauges}
+    assert drill_status.drill_gauges({}, asked=True, overdue=False) == {}
     given = [series(n, {"namespace": "prod", "cluster": "new"}, f"{value}+0x90") for n, value in nothing.items()]
     given.append(series("matriarch_controller_active", {}, "1+0x90"))
     quiet = [expect(rule.alert, 90) for rule in rules()]
@@ -200,13 +200,13 @@ def _of_cluster(name: str, *, well: bool) -> dict[str, float]:
         "status": {"phase": "Complete", "startedAt": rfc3339(ended), "finishedAt": rfc3339(ended), **where},
     }
     healthy = ("True", "BackedUp") if well else ("False", "Overdue")
-    found = metrics_backup.figures(status, summary, [backup], healthy, NOW, key_gone=not well)
-    return {**found, **objectives.look(_around(name, status, backup, well=well)).figures}
+    found = metrics_backup.backup_gauges(status, summary, [backup], healthy, NOW, key_gone=not well)
+    return {**found, **objectives.evaluate_objectives(_around(name, status, backup, well=well)).figures}
 
 
 def _of_schedule(*, well: bool) -> dict[str, float]:
     stalled = {"matriarch_backup_schedule_stalled": float(not well)}
-    return {**drill_status.figures(_drills(well=well), asked=True, overdue=not well), **stalled}
+    return {**drill_status.drill_gauges(_drills(well=well), asked=True, overdue=not well), **stalled}
 
 
 def _drills(*, well: bool) -> Object:

@@ -15,7 +15,7 @@ import pytest
 
 from matriarch.agent.pooler.console import Console
 from matriarch.agent.pooler.gate import Gate
-from matriarch.agent.pooler.primary import meet
+from matriarch.agent.pooler.primary import connect_to_primary
 from matriarch.postgres.config.pgbouncer import POOLER_ROLE, Pool, render
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
@@ -136,7 +136,7 @@ async def pooler(
     with (folder / "log").open("wb") as log:
         program = subprocess.Popen([box.bin / "pgbouncer", settings], stdout=log, stderr=log)  # noqa: ASYNC220 - ended below
     path = folder / f".s.PGSQL.{port}"
-    gate = Gate(path, lambda seconds: meet("127.0.0.1", folder, seconds, port=service.port))
+    gate = Gate(path, lambda seconds: connect_to_primary("127.0.0.1", folder, seconds, port=service.port))
     made = Pooler(folder, port, program, gate, Console(path))
     await eventually(path.exists, "PgBouncer listens")
     made.keeper = asyncio.create_task(gate.run())

@@ -270,7 +270,7 @@ async def two_sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
 
     monkeypatch.setattr(follow.Follower, "upstream", of_this_box)
     monkeypatch.setattr(follow, "_reachable", reachable)
-    monkeypatch.setattr(designation, "AWAY", 4 * designation.SECOND)
+    monkeypatch.setattr(designation, "REPLACE_AFTER", 4 * designation.SECOND)
     one, two = await box.primary(), box.member(2)
     await one.sql("CREATE TABLE t (i int)")
     status = await one.server.status()

@@ -144,18 +144,18 @@ async def test_settings_that_keep_a_standby_down_are_named(box: Box) -> None:
     two = await box.standby(2, one)
     files = MemberFiles(two.paths.volume / "member")
     agent: Any = SimpleNamespace(server=two.server, files=files, ran_with=None)
-    last_good_config.note(agent)
+    last_good_config.record_good_start(agent)
     assert await two.server.stop("fast")
     await two.server.configure(replace(two.settings, preload=("nowhere",)))
     with pytest.raises(Unavailable, match="exited during startup"):
         await two.server.start_standby(two.upstream(one))
-    assert await last_good_config.changed(agent) == ("shared_preload_libraries",)
+    assert await last_good_config.changed_parameters(agent) == ("shared_preload_libraries",)
     await eventually(files.settings, "it is on the volume")
     after_a_restart: Any = SimpleNamespace(server=two.server, files=files, ran_with=None)
-    assert await last_good_config.changed(after_a_restart) == ("shared_preload_libraries",)
+    assert await last_good_config.changed_parameters(after_a_restart) == ("shared_preload_libraries",)
     await two.server.configure(two.settings)
     await two.server.start_standby(two.upstream(one))
-    assert await last_good_config.changed(agent) == ()
+    assert await last_good_config.changed_parameters(agent) == ()
 
 
 async def _replayed(member: Member, lsn: int) -> bool:

@@ -253,7 +253,7 @@ async def test_what_the_new_primary_lacks_goes_from_relay_and_replica(sites: lis
         winner, position = less.instance.me, await less.instance.position()
         assert winner is not None
         await less.instance.leases.change(
-            lambda s: lease_changes.forced_over(s, winner, s.epoch + 1, position, new_nonce())
+            lambda s: lease_changes.force_takeover(s, winner, s.epoch + 1, position, new_nonce())
         )
     await less.leads()
     await write(less, 2)

@@ -75,12 +75,12 @@ async def test_the_tools_of_a_dead_agent_are_ended(box: Box) -> None:
     (checkpointer,) = one.children("checkpointer")
     os.kill(checkpointer, signal.SIGSTOP)  # so that the base backup waits for its checkpoint
     agent = await _agent(two, "clone", two.upstream(one))
-    await eventually(lambda: processes.strays(two.paths.pgdata), "its base backup runs")
+    await eventually(lambda: processes.find_orphaned_tools(two.paths.pgdata), "its base backup runs")
     agent.kill()
     await agent.wait()
-    assert processes.strays(two.paths.pgdata)
+    assert processes.find_orphaned_tools(two.paths.pgdata)
     await two.restart_agent()
-    assert processes.strays(two.paths.pgdata) == []
+    assert processes.find_orphaned_tools(two.paths.pgdata) == []
     os.kill(checkpointer, signal.SIGCONT)
     await two.server.clone(two.upstream(one))
     await two.server.start_standby(two.upstream(one))
@@ -100,7 +100,7 @@ async def test_a_clone_tells_its_progress_and_ends_when_it_stalls(box: Box) -> N
     with pytest.raises(Unavailable, match="made no progress"):
         await two.server.clone(two.upstream(one), stall=1.5)
     os.kill(checkpointer, signal.SIGCONT)
-    assert processes.strays(two.paths.pgdata) == []
+    assert processes.find_orphaned_tools(two.paths.pgdata) == []
     await two.server.start_standby(two.upstream(one))  # what was there before is there still
     await streaming(one, two)
 
@@ -205,7 +205,7 @@ async def test_a_rewind_killed_half_way_is_never_started(box: Box) -> None:
     agent.kill()
     await agent.wait()
     await one.restart_agent()
-    assert processes.strays(one.paths.pgdata) == []
+    assert processes.find_orphaned_tools(one.paths.pgdata) == []
     for start in (one.server.start_primary(), one.server.start_standby(one.upstream(two))):
         with pytest.raises(Refused, match="re-clone it"):
             await start
@@ -360,7 +360,7 @@ async def _kill_after(member: Member, delay: float, call: str, upstream: Upstrea
     await asyncio.sleep(delay)
     if agent.returncode is None:
         agent.kill()
-    for pid in processes.strays(member.paths.pgdata):
+    for pid in processes.find_orphaned_tools(member.paths.pgdata):
         with contextlib.suppress(ProcessLookupError):  # it ended by itself meanwhile
             os.kill(pid, signal.SIGKILL)
     await agent.wait()

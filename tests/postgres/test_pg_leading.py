@@ -76,7 +76,7 @@ async def test_our_roles_are_let_into_databases_that_were_closed_to_all(
     box: Box, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with two_sites(box, monkeypatch) as (home, _):
-        monkeypatch.setattr(leadership, "LOWERED_EVERY", 0.5)
+        monkeypatch.setattr(leadership, "SYNC_OVERRIDES_EVERY", 0.5)
         await home.start()
         await home.leads()
         lets_in = "SELECT has_database_privilege('{}', '{}', 'CONNECT')"
@@ -98,7 +98,7 @@ async def test_databases_that_want_a_vacuum_or_new_indexes_are_told_of(
     box: Box, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with two_sites(box, monkeypatch) as (home, _):
-        monkeypatch.setattr(leadership, "LOWERED_EVERY", 0.5)
+        monkeypatch.setattr(leadership, "SYNC_OVERRIDES_EVERY", 0.5)
         await home.start()
         await home.leads()
         assert home.instance.ageing == ()

@@ -174,7 +174,7 @@ async def test_ending_consumers_sees_them_gone(box: Box, consumer: Consumer) -> 
     await eventually(lambda: _pids(one), "it reads")
     (before,) = await _pids(one)
     assert await one.server.end_consumers() == 1
-    assert not processes.alive(processes.look(before))
+    assert not processes.alive(processes.read_process(before))
     await eventually(lambda: _pids(one), "it comes back", within=30)
 
 

@@ -215,8 +215,8 @@ async def test_the_other_instances_cascade_and_take_the_place(sites: tuple[Site,
     assert len(await home.member.server.replication()) == 1
     await eventually(lambda: _streams_from(three, two), "the other one cascades", within=30)
 
-    next_one = await role_changes.check_next(three.instance, two.member.instance)
-    await role_changes.hand_on(three.instance, next_one)
+    next_one = await role_changes.check_designation_target(three.instance, two.member.instance)
+    await role_changes.designate(three.instance, next_one)
     await two.follows()
     await eventually(lambda: _streams_from(two, three), "the places are exchanged", within=30)
     await home.member.sql("INSERT INTO t VALUES (3)")

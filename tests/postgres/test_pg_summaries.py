@@ -22,7 +22,7 @@ from matriarch.agent.instance import Instance
 from matriarch.agent.member_files import MemberFiles
 from matriarch.agent.tls import Tls
 from matriarch.agent.volume import summarizer
-from matriarch.agent.volume.summarizer import quiet, set_aside
+from matriarch.agent.volume.summarizer import disable_for_promotion, disable_for_shutdown
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from tests.postgres.pgbox import Box, Member, eventually
@@ -129,7 +129,7 @@ async def test_one_that_sleeps_after_an_error_is_gone_before_a_planned_stop(box:
         await eventually(one.server.summarizer_failed, "it failed", within=AWAKE)
         here = _Here(one)
         with ExitStack() as stopping:
-            await quiet(here, "", stopping)  # type: ignore[arg-type]  # all that it needs of an instance
+            await disable_for_shutdown(here, "", stopping)  # type: ignore[arg-type]  # all that it needs of an instance
             assert one.children("walsummarizer") == []
             assert not here.summarizes
         assert not await one.server.summarizer_failed()
@@ -174,7 +174,7 @@ async def test_one_that_fails_does_not_hold_up_a_promotion(box: Box) -> None:
     async with _heir_whose_summarizer_fails(box) as two:
         here = _Here(two)
         with ExitStack() as promoting:
-            await set_aside(here, promoting)  # type: ignore[arg-type]  # all that it needs of an instance
+            await disable_for_promotion(here, promoting)  # type: ignore[arg-type]  # all that it needs of an instance
             await here.apply()
             await two.server.promote(2)
         assert here.summarizes
@@ -185,7 +185,7 @@ async def test_a_second_attempt_leaves_it_off(box: Box) -> None:
         here = _Here(two)
         for _ in range(2):  # between them an agent forgets that it was put aside
             with ExitStack() as promoting:
-                await set_aside(here, promoting)  # type: ignore[arg-type]  # all that it needs of an instance
+                await disable_for_promotion(here, promoting)  # type: ignore[arg-type]  # all that it needs of an instance
                 await here.apply()
                 await two.server.summarizer_gone()
         assert two.children("walsummarizer") == []

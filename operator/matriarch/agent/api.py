@@ -18,7 +18,7 @@ from matriarch.agent.election.takeover import take_over
 from matriarch.agent.instance import Instance
 from matriarch.agent.peers import PORT
 from matriarch.agent.primary import switchover_routing, upstream
-from matriarch.agent.primary.demotion import check_heir
+from matriarch.agent.primary.demotion import check_switchover_target
 from matriarch.agent.probes import PORT as PROBES
 from matriarch.agent.probes import Probes
 from matriarch.agent.status import instance_status, is_counted, is_ready
@@ -135,7 +135,7 @@ class Api:
         return await voting.promise(self._instance, int(body["epoch"]), to_another=True)
 
     async def lead(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:
-        won = await candidate.taken_from_peer(self._instance, body)
+        won = await candidate.complete_handed_over_election(self._instance, body)
         self._won(won)
         return {"epoch": won.epoch}
 
@@ -154,7 +154,7 @@ class Api:
         if instance.config is None or member.instance not in instance.config.instances:
             raise Refused(f"{member.instance} is not an instance of the cluster's spec", reason="NotWanted")
         if body.get("again"):
-            upstream.permit(instance, member.instance)
+            upstream.grant_clone_permit(instance, member.instance)
         if body.get("done"):
             instance.permits.pop(member.instance, None)
         await instance.server.ensure_slots({slot_name(i): None for i in instance.others})
@@ -162,7 +162,9 @@ class Api:
 
     async def upstream(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:
         name, frozen = str(body["instance"]), bool(body.get("frozen"))
-        return await upstream.tell(self._instance, name, frozen=frozen, address=str(body.get("address") or ""))
+        return await upstream.report_upstream(
+            self._instance, name, frozen=frozen, address=str(body.get("address") or "")
+        )
 
     async def elect(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:
         log.info("election check requested: %s", body.get("reason"))
@@ -175,7 +177,7 @@ class Api:
                 f"a switchover to {self._instance.switchover['to']} is in progress; wait until it finishes",
                 reason="Running",
             )
-        heir = await check_heir(self._instance, str(body["to"]))
+        heir = await check_switchover_target(self._instance, str(body["to"]))
         self._switchover(heir)
         return {"to": heir.instance}
 

@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 AGAIN = 0.1  # seconds between retries
 
 
-def take(instance: Instance, manifest: Mapping[str, Any]) -> None:
+def adopt_config(instance: Instance, manifest: Mapping[str, Any]) -> None:
     """Adopt the configuration in the ConfigMap `manifest`. If it is invalid, keep the last valid one."""
     try:
         config, doc = ClusterConfig.from_manifest(manifest)
@@ -39,7 +39,7 @@ def take(instance: Instance, manifest: Mapping[str, Any]) -> None:
         instance.nudge()
 
 
-async def ask(instance: Instance) -> None:
+async def fetch_config(instance: Instance) -> None:
     """Read the configuration, and retry until the API server responds or this instance loses the Lease."""
     env = instance.env
     while instance.is_holder:
@@ -52,5 +52,5 @@ async def ask(instance: Instance) -> None:
             continue
         # If the watch delivered a version in the meantime, that one may be newer than this response.
         if found is not None and instance.config_version == before:
-            take(instance, found)
+            adopt_config(instance, found)
         return

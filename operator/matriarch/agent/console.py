@@ -43,7 +43,7 @@ class Console:
         return self._lost
 
 
-def refuse(name: str, text: str) -> None:
+def print_startup_error(name: str, text: str) -> None:
     """Print why a process cannot start. This write may block."""
     sys.stderr.write(f"{name}: {text}\n")
     sys.stderr.flush()

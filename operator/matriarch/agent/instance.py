@@ -28,8 +28,8 @@ from matriarch.agent.primary.routing import Routing
 from matriarch.agent.supervisor.client import SupervisorClient
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.election import LeaderLiveness, Voter
-from matriarch.decide.ha.guard import Guard, gives_way, guard_of
-from matriarch.decide.ha.lease import LeaseState, plain
+from matriarch.decide.ha.guard import Guard, guard_of, should_yield
+from matriarch.decide.ha.lease import LeaseState, without_renewal_fields
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.transitions import Role as NotedRole
 from matriarch.decide.instance.disk_space import Space
@@ -147,7 +147,7 @@ class Instance:
         lease = self.lease
         if self.outdated and self.is_holder:
             return True
-        return lease is not None and self.server_role != "primary" and gives_way(lease, boottime() - self.served)
+        return lease is not None and self.server_role != "primary" and should_yield(lease, boottime() - self.served)
 
     @property
     def lets_in(self) -> bool:
@@ -305,7 +305,7 @@ class Instance:
                 "the Lease has not been read from the API server yet, and its local copy cannot justify a rewind "
                 "or re-clone"
             )
-        if self.lease is None or plain(self.lease) != plain(lease):
+        if self.lease is None or without_renewal_fields(self.lease) != without_renewal_fields(lease):
             return "the Lease has changed"
         if self.epoch_heard > lease.epoch:
             return f"a peer reports epoch {self.epoch_heard}, but the Lease is at epoch {lease.epoch}"

@@ -9,18 +9,18 @@ from collections.abc import Awaitable, Callable
 
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.election.leases import new_nonce
-from matriarch.agent.election.transitions import note
-from matriarch.agent.election.voting import keep_promise
+from matriarch.agent.election.transitions import log_transition
+from matriarch.agent.election.voting import persist_promise
 from matriarch.agent.instance import Instance
 from matriarch.agent.primary import demotion
 from matriarch.agent.primary.promotion import START_WAIT, Holder
-from matriarch.agent.primary.switchover_routing import door_of_standby
-from matriarch.agent.replica_cluster.role_changes import take_place
+from matriarch.agent.primary.switchover_routing import standby_gate_state
+from matriarch.agent.replica_cluster.role_changes import record_new_incarnation
 from matriarch.agent.replica_cluster.source_archive import SourceArchive
 from matriarch.agent.replica_cluster.source_follower import SourceFollower
-from matriarch.agent.settings import apply_anew
+from matriarch.agent.settings import apply_before_start
 from matriarch.agent.standby.follow import Follower
-from matriarch.agent.ticks import TURN, until_turn
+from matriarch.agent.ticks import TICK_INTERVAL, until_tick
 from matriarch.agent.volume import last_good_config
 from matriarch.common.errors import Corrupt, MatriarchError
 from matriarch.decide.ha import lease_changes, role, stale_volume
@@ -37,7 +37,11 @@ MAX_PAUSE = 10.0
 
 def _in_step(pause: float) -> float:
     """Align a pause of two or more ticks with the shared ticks. Leave a shorter pause unchanged."""
-    return until_turn(asyncio.get_running_loop().time(), round(pause / TURN)) if pause >= 2 * TURN else pause
+    return (
+        until_tick(asyncio.get_running_loop().time(), round(pause / TICK_INTERVAL))
+        if pause >= 2 * TICK_INTERVAL
+        else pause
+    )
 
 
 class Loop:
@@ -97,11 +101,11 @@ class Loop:
         if not instance.is_holder:
             self.holder.won = None
         if instance.server_role != "stopped" and instance.server.postmaster() is None:
-            await demotion.postgres_ended(instance, None)
+            await demotion.handle_postgres_exit(instance, None)
             return 0.0
         facts = await self._facts()
         if instance.server_role in ("primary", "standby"):
-            last_good_config.note(instance)
+            last_good_config.record_good_start(instance)
         step = role.next_step(facts)
         if (said := f"{step.kind} {step.why}") != self._last:
             self._last = said
@@ -184,14 +188,14 @@ class Loop:
         instance, lease = self._instance, self._instance.lease
         found, role_now = "", instance.server_role
         rests = role_now in ("stopped", "standby") and data in ("primary", "standby")
-        if lease is not None and instance.is_holder and stale_volume.matters(lease) and rests:
+        if lease is not None and instance.is_holder and stale_volume.check_applies(lease) and rests:
             control = self._control if role_now == "stopped" else await instance.server.control_data()
             assert control is not None
             timeline = max(control.timeline, control.minimum_recovery_timeline)
             # WAL before the last checkpoint may have been removed normally.
             past = lease.wal is None or lease.wal.lsn <= control.checkpoint
             reaches = past or (lease.wal is not None and await instance.server.reaches(lease.wal.lsn))
-            found = stale_volume.why(stale_volume.VolumeFacts(lease, timeline, reaches))
+            found = stale_volume.stale_reason(stale_volume.VolumeFacts(lease, timeline, reaches))
         if found != instance.outdated:
             instance.outdated = found
             log.warning("%s", found or "the volume is no longer considered stale")
@@ -244,7 +248,7 @@ class Loop:
                 lambda s: lease_changes.bootstrapped(s, me, identifier, new_nonce(), line, heard)
             )
             if state.epoch > 1:
-                await keep_promise(instance, state.epoch)
+                await persist_promise(instance, state.epoch)
         return 0.0
 
     async def _halt(self) -> float:
@@ -290,7 +294,7 @@ class Loop:
         return 0.0
 
     async def _take_place(self) -> float:
-        await take_place(self._instance)
+        await record_new_incarnation(self._instance)
         return 0.0
 
     # --- running as a standby -----------------------------------------------------------------------------------
@@ -308,17 +312,17 @@ class Loop:
             upstream = self._source.first_upstream() if source else self._follower.first_upstream(lease)
             line = lease.lineage if lease.promoting is None else ()
             instance.follows_line = upstream is not None
-            await apply_anew(instance, NOBODY, door=door_of_standby(instance))
+            await apply_before_start(instance, NOBODY, door=standby_gate_state(instance))
             # Some standbys never accept connections without an upstream. The `follow` step attaches those.
             wait = START_WAIT if upstream is not None else ORPHAN_WAIT
             try:
                 await instance.server.start_standby(upstream, line=line, timeout=wait)
                 instance.server_role = "standby"
-                note(instance, "start-standby")
+                log_transition(instance, "start-standby")
             finally:  # a standby can start streaming long before it accepts connections
                 if upstream is not None and lease.holder is not None and instance.server.postmaster() is not None:
                     instance.following = self._source.key if source else (lease.holder, upstream.address)
-                    note(instance, "attach-source" if source else "attach")
+                    log_transition(instance, "attach-source" if source else "attach")
             await instance.look()
         await instance.sync_beats()
         return 0.0

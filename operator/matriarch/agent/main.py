@@ -17,7 +17,7 @@ from matriarch.agent.config import ClusterConfig, Environment
 from matriarch.agent.election import candidate
 from matriarch.agent.election.leases import Leases
 from matriarch.agent.election.renewals import keep_renewing
-from matriarch.agent.election.transitions import note, note_lease
+from matriarch.agent.election.transitions import log_lease_change, log_transition
 from matriarch.agent.events import EventReporter
 from matriarch.agent.heartbeat import heartbeat_loss
 from matriarch.agent.heartbeat.client import HeartbeatClient
@@ -35,7 +35,7 @@ from matriarch.agent.primary.canary import Canary
 from matriarch.agent.primary.routing import Routing
 from matriarch.agent.replica_cluster import role_changes
 from matriarch.agent.supervisor.client import ProcessExit, SupervisorClient, TerminationRequested
-from matriarch.agent.ticks import TURN, rest
+from matriarch.agent.ticks import TICK_INTERVAL, sleep_aligned
 from matriarch.agent.tls import Tls
 from matriarch.agent.volume.archiving import ArchiverProcess
 from matriarch.agent.volume.ballast import Ballast
@@ -43,7 +43,7 @@ from matriarch.agent.volume.disk_space import DiskSpaceMonitor
 from matriarch.agent.volume.old_timeline_cleanup import OldTimelineCleanup
 from matriarch.agent.volume.replaced_data import ReplacedData
 from matriarch.agent.volume.summarizer import Summarizer
-from matriarch.agent.watches import read_lease_sometimes, restarting, watch_config, watch_lease, watch_slices
+from matriarch.agent.watches import keep_running, poll_lease, watch_config, watch_lease, watch_slices
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.decide.ha import lease_codec
 from matriarch.decide.ha.lease import LeaseState
@@ -56,7 +56,7 @@ TLS_BUFFER = 32 * 1024
 """Read buffer per TLS connection, in bytes. With asyncio's default of 256 KiB, the buffers took 2 to 6 MiB."""
 
 
-async def _kept(instance: Instance) -> tuple[str, ...]:
+async def _list_replaced_data(instance: Instance) -> tuple[str, ...]:
     """Return the in-place Restores whose replaced data is still here. On an error, assume that some data is."""
     try:
         return await instance.server.kept()
@@ -96,7 +96,7 @@ class Agent:
         """Run until the supervisor requests termination of the Pod."""
         instance = self.instance
         # Load this before the API starts, because an instance without kept data may be deleted.
-        instance.kept_data = await _kept(instance)
+        instance.kept_data = await _list_replaced_data(instance)
         await self.api.start()
         loop = asyncio.create_task(self.loop.run())
         archiving = ArchiverProcess(instance)
@@ -104,7 +104,7 @@ class Agent:
             "Lease watch": lambda: watch_lease(instance),
             "configuration watch": lambda: watch_config(instance),
             "EndpointSlice watch": lambda: watch_slices(instance),
-            "Lease polling": lambda: read_lease_sometimes(instance),
+            "Lease polling": lambda: poll_lease(instance),
             "renewals": lambda: keep_renewing(instance),
             "clock": lambda: watch_clock(instance),
             "address announcement": self._announce,
@@ -120,7 +120,7 @@ class Agent:
             "old timeline cleanup": OldTimelineCleanup(instance).keep,
             "WAL summarizer": Summarizer(instance).keep,
         }
-        tasks = [asyncio.create_task(restarting(name, work)) for name, work in jobs.items()]  # type: ignore[arg-type]
+        tasks = [asyncio.create_task(keep_running(name, work)) for name, work in jobs.items()]  # type: ignore[arg-type]
         try:
             await self._events()
         finally:
@@ -128,10 +128,10 @@ class Agent:
             loop.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await loop
-            others = shutdown.heirs(instance)  # count now, before the successor's Lease replaces this one
+            others = shutdown.count_successors(instance)  # count now, before the successor's Lease replaces this one
             with contextlib.suppress(MatriarchError):
                 await shutdown.step_down(instance)
-            await shutdown.see_clients_off(instance, others)
+            await shutdown.drain_clients(instance, others)
             for task in (*tasks, *self.work):
                 task.cancel()
             await archiving.close()
@@ -149,7 +149,7 @@ class Agent:
                     return
                 case ProcessExit() if self.instance.server.postmaster() is None:
                     try:
-                        await demotion.postgres_ended(self.instance, event.status)
+                        await demotion.handle_postgres_exit(self.instance, event.status)
                     except MatriarchError as e:
                         log.error("cannot handle the exit of PostgreSQL: %s", e)
                         self.instance.reason = str(e)
@@ -174,12 +174,12 @@ class Agent:
 
     async def _candidacy(self) -> None:
         """Check for a failed primary on each heartbeat view and when one is overdue, and run an election if needed."""
-        instance, failures, wait = self.instance, 0, TURN
+        instance, failures, wait = self.instance, 0, TICK_INTERVAL
         while True:
             await instance.heartbeat.next_view(wait)
             self.elect_now.clear()
             answer = candidate.should_start_election(instance, others_answering=1)
-            wait = candidate.next_look(answer, leads=instance.is_holder)
+            wait = candidate.next_check_delay(answer, leads=instance.is_holder)
             if instance.is_holder and instance.lease and instance.answering(MISSED) < len(instance.lease.voters):
                 instance.nudge()  # a voter missed a heartbeat, so its stream may have ended
             if instance.terminating or not answer.yes:
@@ -215,11 +215,11 @@ class Agent:
     async def _announce(self) -> None:
         while True:
             await self.instance.routing.announce()
-            await rest(5.0)
+            await sleep_aligned(5.0)
 
     async def _certificates(self) -> None:
         while True:
-            await rest(30.0)
+            await sleep_aligned(30.0)
             if self.tls.refresh():
                 log.info("reloading TLS: the certificate changed")
             await self.instance.server.reload_tls()
@@ -228,7 +228,7 @@ class Agent:
         try:
             lease = self.instance.lease
             follows = lease is not None and lease.mode == "follow"
-            await (role_changes.hand_on if follows else demotion.switchover)(self.instance, heir)
+            await (role_changes.designate if follows else demotion.switchover)(self.instance, heir)
         except MatriarchError as e:
             log.warning("switchover to %s failed: %s", heir.instance, e)
 
@@ -282,15 +282,15 @@ async def connect(env: Environment) -> tuple[Instance, Tls]:
     instance.me = Member(env.instance, known.id) if known else None
     instance.promised = await asyncio.to_thread(files.promise)
     instance.fenced = await asyncio.to_thread(files.fenced)
-    _recall(instance)
+    _load_local_copies(instance)
     if server.postmaster() is not None:  # the agent restarted while PostgreSQL kept running
         instance.server_role = "starting"
         instance.armed = instance.guarded = (await supervisor.state()).armed
         await instance.look(timeout=2.0)
     else:
         await forget_deadline(supervisor)
-    leases.noted = functools.partial(note_lease, instance)
-    note(instance, "start")
+    leases.noted = functools.partial(log_lease_change, instance)
+    log_transition(instance, "start")
     return instance, tls
 
 
@@ -309,7 +309,7 @@ async def _holds_data(server: Server) -> bool:
         return True
 
 
-def _recall(instance: Instance) -> None:
+def _load_local_copies(instance: Instance) -> None:
     """Load the copies of the Lease and the configuration from the volume, for use until the API server responds."""
     kept = instance.files.lease()
     if kept is not None:
@@ -333,7 +333,7 @@ async def amain() -> int:
     return 0
 
 
-async def _to_its_end() -> None:
+async def _run_and_exit() -> None:
     """Run `amain` and exit without asyncio's clean-up.
 
     Everything has been shut down when `amain` returns. `asyncio.run` would cancel the remaining tasks and wait for
@@ -355,7 +355,7 @@ def main() -> None:
         stream=sys.stderr,
     )
     sslproto.SSLProtocol.max_size = TLS_BUFFER
-    asyncio.run(_to_its_end())
+    asyncio.run(_run_and_exit())
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ from typing import get_args
 
 from matriarch.agent.instance import Instance
 from matriarch.common.errors import Unavailable
-from matriarch.decide.ha.logical_slots import waited_for
+from matriarch.decide.ha.logical_slots import synchronized_voters
 from matriarch.postgres.config.preload import DOOR, SYNC_WAIT, Door, split_by_presence
 from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import slot_name
@@ -31,20 +31,22 @@ def server_settings(instance: Instance, names: str, *, door: Door) -> ServerSett
     preload, missing = split_by_presence(config.preload, _libraries(instance.server.paths.bin.parent / "lib"))
     instance.warnings.pop("libraries", None)
     if missing:
-        instance.warnings["libraries"] = _without(missing)
+        instance.warnings["libraries"] = _missing_libraries_warning(missing)
     return ServerSettings(
         parameters=config.parameters,
         standby_names=names,
         preload=preload,
         memory=_memory_limit(),
         volume=instance.space.total_bytes or _volume_size(),
-        standby_slots=tuple(slot_name(m.instance) for m in waited_for(instance.lease)) if instance.lease else (),
+        standby_slots=tuple(slot_name(m.instance) for m in synchronized_voters(instance.lease))
+        if instance.lease
+        else (),
         delay=config.delays.get(instance.env.instance, 0),
         feedback=instance.gives_feedback,
         read_only=instance.space.writes_stopped,
         summarize=instance.summarizes,
         superuser_access=config.superuser_access,
-        switches=_switches(instance),
+        switches=_uses_archive_timeout(instance),
         archive="on" if config.archive is not None else "ready" if config.archive_ready else "off",
         door=door,
     )
@@ -56,7 +58,7 @@ async def apply_config(instance: Instance, names: str, *, door: Door) -> None:
         await _apply(instance, names, door)
 
 
-async def apply_anew(instance: Instance, names: str, *, door: Door) -> None:
+async def apply_before_start(instance: Instance, names: str, *, door: Door) -> None:
     """Apply the configuration before a start, regardless of what was applied earlier."""
     instance.applied = None
     await apply_config(instance, names, door=door)
@@ -70,8 +72,12 @@ async def _apply(instance: Instance, names: str, door: Door) -> None:
         door = "closed"
     space = instance.space
     here = (
-        space.total_bytes, space.writes_stopped, instance.summarizes, instance.gives_feedback, _switches(instance)
-    )  # fmt: skip
+        space.total_bytes,
+        space.writes_stopped,
+        instance.summarizes,
+        instance.gives_feedback,
+        _uses_archive_timeout(instance),
+    )
     wanted = (config, door, *here)
     if instance.applied == wanted and not instance.server.held_up:
         return
@@ -82,12 +88,12 @@ async def _apply(instance: Instance, names: str, door: Door) -> None:
     else:
         await instance.server.configure(server_settings(instance, names, door=door))
     if door == "closed":
-        await _send_clients_away(instance)
+        await _disconnect_clients(instance)
     instance.closed_by = config.closed_by if door == "closed" else ""
     instance.applied = wanted
 
 
-async def _send_clients_away(instance: Instance) -> None:
+async def _disconnect_clients(instance: Instance) -> None:
     """Terminate all client sessions. This is best effort on a standby, which takes no writes and has other work."""
     try:
         await instance.server.send_clients_away()
@@ -97,7 +103,7 @@ async def _send_clients_away(instance: Instance) -> None:
         log.info("%s", e)
 
 
-def _switches(instance: Instance) -> bool:
+def _uses_archive_timeout(instance: Instance) -> bool:
     """Return whether PostgreSQL should switch WAL segments on `archive_timeout`.
 
     It should not while archiving fails or writes are stopped. Even an idle server would then accumulate 30 GiB of
@@ -116,7 +122,7 @@ def _libraries(folder: Path) -> list[str]:
     return []
 
 
-def _without(missing: tuple[str, ...]) -> str:
+def _missing_libraries_warning(missing: tuple[str, ...]) -> str:
     text = f"the image lacks {', '.join(missing)}, so PostgreSQL runs without that support"
     if SYNC_WAIT in missing:
         text += "; a commit whose wait for replication is cancelled reports success with a warning"

@@ -60,7 +60,7 @@ async def instance_status(instance: Instance) -> dict[str, Any]:
         "upstream": _upstream(instance, status.receiver.sender_host)
         if status and status.receiver and streaming
         else "",
-        "starved_since": _starved_since(instance) if role == "replica" else None,
+        "starved_since": _stalled_since(instance) if role == "replica" else None,
         "lease": encode(lease) if lease else "",
         "promised": instance.promised,
         "fenced": instance.fenced,
@@ -118,7 +118,7 @@ def is_counted(instance: Instance) -> bool:
     return config.number == 0 or lease.mode in ("async", "follow") or instance.me in lease.voters
 
 
-def _starved_since(instance: Instance) -> str | None:
+def _stalled_since(instance: Instance) -> str | None:
     since = instance.starved_since if not instance.busy and not instance.is_holder else None
     return f"{since:%Y-%m-%dT%H:%M:%SZ}" if since is not None else None
 

@@ -7,25 +7,25 @@ from __future__ import annotations
 
 import asyncio
 
-TURN = 0.1  # seconds per tick
+TICK_INTERVAL = 0.1  # seconds per tick
 
 
-def until_turn(now: float, turns: int = 1) -> float:
+def until_tick(now: float, turns: int = 1) -> float:
     """Return the seconds from `now` to the next whole multiple of `turns` ticks, which is the same for all callers.
 
     A multiple less than a tenth of a tick away is skipped, because a timer may fire slightly early and would then fire
     twice.
     """
-    every = turns * TURN
+    every = turns * TICK_INTERVAL
     left = every - now % every
-    return left if left >= TURN / 10 else left + every
+    return left if left >= TICK_INTERVAL / 10 else left + every
 
 
-async def next_turn(turns: int = 1) -> None:
+async def next_tick(turns: int = 1) -> None:
     """Sleep until the next shared tick, which is at most about `turns` ticks away."""
-    await asyncio.sleep(until_turn(asyncio.get_running_loop().time(), turns))
+    await asyncio.sleep(until_tick(asyncio.get_running_loop().time(), turns))
 
 
-async def rest(seconds: float) -> None:
+async def sleep_aligned(seconds: float) -> None:
     """Sleep for up to about `seconds`, and wake on a shared tick."""
-    await next_turn(max(round(seconds / TURN), 1))
+    await next_tick(max(round(seconds / TICK_INTERVAL), 1))

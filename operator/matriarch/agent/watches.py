@@ -11,7 +11,7 @@ from matriarch.agent import config_reader
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.election.leases import LeaseChanged
 from matriarch.agent.instance import Instance
-from matriarch.agent.ticks import next_turn
+from matriarch.agent.ticks import next_tick
 from matriarch.common.errors import MatriarchError
 
 log = logging.getLogger(__name__)
@@ -39,7 +39,7 @@ async def watch_config(instance: Instance) -> None:
     env = instance.env
     async for kind, obj in instance.kube.watch("ConfigMap", env.namespace, name=f"{env.cluster}-config"):
         if kind != "DELETED":
-            config_reader.take(instance, obj)
+            config_reader.adopt_config(instance, obj)
 
 
 async def watch_slices(instance: Instance) -> None:
@@ -76,7 +76,7 @@ async def watch_slices(instance: Instance) -> None:
             instance.nudge()
 
 
-async def read_lease_sometimes(instance: Instance, *, every: float = 5.0, away: float = 1.0) -> None:
+async def poll_lease(instance: Instance, *, every: float = 5.0, away: float = 1.0) -> None:
     """Read the Lease periodically in case the watch stalls, and whenever a peer reports a higher epoch.
 
     `away` is the delay in seconds after a failed read. It is short because a primary that crashes while the API server
@@ -89,7 +89,7 @@ async def read_lease_sometimes(instance: Instance, *, every: float = 5.0, away: 
         while (left := due - boottime()) > 0:
             await instance.heartbeat.next_view(left / SECOND, when=partial(_reads_now, instance, told, due))
             if _is_behind(instance, told):
-                await next_turn(2)  # the watch usually delivers it first, and a read now would slow clients down
+                await next_tick(2)  # the watch usually delivers it first, and a read now would slow clients down
                 if _is_behind(instance, told):
                     break
         told = max((p.epoch for p in instance.view.peers), default=0)
@@ -112,7 +112,7 @@ def _is_behind(instance: Instance, told: int) -> bool:
     return any(p.epoch > max(known, told) for p in instance.view.peers)
 
 
-async def restarting(name: str, work: Callable[[], asyncio.Future[None]], *, longest: float = 5.0) -> None:
+async def keep_running(name: str, work: Callable[[], asyncio.Future[None]], *, longest: float = 5.0) -> None:
     """Restart `work` whenever it ends. The pause doubles, up to `longest` seconds, while it keeps ending early."""
     pause = 0.1
     while True:

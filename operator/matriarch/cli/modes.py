@@ -55,7 +55,7 @@ RESTORE: Mapping[str, str] = {
 }
 """Options that `matriarch restore NAME` rejects."""
 
-_MOMENT = "requires a physical backup and --to-directory. A logical backup has no point-in-time recovery."
+_PHYSICAL_ONLY = "requires a physical backup and --to-directory. A logical backup has no point-in-time recovery."
 
 RESTORE_TO: Mapping[str, str] = {
     "new": "--as requires NAME and --from, in Kubernetes. With --store, --to sets the destination.",
@@ -64,7 +64,7 @@ RESTORE_TO: Mapping[str, str] = {
     "application": "--application requires NAME and --from, in Kubernetes. With --to, stop the application yourself "
     "first.",
     **{
-        name: f"--{name.replace('_', '-')} {_MOMENT}"
+        name: f"--{name.replace('_', '-')} {_PHYSICAL_ONLY}"
         for name in ("target", "target_time", "target_lsn", "target_xid", "target_name", "wal_archive")
     },
 }

@@ -113,7 +113,7 @@ def _paint(text: str, code: int) -> str:
     return f"\x1b[{code}m{text}\x1b[0m" if colour() else text
 
 
-def checked(work: Callable[[], T]) -> T:
+def call_or_exit(work: Callable[[], T]) -> T:
     """Return the result of `work`. On a MatriarchError, print it and exit."""
     try:
         return work()
@@ -133,7 +133,7 @@ def run(
     Ctrl-C calls `stop`, cancels the work and prints `interrupted`.
     """
     try:
-        return asyncio.run(_watched(work, line, stop))
+        return asyncio.run(_run_interruptible(work, line, stop))
     except MatriarchError as error:
         fail(error)
     except asyncio.CancelledError:
@@ -141,7 +141,9 @@ def run(
         raise SystemExit(Exit.INTERRUPTED) from None
 
 
-async def _watched(work: Coroutine[Any, Any, T], line: Callable[[], str] | None, stop: Callable[[], None] | None) -> T:
+async def _run_interruptible(
+    work: Coroutine[Any, Any, T], line: Callable[[], str] | None, stop: Callable[[], None] | None
+) -> T:
     task = asyncio.ensure_future(work)
 
     def interrupt() -> None:

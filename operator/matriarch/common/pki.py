@@ -34,7 +34,7 @@ class Pair:
         return "Pair(…)"
 
 
-def make_authority(cluster: str, namespace: str, now: datetime) -> Pair:
+def create_ca(cluster: str, namespace: str, now: datetime) -> Pair:
     """Create a self-signed CA for one cluster."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"matriarch {namespace}/{cluster}"[:64])])
@@ -113,7 +113,7 @@ def describe(pem: str) -> Certificate | None:
     )
 
 
-def belongs(pair: Pair) -> bool:
+def key_matches(pair: Pair) -> bool:
     """Return whether the private key is readable and matches the certificate."""
     try:
         _load(pair)

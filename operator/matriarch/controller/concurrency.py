@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-SOON = 0.5  # seconds within which an agent normally responds, even on a busy node
-ASIDE = 100  # maximum number of reconciles that wait without a slot; each keeps its cluster's objects in memory
+USUAL_RESPONSE_TIME = 0.5  # seconds within which an agent normally responds, even on a busy node
+MAX_WAITING = 100  # maximum number of reconciles that wait without a slot; each keeps its cluster's objects in memory
 
 
 @dataclass(slots=True)
@@ -43,12 +43,12 @@ class WorkerSlots:
 
         def give() -> None:
             nonlocal gave
-            if self._aside < ASIDE:
+            if self._aside < MAX_WAITING:
                 gave = True
                 self._aside += 1
                 self.leave()
 
-        timer = asyncio.get_running_loop().call_later(SOON, give)
+        timer = asyncio.get_running_loop().call_later(USUAL_RESPONSE_TIME, give)
         try:
             yield
         finally:

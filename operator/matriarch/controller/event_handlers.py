@@ -14,7 +14,7 @@ from typing import Any
 
 import kopf
 
-from matriarch.controller.metrics.cluster import figures
+from matriarch.controller.metrics.cluster import cluster_gauges
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.decide.ha.lease_codec import ANNOTATION, decode, encode
@@ -124,7 +124,7 @@ def _show(event: Mapping[str, Any], body: Mapping[str, Any]) -> None:
     if event.get("type") == "DELETED" or body["metadata"].get("deletionTimestamp"):
         METRICS.seen.pop(place, None)
     else:
-        METRICS.seen[place] = figures(body)
+        METRICS.seen[place] = cluster_gauges(body)
 
 
 def _without_renewal(body: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -46,7 +46,7 @@ _LABELS = {"app.kubernetes.io/name": "matriarch", "app.kubernetes.io/managed-by"
 log = logging.getLogger(__name__)
 
 
-def start_again() -> None:
+def restart_process() -> None:
     """Replace this process with a fresh one, which immediately stops all work of the old one.
 
     Exiting would also stop it, but the kubelet's back-off can delay a container restart by up to five minutes. A brief
@@ -60,7 +60,7 @@ async def run(
     stop: asyncio.Event,
     *,
     health: Health | None = None,
-    give_up: Callable[[], None] = start_again,
+    give_up: Callable[[], None] = restart_process,
 ) -> None:
     """Run the controller until `stop` is set, and return after releasing the leadership.
 

@@ -103,7 +103,7 @@ async def resync(env: Env) -> None:
             if kind == "DatabaseCluster":
                 METRICS.forget_missing(seen, {(o["metadata"]["namespace"], o["metadata"]["name"]) for o in found})
         try:  # restart the workloads of Restores that were deleted while no controller was watching
-            await application.start_again(env, env.settings.watch_namespace or None)
+            await application.restart_workloads(env, env.settings.watch_namespace or None)
         except (ApiError, Unavailable) as e:
             log.warning("cannot restart the applications that a Restore stopped: %s", e)
         await asyncio.sleep(env.settings.resync)
@@ -118,6 +118,6 @@ def _open_place(backup: Object) -> Object | None:
 
     A finished Backup never changes, and each queued Backup triggers a reconcile of all Backups of its cluster.
     """
-    if backup_context.over(backup) and not backup["metadata"].get("deletionTimestamp"):
+    if backup_context.is_finished(backup) and not backup["metadata"].get("deletionTimestamp"):
         return None
     return _place(backup)

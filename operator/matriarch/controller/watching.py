@@ -19,12 +19,12 @@ from matriarch.common.errors import Unavailable
 from matriarch.controller.env import Env
 from matriarch.controller.event_handlers import EventHandlers
 from matriarch.controller.settings import Settings
-from matriarch.kube.config import lenient
+from matriarch.kube.config import relax_x509_checks
 from matriarch.kube.errors import ApiError
 from matriarch.kube.kinds import GROUP, KINDS, VERSION
 
 # Seconds between polls for a missing CRD, and the time allowed for all API servers to learn of a new one.
-_LOOK_AGAIN = 3.0
+_POLL_INTERVAL = 3.0
 
 log = logging.getLogger(__name__)
 
@@ -38,8 +38,8 @@ async def watch(feed: EventHandlers, env: Env) -> None:
         loop, stop = asyncio.new_event_loop(), asyncio.Event()
         watching = asyncio.create_task(asyncio.to_thread(_run, feed, env.settings, loop, stop), name="kopf")
         try:
-            while missing and not watching.done() and await _still(missing, feed, env):
-                await asyncio.wait({watching}, timeout=_LOOK_AGAIN)
+            while missing and not watching.done() and await _are_still_missing(missing, feed, env):
+                await asyncio.wait({watching}, timeout=_POLL_INTERVAL)
             if not missing or watching.done():
                 await asyncio.shield(watching)
                 raise RuntimeError("Kopf ended unexpectedly")
@@ -51,7 +51,7 @@ async def watch(feed: EventHandlers, env: Env) -> None:
             with suppress(RuntimeError):  # the loop is closed if Kopf has already exited
                 loop.call_soon_threadsafe(stop.set)
             await asyncio.wait({watching})
-        await asyncio.sleep(_LOOK_AGAIN)
+        await asyncio.sleep(_POLL_INTERVAL)
 
 
 async def _missing_at_first(feed: EventHandlers, env: Env) -> frozenset[str]:
@@ -67,10 +67,10 @@ async def _missing_at_first(feed: EventHandlers, env: Env) -> frozenset[str]:
         except (ApiError, Unavailable) as e:
             log.warning("cannot discover the installed CRDs: %s; retrying in %.1f s", e, pause)
         await asyncio.sleep(pause)
-        pause = min(pause * 2, _LOOK_AGAIN)
+        pause = min(pause * 2, _POLL_INTERVAL)
 
 
-async def _still(missing: frozenset[str], feed: EventHandlers, env: Env) -> bool:
+async def _are_still_missing(missing: frozenset[str], feed: EventHandlers, env: Env) -> bool:
     """Return whether all of `missing` are still missing. Assume so while the API server is unavailable."""
     try:
         return await _missing(feed, env) >= missing
@@ -145,7 +145,7 @@ def _kopf_settings() -> kopf.OperatorSettings:
 
 class _Login(kopf.ConnectionInfo):
     def as_ssl_context(self) -> ssl.SSLContext:
-        return lenient(super().as_ssl_context())
+        return relax_x509_checks(super().as_ssl_context())
 
 
 async def _login(settings: kopf.OperatorSettings, **_: object) -> kopf.ConnectionInfo | None:

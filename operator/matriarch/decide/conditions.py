@@ -15,10 +15,10 @@ from typing import Any, Literal
 
 from matriarch.decide.cluster import terminating_pvcs
 from matriarch.decide.cluster.assessment import (
-    fine,
+    describe_unready_poolers,
+    free_space_note,
+    is_instance_ready,
     not_committing,
-    poolers_short,
-    room,
     without_stream,
     writes_stopped,
 )
@@ -40,7 +40,7 @@ class Condition:
     message: str = ""
 
 
-def standing(verdict: Verdict) -> list[Condition]:
+def readiness_conditions(verdict: Verdict) -> list[Condition]:
     """Return the Ready, Reconciling and Stalled conditions for a verdict."""
     conditions = [
         Condition("Ready", "True" if verdict.standing is Readiness.READY else "False", verdict.reason, verdict.message)
@@ -52,9 +52,9 @@ def standing(verdict: Verdict) -> list[Condition]:
     return conditions
 
 
-def of_cluster(facts: ClusterSnapshot, verdict: Verdict, now: datetime) -> list[Condition]:
+def cluster_conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) -> list[Condition]:
     """Return the conditions of a DatabaseCluster, except those that other reconcilers write (BackupHealthy)."""
-    found = standing(verdict)
+    found = readiness_conditions(verdict)
     if facts.follows:
         pass  # `decide/replica_cluster/status.py` sets Available for a replica cluster
     elif facts.serving and (full := writes_stopped(facts)) is not None:
@@ -77,7 +77,9 @@ def of_cluster(facts: ClusterSnapshot, verdict: Verdict, now: datetime) -> list[
     if (kept := _kept(facts)) is not None:
         found.append(kept)
     if tight := [i for i in facts.instances if i.agent is not None and i.agent.volume != "ok"]:
-        said = "; ".join(f"{i.name}: its volume is {i.agent.volume if i.agent else ''}{room(i)}" for i in tight)
+        said = "; ".join(
+            f"{i.name}: its volume is {i.agent.volume if i.agent else ''}{free_space_note(i)}" for i in tight
+        )
         found.append(Condition("VolumePressure", "True", "SeeMessage", f"{said}. Raise spec.storage.size."))
     if facts.wish.poolers:
         found.append(_pooler(facts))
@@ -209,9 +211,9 @@ def _pooler(facts: ClusterSnapshot) -> Condition:
     none = [n for n in facts.wish.poolers if not any(p.name == n and p.ready for p in facts.poolers)]
     if none:
         return Condition("PoolerAvailable", "False", "NoPod", f"No Pod of {', '.join(none)} accepts connections.")
-    message = poolers_short(facts) or f"Connections are accepted by {', '.join(facts.wish.poolers)}."
+    message = describe_unready_poolers(facts) or f"Connections are accepted by {', '.join(facts.wish.poolers)}."
     readers = [n for n in facts.wish.poolers if n.endswith("-ro")]
-    if readers and not any(fine(i) and i.name != facts.holder for i in facts.instances):
+    if readers and not any(is_instance_ready(i) and i.name != facts.holder for i in facts.instances):
         message += f" {readers[0]} cannot serve queries: no replica is ready."
     return Condition("PoolerAvailable", "True", "PodsReady", message)
 

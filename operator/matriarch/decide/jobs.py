@@ -19,7 +19,7 @@ MAX_JOBS = 3
 Within one Job, Kubernetes replaces Pods that were killed; see `resources/job.py`.
 """
 
-LOOK_AGAIN = timedelta(seconds=15)
+REQUEUE_DELAY = timedelta(seconds=15)
 """The requeue delay while waiting for an object that the controller does not watch, such as a Secret."""
 
 
@@ -77,7 +77,7 @@ class Result:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Need:
+class JobDependency:
     """An object that a Job would mount."""
 
     kind: str
@@ -94,7 +94,7 @@ class Need:
     """The CamelCase reason for `problem`. The default is `Invalid` followed by the kind, as in `InvalidSecret`."""
 
 
-def lacking(need: Need) -> Verdict | None:
+def check_dependency(need: JobDependency) -> Verdict | None:
     """Return a verdict if an object that the Job would mount is missing or invalid, otherwise None."""
     if need.found is None:
         return Verdict(
@@ -122,7 +122,7 @@ def why_failed(job: JobFacts, result: Result | None, what: str) -> tuple[str, st
     because the result then describes only a symptom, such as a killed pg_dump.
     """
     if job.out_of_memory:
-        return "OutOfMemory", too_little(what)
+        return "OutOfMemory", out_of_memory_message(what)
     if result is not None and (result.reason or result.message):
         return result.reason or "JobFailed", result.message or f"The {what} failed; see the log of Job {job.name}."
     if job.reason == "DeadlineExceeded":
@@ -140,7 +140,7 @@ def why_failed(job: JobFacts, result: Result | None, what: str) -> tuple[str, st
     return job.reason or "JobFailed", message
 
 
-def too_little(what: str) -> str:
+def out_of_memory_message(what: str) -> str:
     return (
         f"The Pod of the {what} was killed because it exceeded its memory limit. Set a larger "
         "spec.backup.jobMemory in the DatabaseCluster; it applies to new Jobs."
@@ -163,7 +163,7 @@ _BOUND = ("match PersistentVolume's node affinity", "volume node affinity confli
 _ELSEWHERE = "match pod affinity rules"  # the instance is on another node
 
 
-def never_begins(job: JobFacts, heard: datetime | None, now: datetime, *, physical: bool) -> bool:
+def start_timed_out(job: JobFacts, heard: datetime | None, now: datetime, *, physical: bool) -> bool:
     """Return whether the Job has waited too long for its Pod to start.
 
     `heard` is when a Pod of this backup last reported progress. After a drain evicts a Pod, the Job briefly has none,
@@ -197,7 +197,7 @@ def _waited(job: JobFacts, *, physical: bool) -> str:
     return f"{_patience(job, physical=physical).total_seconds() / 60:g} minutes"
 
 
-def another(job: JobFacts, *, physical: bool) -> str:
+def retry_message(job: JobFacts, *, physical: bool) -> str:
     """Return the message that explains why this Job is replaced."""
     follows = (
         " on the source instance's node; choosing the instance again." if physical else "; retrying with a new Job."
@@ -205,7 +205,7 @@ def another(job: JobFacts, *, physical: bool) -> str:
     return f"The Job's Pod did not start within {_waited(job, physical=physical)}{follows} {job.waiting}".strip()
 
 
-def given_up(job: JobFacts, *, physical: bool) -> str:
+def give_up_message(job: JobFacts, *, physical: bool) -> str:
     """Return the message that explains why no further Job is created, and what to do."""
     where = " on the source instance's node" if physical else ""
     advice = (

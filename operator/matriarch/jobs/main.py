@@ -21,13 +21,15 @@ from matriarch.jobs.result import Result, exit_code
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec
 
-TO_END = 50  # seconds from SIGTERM until a result is written even if the task hangs; the Pod is killed after 60
+SHUTDOWN_TIMEOUT = (
+    50  # seconds from SIGTERM until a result is written even if the task hangs; the Pod is killed after 60
+)
 
 
 async def _run(spec: JobSpec) -> NoReturn:
     def count_down() -> None:
         if not signal.getitimer(signal.ITIMER_REAL)[0]:
-            signal.alarm(TO_END)
+            signal.alarm(SHUTDOWN_TIMEOUT)
 
     message = "The Job was stopped while its store or server was not responding; a later Job cleans up after it."
     overdue = Result(ok=False, task=spec.task, reason=Reason.CANCELLED, message=message, retryable=True)

@@ -152,7 +152,8 @@ class MaintenanceResult:
     lost: tuple[str, ...] = ()
     wal: WalResult | None = None
     other_keys: dict[str, int] = field(default_factory=dict)
-    """The number of backups that need each key that the Job lacks, by key id. See `manifest_reader.other_keys`."""
+    """The number of backups that need each key that the Job lacks, by key id. See `manifest_reader.count_missing_keys`.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -37,8 +37,8 @@ from matriarch.repository.stores.factory import open_store
 
 log = logging.getLogger(__name__)
 
-EVERY = 2.0  # seconds between progress reports
-LAST_WORD = 3.0  # timeout of the final progress report, in seconds
+REPORT_INTERVAL = 2.0  # seconds between progress reports
+FINAL_REPORT_TIMEOUT = 3.0  # timeout of the final progress report, in seconds
 
 
 @dataclass
@@ -143,11 +143,11 @@ class Job:
 
         try:
             while True:
-                await asyncio.sleep(EVERY)
+                await asyncio.sleep(REPORT_INTERVAL)
                 await tell()
         finally:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(LAST_WORD):
+                async with asyncio.timeout(FINAL_REPORT_TIMEOUT):
                     if last:
                         await tell()  # otherwise the status would show partial progress forever
             if kube is not None:

@@ -83,7 +83,7 @@ def connection(kubeconfig: str | Path | None = None, context: str | None = None)
     return _from_kubeconfig(paths, context)
 
 
-def lenient(tls: ssl.SSLContext) -> ssl.SSLContext:
+def relax_x509_checks(tls: ssl.SSLContext) -> ssl.SSLContext:
     """Turn off strict X.509 checks, which Python enables by default from 3.13.
 
     Amazon EKS certificates have no Authority Key Identifier, and fail those checks. The issuer, host name and validity
@@ -98,7 +98,7 @@ def _in_cluster() -> Connection:
     host = f"[{host}]" if ":" in host else host
     return Connection(
         server=f"https://{host}:{port}",
-        tls=lenient(ssl.create_default_context(cafile=str(_ACCOUNT / "ca.crt"))),
+        tls=relax_x509_checks(ssl.create_default_context(cafile=str(_ACCOUNT / "ca.crt"))),
         credentials=Credentials(token_file=_ACCOUNT / "token"),
         namespace=(_ACCOUNT / "namespace").read_text().strip(),
     )
@@ -115,7 +115,7 @@ def _from_kubeconfig(paths: list[Path], context: str | None) -> Connection:
     found = load_context(paths, context)
     return Connection(
         server=found.server,
-        tls=lenient(found.tls) if found.tls else None,
+        tls=relax_x509_checks(found.tls) if found.tls else None,
         credentials=Credentials(found.authorization, found.token_file, found.renew, found.impersonation),
         namespace=found.namespace,
         server_name=found.server_name,

@@ -22,8 +22,8 @@ from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import ApiError, Conflict, NotFound
 
 INTERVAL = 10.0  # seconds
-PATIENCE = 5.0  # seconds per request, so that an unresponsive webhook does not block the caller for long
-AGAIN = (1.0, 5.0, 30.0, 120.0, 600.0)  # seconds before each retry
+WRITE_TIMEOUT = 5.0  # seconds per request, so that an unresponsive webhook does not block the caller for long
+RETRY_DELAYS = (1.0, 5.0, 30.0, 120.0, 600.0)  # seconds before each retry
 _LATE = 100  # maximum Events awaiting a retry; any more are dropped until they recur
 _REMEMBERED = 1000  # maximum Events cached; older ones are looked up again
 
@@ -62,7 +62,7 @@ class Recorder:
 
     async def _again(self, key: str, event: Object, seen: _Seen) -> None:
         try:
-            for pause in AGAIN:
+            for pause in RETRY_DELAYS:
                 await asyncio.sleep(pause)
                 if not seen.pending or await self._written(event, seen):
                     return
@@ -82,7 +82,7 @@ class Recorder:
         namespace, name, now = event["metadata"]["namespace"], event["metadata"]["name"], event["lastTimestamp"]
         if seen.count == 0:
             try:
-                await self._kube.create({**event, "count": seen.pending}, timeout=PATIENCE)
+                await self._kube.create({**event, "count": seen.pending}, timeout=WRITE_TIMEOUT)
             except Conflict:  # written before this process restarted, so continue its count
                 there = await self._kube.get("Event", namespace, name)
                 seen.count = int((there or {}).get("count") or 0)
@@ -92,9 +92,9 @@ class Recorder:
         count = seen.count + seen.pending
         try:
             change = {"count": count, "lastTimestamp": now}
-            await self._kube.patch("Event", namespace, name, change, timeout=PATIENCE)
+            await self._kube.patch("Event", namespace, name, change, timeout=WRITE_TIMEOUT)
         except NotFound:  # Events expire after an hour
-            await self._kube.create({**event, "count": count}, timeout=PATIENCE)
+            await self._kube.create({**event, "count": count}, timeout=WRITE_TIMEOUT)
         seen.count, seen.pending, seen.written = count, 0, time.monotonic()
 
 

@@ -62,7 +62,7 @@ def parse_names(value: str) -> Quorum:
     return Quorum(int(match[1]), frozenset(names))
 
 
-def meet(first: str, second: str) -> str:
+def combine_quorums(first: str, second: str) -> str:
     """Return a setting that acknowledges a commit only if both `first` and `second` would.
 
     Raise ValueError as `parse_names` does.

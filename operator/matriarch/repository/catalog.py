@@ -22,8 +22,8 @@ from matriarch.repository.stores.base import ObjectExists, Store
 DATA = ("logical", "physical")  # folders that hold data objects
 RECORDS = ("running/", "tombstones/", "manifests/")  # always written in a single request
 Kind = Literal["logical", "physical"]
-FRESH = timedelta(minutes=15)  # a running backup renews its marker every minute; an older marker means it died
-FORGOTTEN = timedelta(hours=48)  # age at which leftovers without a marker are swept; a running backup has a marker
+STALE_AFTER = timedelta(minutes=15)  # a running backup renews its marker every minute; an older marker means it died
+ORPHAN_AFTER = timedelta(hours=48)  # age at which leftovers without a marker are swept; a running backup has a marker
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +40,7 @@ class BrokenManifest:
 
 @dataclass(frozen=True, slots=True)
 class Catalog:
-    """The manifests of a store, newest first and without their details (see `whole`).
+    """The manifests of a store, newest first and without their details (see `load_full_manifest`).
 
     `broken` lists those that are damaged or have a newer format.
     """
@@ -81,7 +81,7 @@ def read_catalog(store: Store, wanted: Callable[[str], bool] = lambda _: True) -
     return Catalog(tuple(manifests), tuple(broken))
 
 
-def whole(store: Store, manifest: Manifest) -> FullManifest:
+def load_full_manifest(store: Store, manifest: Manifest) -> FullManifest:
     """Load the full manifest for a catalog entry. Raises Unavailable if it was deleted or replaced since."""
     if isinstance(manifest, FullManifest):
         return manifest
@@ -137,7 +137,7 @@ def find(store: Store, wanted: str, kind: Kind | None = None) -> FullManifest:
         raise Refused(
             f"{manifest.body.name} is a {manifest.body.kind} backup and must be restored {how}.", reason=Reason.BAD_SPEC
         )
-    return whole(store, manifest)
+    return load_full_manifest(store, manifest)
 
 
 def _has_object(store: Store, backup_id: str) -> bool:
@@ -185,7 +185,7 @@ def delete_backup(store: Store, manifest: Manifest, look: Callable[[], None] | N
     """
     tombstone = tombstone_key(manifest)
     with contextlib.suppress(ObjectExists):  # written by an earlier attempt
-        store.put(tombstone, whole(store, manifest).raw, if_absent=True)
+        store.put(tombstone, load_full_manifest(store, manifest).raw, if_absent=True)
     if look is not None:
         try:
             look()
@@ -201,7 +201,7 @@ def delete_backup(store: Store, manifest: Manifest, look: Callable[[], None] | N
             store.delete(entry.key)
 
 
-def _named(catalog: Catalog) -> set[str]:
+def _referenced_keys(catalog: Catalog) -> set[str]:
     """Return the object keys and folders that the manifests refer to.
 
     A single-object backup is matched by exact key, because another attempt may have left an object with another name.
@@ -209,7 +209,7 @@ def _named(catalog: Catalog) -> set[str]:
     return {m.body.object.path if m.body.beside is None else _folder(m) for m in catalog.manifests}
 
 
-def _is_of(named: set[str], key: str) -> bool:
+def _is_referenced(named: set[str], key: str) -> bool:
     return key in named or key.rpartition("/")[0] in named
 
 
@@ -228,12 +228,12 @@ def sweep(store: Store, lacks: Callable[[Catalog], bool] | None = None) -> list[
     markers = {e.key.removeprefix("running/").removesuffix(".json"): now - e.modified for e in store.list("running")}
     # A large backup has tens of thousands of objects, so keep only the unreferenced ones in memory.
     catalog = read_catalog(store)
-    named = _named(catalog)
-    objects = [e for folder in DATA for e in store.list(folder) if not _is_of(named, e.key)]
+    named = _referenced_keys(catalog)
+    objects = [e for folder in DATA for e in store.list(folder) if not _is_referenced(named, e.key)]
     uploads = list(store.unfinished())
     if objects or uploads:  # their manifest may have been written in the meantime
         catalog = read_catalog(store)
-        named = _named(catalog)
+        named = _referenced_keys(catalog)
     if catalog.broken or (lacks is not None and lacks(catalog)):
         return []
     complete = {m.body.id for m in catalog.manifests}
@@ -242,20 +242,20 @@ def sweep(store: Store, lacks: Callable[[Catalog], bool] | None = None) -> list[
 
     def dead(backup_id: str | None, age: timedelta) -> bool:
         if backup_id in markers:
-            return markers[backup_id] > FRESH and age > FRESH
-        return (lacks is not None and age > FORGOTTEN) or (backup_id in tombstones and age > FRESH)
+            return markers[backup_id] > STALE_AFTER and age > STALE_AFTER
+        return (lacks is not None and age > ORPHAN_AFTER) or (backup_id in tombstones and age > STALE_AFTER)
 
     for upload in uploads:
         age = now - upload.begun
-        if dead(_backup_of(upload.key), age) or (upload.key.startswith(RECORDS) and age > FRESH):
+        if dead(_backup_of(upload.key), age) or (upload.key.startswith(RECORDS) and age > STALE_AFTER):
             store.discard(upload)
             gone.append(f"upload of {upload.key}")
     for entry in objects:
         owner = _backup_of(entry.key)
-        if owner is not None and not _is_of(named, entry.key) and dead(owner, now - entry.modified):
+        if owner is not None and not _is_referenced(named, entry.key) and dead(owner, now - entry.modified):
             store.delete(entry.key)
             gone.append(entry.key)
     for backup_id, age in markers.items():
-        if age > FRESH or backup_id in complete:
+        if age > STALE_AFTER or backup_id in complete:
             store.delete(marker_key(backup_id))
     return gone

@@ -12,7 +12,7 @@ from datetime import datetime, timedelta
 
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.chain import sound
+from matriarch.decide.backup.chain import restorable_backups
 from matriarch.decide.backup.retention import BackupFact, RetentionPlan, RetentionPolicy, plan_expiry, plan_retention
 from matriarch.repository import catalog, integrity, lineage, manifest_reader, names, ownership, sharing
 from matriarch.repository.catalog import BrokenManifest, Catalog
@@ -24,7 +24,7 @@ from matriarch.repository.stores.base import Store
 
 MARKS = "expiring"
 """Folder of the marks that announce a deletion: `expiring/<schedule>/<id>.json`."""
-AT_ONCE = 100  # maximum deletions per run, so that a mistyped rule is noticed before everything is deleted
+MAX_DELETIONS = 100  # maximum deletions per run, so that a mistyped rule is noticed before everything is deleted
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class Expired:
     """Maps the name of each expired backup to the earliest time of its deletion."""
 
 
-def gather(store: Store, known: Catalog, keys: Iterable[Kek], rules: Retention) -> list[BackupFact]:
+def gather_facts(store: Store, known: Catalog, keys: Iterable[Kek], rules: Retention) -> list[BackupFact]:
     """Collect the retention facts of each backup.
 
     A backup is good if its data is present in full, no page failed its checksum, no key shows it to be forged, and all
@@ -44,13 +44,13 @@ def gather(store: Store, known: Catalog, keys: Iterable[Kek], rules: Retention) 
     """
     keys = tuple(keys)
     parents = lineage.parents(known)
-    vouched = {m.body.id: manifest_reader.is_ours(store, m, keys) for m in known.manifests}
+    vouched = {m.body.id: manifest_reader.is_authentic(store, m, keys) for m in known.manifests}
     own = {
         m.body.id: not m.body.suspect and vouched[m.body.id] is not False and catalog.is_complete(store, m)
         for m in known.manifests
     }
-    good = sound(own, parents)
-    opened = sound({backup: said is True for backup, said in vouched.items()}, parents)
+    good = restorable_backups(own, parents)
+    opened = restorable_backups({backup: said is True for backup, said in vouched.items()}, parents)
     facts = []
     for manifest in known.manifests:
         body = manifest.body
@@ -75,7 +75,7 @@ def gather(store: Store, known: Catalog, keys: Iterable[Kek], rules: Retention) 
 def plan(
     store: Store, known: Catalog, keys: Iterable[Kek], rules: Retention, now: datetime, uid: str = ""
 ) -> RetentionPlan:
-    if (why := _doubt(store, known, rules, now, uid)) is not None:
+    if (why := _hold_reason(store, known, rules, now, uid)) is not None:
         return RetentionPlan({m.body.id: (why,) for m in known.manifests}, (), frozen=why)
     policy = RetentionPolicy(
         days=rules.days,
@@ -88,19 +88,19 @@ def plan(
         window=None if rules.window_days is None else timedelta(days=rules.window_days),
         asked=None if rules.asked is None else names.parse_timestamp(rules.asked),
     )
-    return plan_retention(gather(store, known, keys, rules), policy, now)
+    return plan_retention(gather_facts(store, known, keys, rules), policy, now)
 
 
-def _doubt(store: Store, known: Catalog, rules: Retention, now: datetime, uid: str) -> str | None:
+def _hold_reason(store: Store, known: Catalog, rules: Retention, now: datetime, uid: str) -> str | None:
     """Return the reason to put retention on hold, or None."""
-    if rules.expected is not None and (lost := integrity.what_is_lost(store, known, rules.expected)):
+    if rules.expected is not None and (lost := integrity.find_losses(store, known, rules.expected)):
         return f"{lost[0]} Nothing is deleted."
     if known.broken:
-        return f"{_what_is_wrong(known.broken[0])} Nothing is deleted."
+        return f"{_describe_broken(known.broken[0])} Nothing is deleted."
     return sharing.shared(store, uid, now)
 
 
-def _what_is_wrong(broken: BrokenManifest) -> str:
+def _describe_broken(broken: BrokenManifest) -> str:
     if isinstance(broken.error, Corrupt):
         return f"{broken.key} is damaged; inspect it or remove it manually."
     return f"{broken.key} cannot be read: {broken.error}"  # newer format or no access: it may be valid
@@ -123,7 +123,7 @@ def retain(
     if system_identifier is not None:
         ownership.check_owner(store, store.get(ownership.OWNER), system_identifier)
     if uid:
-        sharing.note(store, uid)
+        sharing.write_note(store, uid)
     known = catalog.read_catalog(store)
     # Use the store's clock. A wrong local clock could expire every backup at once.
     now = store.now()
@@ -132,16 +132,16 @@ def retain(
     deleted = [] if deleted is None else deleted
     stays, parents = None, lineage.parents(known)
     grace = timedelta(hours=rules.grace_hours)
-    expiry = plan_expiry(planned, _announced(store, rules), parents, grace, now, dry_run=rules.dry_run)
+    expiry = plan_expiry(planned, _expiry_times(store, rules), parents, grace, now, dry_run=rules.dry_run)
     for backup_id in expiry.recall:
         store.delete(_mark(rules, backup_id))
     if planned.frozen is None and not rules.dry_run:
-        _take_back(store, (by_id[backup_id] for backup_id in planned.keep), now)
+        _remove_stale_tombstones(store, (by_id[backup_id] for backup_id in planned.keep), now)
     for backup_id in expiry.announce:
         store.put(_mark(rules, backup_id), canonical({"backup": backup_id, "announced": names.timestamp(now)}))
-    for backup_id in expiry.delete[:AT_ONCE]:
+    for backup_id in expiry.delete[:MAX_DELETIONS]:
         try:
-            lineage.delete(store, by_id[backup_id], _known_not_to(known, backup_id))
+            lineage.delete(store, by_id[backup_id], _unrelated_manifests(known, backup_id))
         except Refused as error:
             if error.reason != Reason.NEEDED_BY_INCREMENT:
                 raise
@@ -154,11 +154,11 @@ def retain(
     return Expired(tuple(deleted), len(known.manifests) - len(deleted), planned.frozen or stays, waiting)
 
 
-def _take_back(store: Store, kept: Iterable[Manifest], now: datetime) -> None:
+def _remove_stale_tombstones(store: Store, kept: Iterable[Manifest], now: datetime) -> None:
     """Remove stale tombstones of kept backups, which would make a later loss look like a deletion."""
     keys = {catalog.tombstone_key(manifest) for manifest in kept}
     for entry in list(store.list("tombstones")):
-        if entry.key in keys and now - entry.modified > catalog.FRESH:
+        if entry.key in keys and now - entry.modified > catalog.STALE_AFTER:
             store.delete(entry.key)
 
 
@@ -166,13 +166,13 @@ def _mark(rules: Retention, backup_id: str) -> str:
     return f"{MARKS}/{rules.schedule or '-'}/{backup_id}.json"
 
 
-def _announced(store: Store, rules: Retention) -> dict[str, datetime]:
+def _expiry_times(store: Store, rules: Retention) -> dict[str, datetime]:
     """Return when each backup was marked as expired, by the store's clock."""
     folder = f"{MARKS}/{rules.schedule or '-'}"
     return {e.key.rpartition("/")[2].removesuffix(".json"): e.modified for e in store.list(folder)}
 
 
-def _known_not_to(known: Catalog, backup_id: str) -> frozenset[str]:
+def _unrelated_manifests(known: Catalog, backup_id: str) -> frozenset[str]:
     """Return the keys of manifests that do not have this backup as their parent and need not be read again."""
     return frozenset(m.key for m in known.manifests if lineage.parent_of(m.body) != backup_id)
 
@@ -185,7 +185,7 @@ def delete(store: Store, wanted: Iterable[str], keys: Iterable[Kek], *, allow_la
     """
     known = catalog.read_catalog(store)
     chosen = {m.body.id: m for m in (catalog.find(store, name) for name in wanted)}
-    facts = gather(store, known, keys, Retention())
+    facts = gather_facts(store, known, keys, Retention())
     good = [f.id for f in facts if f.good and f.opened] or [f.id for f in facts if f.good]
     if not allow_last_good and good and chosen.keys() >= set(good):
         raise Refused(
@@ -199,7 +199,7 @@ def delete(store: Store, wanted: Iterable[str], keys: Iterable[Kek], *, allow_la
                 f"{manifest.body.name} depends on {parent}: delete both or neither.",
                 reason=Reason.NEEDED_BY_INCREMENT,
             )
-    ordered = lineage.in_order(chosen, known)
+    ordered = lineage.deletion_order(chosen, known)
     for backup_id in ordered:
-        lineage.delete(store, chosen[backup_id], _known_not_to(known, backup_id))
+        lineage.delete(store, chosen[backup_id], _unrelated_manifests(known, backup_id))
     return ordered

@@ -13,7 +13,7 @@ from matriarch.repository.spec import ExpectedStore, KnownManifest
 from matriarch.repository.stores.base import Store
 
 
-def what_is_lost(
+def find_losses(
     store: Store, known: Catalog, expected: ExpectedStore, segments: Iterable[str] | None = None
 ) -> tuple[str, ...]:
     """Return one message per loss. `segments` lists the archived WAL files, or is None to skip that check."""
@@ -30,17 +30,17 @@ def what_is_lost(
     holdings = StoreContents(
         owned=store.get(ownership.OWNER) is not None,
         there=there,
-        buried=_buried(store, there, wanted),
+        buried=_read_tombstones(store, there, wanted),
         wal=None if segments is None else frozenset(segments),
     )
     return integrity.what_is_lost(wanted, holdings)
 
 
-def lacking(store: Store, expected: ExpectedStore | None) -> Callable[[Catalog], bool] | None:
+def make_loss_check(store: Store, expected: ExpectedStore | None) -> Callable[[Catalog], bool] | None:
     """Return the `lacks` callback for `catalog.sweep`, or None if the store's earlier contents are unknown."""
     if expected is None or expected.head is None:
         return None
-    return lambda known: bool(what_is_lost(store, known, expected))
+    return lambda known: bool(find_losses(store, known, expected))
 
 
 def deleted(store: Store, expected: ExpectedStore | None) -> tuple[str, ...]:
@@ -68,7 +68,7 @@ def head(store: Store, known: Catalog, remembered: KnownManifest | None) -> Know
     return KnownManifest(id=newest.id, sha256=newest.sha256, sequence=newest.sequence)
 
 
-def _buried(store: Store, there: tuple[Link, ...], wanted: ExpectedContents) -> tuple[Link, ...]:
+def _read_tombstones(store: Store, there: tuple[Link, ...], wanted: ExpectedContents) -> tuple[Link, ...]:
     """Read the relevant tombstones: those of expected backups and of each manifest's predecessor.
 
     The others accumulate over years and are not read.

@@ -113,36 +113,36 @@ class ChainInspector:
         try:
             manifest_reader.open_manifest(self._store, manifest, self._keys)
         except Refused as error:
-            if error.reason not in manifest_reader.OF_KEYS:
+            if error.reason not in manifest_reader.KEY_REASONS:
                 raise
             if strict:  # without the key, there is no evidence of a fault
                 return "no key here opens it"
         except Corrupt:
             return "its manifest is not authentic"
-        if strict and is_going(self._store, manifest):
+        if strict and is_being_deleted(self._store, manifest):
             return "it is being deleted"
         return None
 
 
-def is_going(store: Store, manifest: Manifest) -> bool:
+def is_being_deleted(store: Store, manifest: Manifest) -> bool:
     """Return whether the backup has a tombstone, which means that its deletion has started."""
     return store.get(catalog.tombstone_key(manifest)) is not None
 
 
-def is_there(store: Store, parent: Manifest) -> bool:
+def is_parent_intact(store: Store, parent: Manifest) -> bool:
     """Return whether `parent` is unchanged and not being deleted. Call this after writing the child's marker."""
     raw = store.get(parent.key)
-    return raw is not None and hashlib.sha256(raw).hexdigest() == parent.sha256 and not is_going(store, parent)
+    return raw is not None and hashlib.sha256(raw).hexdigest() == parent.sha256 and not is_being_deleted(store, parent)
 
 
-def needed_by(store: Store, backup: str, seen: Container[str] = ()) -> str | None:
+def find_dependent(store: Store, backup: str, seen: Container[str] = ()) -> str | None:
     """Return the key of a marker or manifest whose parent is `backup`, or None.
 
     Manifests in `seen` are skipped. An unreadable manifest counts as a child.
     """
     now = store.now()
     for entry in list(store.list("running")):
-        if now - entry.modified <= catalog.FRESH and _named_in(store.get(entry.key)) == backup:
+        if now - entry.modified <= catalog.STALE_AFTER and _parent_named_in(store.get(entry.key)) == backup:
             return entry.key
     for entry in list(store.list("manifests")):
         if entry.key in seen or (raw := store.get(entry.key)) is None:
@@ -155,7 +155,7 @@ def needed_by(store: Store, backup: str, seen: Container[str] = ()) -> str | Non
     return None
 
 
-def _named_in(marker: bytes | None) -> str | None:
+def _parent_named_in(marker: bytes | None) -> str | None:
     try:
         return str(json.loads(marker or b"{}").get("parent"))
     except (ValueError, AttributeError, RecursionError):
@@ -166,7 +166,7 @@ def delete(store: Store, manifest: Manifest, seen: Container[str] = ()) -> None:
     """Delete a backup. If another depends on it, change nothing and raise Refused (NeededByIncrement)."""
 
     def look() -> None:
-        if (who := needed_by(store, manifest.body.id, seen)) is not None:
+        if (who := find_dependent(store, manifest.body.id, seen)) is not None:
             raise Refused(
                 f"Cannot delete {manifest.body.name}: {who} depends on it. Delete its incremental backups first.",
                 reason=Reason.NEEDED_BY_INCREMENT,
@@ -175,6 +175,6 @@ def delete(store: Store, manifest: Manifest, seen: Container[str] = ()) -> None:
     catalog.delete_backup(store, manifest, look if manifest.body.kind == "physical" else None)
 
 
-def in_order(ids: Iterable[str], known: Catalog) -> tuple[str, ...]:
+def deletion_order(ids: Iterable[str], known: Catalog) -> tuple[str, ...]:
     """Sort backups for deletion, children before their parents."""
     return children_first(tuple(ids), parents(known))

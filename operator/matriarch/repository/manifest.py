@@ -164,10 +164,12 @@ def _is_consistent(body: Body) -> bool:
         kind, path = "logical", f"logical/{file}"
     if (body.kind, body.file, body.object.path) != (kind, file, path):
         return False
-    return (body.encryption is None or _DEK_ID.fullmatch(body.encryption.dek) is not None) and _is_moment(body.finished)
+    return (body.encryption is None or _DEK_ID.fullmatch(body.encryption.dek) is not None) and _is_timestamp(
+        body.finished
+    )
 
 
-def _is_moment(text: str) -> bool:
+def _is_timestamp(text: str) -> bool:
     try:
         return names.parse_timestamp(text).tzinfo is not None
     except ValueError:

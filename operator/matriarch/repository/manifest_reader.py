@@ -14,29 +14,29 @@ from typing import Any
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository import catalog
-from matriarch.repository.catalog import Catalog, whole
+from matriarch.repository.catalog import Catalog, load_full_manifest
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import FullManifest, Manifest, OpenedManifest
 from matriarch.repository.stores.base import Store
 
 _KEK_ID = re.compile("[0-9a-f]{16}")
-OF_KEYS = frozenset((Reason.WRONG_KEY, Reason.KEY_MISSING, Reason.VERSION_UNSUPPORTED))
+KEY_REASONS = frozenset((Reason.WRONG_KEY, Reason.KEY_MISSING, Reason.VERSION_UNSUPPORTED))
 """Reasons for which `open_manifest` can fail that concern the keys or the format, not the store."""
 
 
 def open_manifest(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> OpenedManifest:
     """Authenticate a manifest with its own key slots or those added to the store later."""
-    keys, manifest = tuple(keys), whole(store, manifest)
+    keys, manifest = tuple(keys), load_full_manifest(store, manifest)
     encryption = manifest.body.encryption
     try:
         return manifest.open(keys)
     except Refused as error:
-        if encryption is None or error.reason not in OF_KEYS:
+        if encryption is None or error.reason not in KEY_REASONS:
             raise
     return manifest.open(keys, added_slots(encryption.dek, encryption.slots, keys, store.get))
 
 
-def is_ours(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> bool | None:
+def is_authentic(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> bool | None:
     """Return whether the manifest is authentic, or None if `keys` cannot decide.
 
     The result is None if the backup uses another key, or is unencrypted although keys were given. For a public key, a
@@ -52,16 +52,16 @@ def is_ours(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> bool | Non
     try:
         open_manifest(store, manifest, keys)
     except Refused as error:
-        if error.reason not in OF_KEYS:
+        if error.reason not in KEY_REASONS:
             raise
         return None
     except Corrupt:
-        return _says_itself(whole(store, manifest), keys)
+        return _is_authentic_by_own_slots(load_full_manifest(store, manifest), keys)
     return True
 
 
-def _says_itself(manifest: FullManifest, keys: tuple[Kek, ...]) -> bool | None:
-    """Like `is_ours`, but using only the manifest's own key slots, in case an added slot is damaged."""
+def _is_authentic_by_own_slots(manifest: FullManifest, keys: tuple[Kek, ...]) -> bool | None:
+    """Like `is_authentic`, but using only the manifest's own key slots, in case an added slot is damaged."""
     try:
         manifest.open(keys)
     except Refused:
@@ -80,7 +80,7 @@ def open_own(store: Store, manifest: Manifest, key: Kek | None) -> OpenedManifes
     encryption = manifest.body.encryption
     slots = encryption.slots if encryption is not None else ()
     if key is not None and not key.opens and any(slot.get("kek") == key.id for slot in slots):
-        return whole(store, manifest).unread()
+        return load_full_manifest(store, manifest).unread()
     return open_manifest(store, manifest, [key] if key else [])
 
 
@@ -104,7 +104,7 @@ def added_slots(
     return found
 
 
-def other_keys(store: Store, known: Catalog, keys: Iterable[Kek]) -> dict[str, int]:
+def count_missing_keys(store: Store, known: Catalog, keys: Iterable[Kek]) -> dict[str, int]:
     """Count, by the key ID they need, the backups that none of `keys` has a slot for. Return the top five.
 
     Only IDs are compared, so this also works with a public key.

@@ -88,7 +88,7 @@ def claim(store: Store, cluster: ClusterIdentity | None, system_identifier: str,
     }
     mine["sha256"] = digest(mine)
     if (found := store.get(OWNER)) is None:
-        _require_refusal(store)
+        _require_conditional_writes(store)
         with contextlib.suppress(ObjectExists):  # another writer was first: check which
             store.put(OWNER, canonical(mine), if_absent=True)
         found = store.get(OWNER)
@@ -100,7 +100,7 @@ def digest(mark: Mapping[str, Any]) -> str:
     return hashlib.sha256(canonical({k: v for k, v in mark.items() if k != "sha256"})).hexdigest()
 
 
-def _require_refusal(store: Store) -> None:
+def _require_conditional_writes(store: Store) -> None:
     """Test that the store rejects a second conditional write to one key, or raise Refused (StoreOverwrites).
 
     Some S3 servers accept `If-None-Match` but ignore it. There, an old primary could overwrite the new primary's WAL.

@@ -22,7 +22,7 @@ def status(record: Record) -> Mapping[str, Any]:
     return found
 
 
-def named(wanted: str, backups: Iterable[Record]) -> Record:
+def find_backup(wanted: str, backups: Iterable[Record]) -> Record:
     """Return the Backup that `wanted` names.
 
     A resource name matches in any phase. The other forms of `names.find` match only complete Backups. Raises Refused
@@ -46,7 +46,9 @@ def named(wanted: str, backups: Iterable[Record]) -> Record:
     return next(found[name] for name, file in files.items() if file == chosen)
 
 
-def proven(backups: Iterable[Record], restores: Iterable[Record], schedules: Iterable[Record]) -> frozenset[str]:
+def verified_backup_ids(
+    backups: Iterable[Record], restores: Iterable[Record], schedules: Iterable[Record]
+) -> frozenset[str]:
     """Return the IDs of backups that a completed Restore or a passed drill has verified."""
     restored = {status(r).get("backupName") for r in restores if status(r).get("phase") == Phase.COMPLETE}
     drills = [drill for schedule in schedules for drill in status(schedule).get("drills") or ()]

@@ -17,7 +17,7 @@ NOTES = "tended"
 """Folder with one note for each cluster that has ever used the store: `tended/<uid>.json`."""
 
 
-def note(store: Store, uid: str) -> None:
+def write_note(store: Store, uid: str) -> None:
     """Write this cluster's note. Call it before planning deletions, so that concurrent runs are detected."""
     key = f"{NOTES}/{uid}.json"
     try:
@@ -28,6 +28,8 @@ def note(store: Store, uid: str) -> None:
 
 
 def shared(store: Store, uid: str, now: datetime) -> str | None:
-    """Apply `decide.backup.sharing.shared` for this cluster UID (empty: a user). `now` is the store's time."""
+    """Apply `decide.backup.sharing.check_shared_folder` for this cluster UID (empty: a user). `now` is the store's
+    time.
+    """
     seen = {e.key.rpartition("/")[2].removesuffix(".json"): e.modified for e in store.list(NOTES)}
-    return sharing.shared(uid, seen, now)
+    return sharing.check_shared_folder(uid, seen, now)

@@ -151,14 +151,14 @@ def pooler(cluster: str) -> str:
     return f"{cluster}-pooler"
 
 
-def pooler_door(cluster: str, door: str) -> str:
+def pooler_service(cluster: str, door: str) -> str:
     """Return the name of the Deployment and Service of the `rw` or `ro` pooler."""
     return f"{cluster}-pooler-{door}"
 
 
 def pooler_host(cluster: str, namespace: str, door: str) -> str:
     """Return the DNS name that the pooler's clients connect to."""
-    return f"{pooler_door(cluster, door)}.{namespace}.svc"
+    return f"{pooler_service(cluster, door)}.{namespace}.svc"
 
 
 def pooler_tls(cluster: str) -> str:

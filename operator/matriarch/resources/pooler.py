@@ -63,7 +63,7 @@ def hosts(b: Blueprint) -> frozenset[str]:
     """Return the DNS names for the pooler's certificate."""
     found = set()
     for door in ("rw", "ro"):
-        name = names.pooler_door(b.name, door)
+        name = names.pooler_service(b.name, door)
         found |= {name, f"{name}.{b.namespace}", f"{name}.{b.namespace}.svc", f"{name}.{b.namespace}.svc.cluster.local"}
     return frozenset(found)
 
@@ -106,7 +106,7 @@ def _account(b: Blueprint, d: PoolerDefaults) -> list[Object]:
 
 
 def _service(b: Blueprint, door: str) -> Object:
-    metadata = _metadata(b, names.pooler_door(b.name, door))
+    metadata = _metadata(b, names.pooler_service(b.name, door))
     # Kubernetes copies this label to the EndpointSlices, where the agents look for it.
     metadata["labels"][names.POOLER_LABEL] = door
     port = {"name": "postgres", "port": PORT, "protocol": "TCP", "targetPort": PORT}
@@ -124,7 +124,7 @@ def _budget(b: Blueprint, door: str) -> Object:
     return {
         "apiVersion": "policy/v1",
         "kind": "PodDisruptionBudget",
-        "metadata": _metadata(b, names.pooler_door(b.name, door)),
+        "metadata": _metadata(b, names.pooler_service(b.name, door)),
         "spec": {"maxUnavailable": 1, "selector": {"matchLabels": names.pooler_selector(b.name, door)}},
     }
 
@@ -148,7 +148,7 @@ def _deployment(b: Blueprint, d: PoolerDefaults, door: str) -> Object:
             "spec": _pod(b, door),
         },
     }
-    metadata = _metadata(b, names.pooler_door(b.name, door))
+    metadata = _metadata(b, names.pooler_service(b.name, door))
     text = json.dumps(spec, sort_keys=True)
     metadata["annotations"] = {names.POD_HASH: hashlib.sha256(text.encode()).hexdigest()[:16]}
     return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": spec}

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint, Object
-from matriarch.resources.services import DOORS
+from matriarch.resources.services import SERVICE_SUFFIXES
 
 
 def access(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:
@@ -17,7 +17,7 @@ def access(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:
 
 
 def _agent_rules(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:
-    slices = [*(f"{b.name}-{door}" for door in DOORS), *instances]
+    slices = [*(f"{b.name}-{door}" for door in SERVICE_SUFFIXES), *instances]
     return [
         # List and watch are granted for a single name, so agents must select by metadata.name.
         _rule("coordination.k8s.io", "leases", ["get", "list", "watch", "update", "patch"], [b.name]),

@@ -64,7 +64,7 @@ def credentials(b: Blueprint, name: str, *, user: str, database: str, password: 
             f"{prefix}jdbc-uri": login.jdbc(through),
         }
         data["pgpass"] += login.pgpass(through)
-        data["service"] += "\n" + login.service(names.pooler_door(b.name, door), through, _TO_POOLER)
+        data["service"] += "\n" + login.service(names.pooler_service(b.name, door), through, _TO_POOLER)
     return _secret(b, name, data, owned=False)
 
 

@@ -17,12 +17,14 @@ MEMBER_PORTS = (
     {"name": "heartbeat", "port": 7431, "protocol": "UDP"},
     {"name": "presence", "port": 7432, "protocol": "TCP"},
 )
-DOORS = ("rw", "ro", "r")
+SERVICE_SUFFIXES = ("rw", "ro", "r")
 
 
 def services(b: Blueprint) -> list[Object]:
     """Build the Services `-rw` (primary), `-ro` (replicas) and `-r` (all), and the agents' headless Service."""
-    made = [_service(b, f"{b.name}-{door}", {"type": "ClusterIP", "ports": [_port(POSTGRES)]}) for door in DOORS]
+    made = [
+        _service(b, f"{b.name}-{door}", {"type": "ClusterIP", "ports": [_port(POSTGRES)]}) for door in SERVICE_SUFFIXES
+    ]
     members = {
         "type": "ClusterIP",
         "clusterIP": "None",
@@ -37,7 +39,7 @@ def slices(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:
 
     `instances` includes both existing and desired ones, because its peers must still find an instance that is leaving.
     """
-    made = [_slice(b, f"{b.name}-{door}", f"{b.name}-{door}", [POSTGRES]) for door in DOORS]
+    made = [_slice(b, f"{b.name}-{door}", f"{b.name}-{door}", [POSTGRES]) for door in SERVICE_SUFFIXES]
     members = names.members_service(b.name)
     return [*made, *(_slice(b, i, members, list(MEMBER_PORTS), instance=i) for i in instances)]
 

@@ -19,8 +19,8 @@ from matriarch.common.errors import MatriarchError
 from matriarch.common.logs import configure_logging
 from matriarch.kube.client import Kube
 from matriarch.kube.config import connection
-from matriarch.web.api import MANAGER, WHOLE, Api
-from matriarch.web.certificate import Tls, follow, given, own
+from matriarch.web.api import MANAGER, REQUEST_TIMEOUT, Api
+from matriarch.web.certificate import Tls, generated_certificate, mounted_certificate, reload_forever
 
 PORT = 8443
 LINGER = 3.0  # seconds for the nodes to learn that this Pod is terminating
@@ -33,9 +33,9 @@ async def run(stop: asyncio.Event, *, name: str, folder: Path | None, port: int)
     where = connection()
     kube, tls, ready = Kube(where, manager=MANAGER), Tls(), asyncio.Event()
     api = Api(where)
-    runner = web.AppRunner(api.application(), access_log=None, shutdown_timeout=WHOLE)
-    source = given(folder) if folder is not None else own(kube, name)
-    following = asyncio.create_task(follow(tls, source, ready), name="certificate")
+    runner = web.AppRunner(api.application(), access_log=None, shutdown_timeout=REQUEST_TIMEOUT)
+    source = mounted_certificate(folder) if folder is not None else generated_certificate(kube, name)
+    following = asyncio.create_task(reload_forever(tls, source, ready), name="certificate")
     stopping = asyncio.create_task(stop.wait(), name="stopping")
     try:
         first = asyncio.create_task(ready.wait(), name="first certificate")

@@ -22,18 +22,18 @@ from matriarch.kube.errors import ApiError, Conflict, WebhookUnavailable
 from matriarch.repository import records
 from matriarch.resources import names
 from matriarch.web import requests, responses
-from matriarch.web.callers import bearer, home
+from matriarch.web.callers import bearer, token_namespace
 
 MANAGER = "matriarch-web"
-BODY = 64 << 10  # maximum size of a request body, in bytes
-CALL = 10.0  # timeout of one call to the API server, in seconds
-WHOLE = 25.0  # timeout of a whole request, in seconds
+MAX_BODY = 64 << 10  # maximum size of a request body, in bytes
+CALL_TIMEOUT = 10.0  # timeout of one call to the API server, in seconds
+REQUEST_TIMEOUT = 25.0  # timeout of a whole request, in seconds
 SLOTS = 4
 """The number of requests that may use the API server at once. Others wait, within their own timeout.
 
 This bounds memory: a request that lists a thousand Backups takes 15 MiB.
 """
-MOST = 500
+MAX_LIMIT = 500
 _STATUS = {"NotFound": 404, "BackupNotFound": 404, "TargetExists": 409, "KeyReused": 422}
 """The HTTP status for each reason of a Refused error. The default is 400."""
 
@@ -58,7 +58,7 @@ class Api:
     slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(SLOTS))
 
     def application(self) -> web.Application:
-        app = web.Application(client_max_size=BODY, middlewares=[answered])
+        app = web.Application(client_max_size=MAX_BODY, middlewares=[request_middleware])
         app.router.add_get("/healthz", _alive)
         app.router.add_post(responses.BACKUPS, self.order)
         app.router.add_get(responses.BACKUPS, self.look)
@@ -69,11 +69,11 @@ class Api:
     async def order(self, request: web.Request) -> web.Response:
         """Handle `POST`, which creates a Backup or a Restore."""
         token = _token(request)
-        asked = requests.read_order(await request.read(), request.query, request.headers.get("Idempotency-Key"))
+        asked = requests.parse_request(await request.read(), request.query, request.headers.get("Idempotency-Key"))
         async with self._as(token) as kube:
             # Check for a repeated request first. The original may have created a second cluster in the namespace, which
             # would make the default cluster ambiguous.
-            made = await earlier(kube, asked, self._namespace(token, asked.given))
+            made = await find_earlier_request(kube, asked, self._namespace(token, asked.given))
             if made is None:
                 made = await submit(kube, asked, await self._place(kube, token, asked.given))
         answer = responses.backup(made) if made["kind"] == "Backup" else responses.restore(made)
@@ -82,7 +82,7 @@ class Api:
     async def look(self, request: web.Request) -> web.Response:
         """Handle `GET` with `action=list` or `action=health`. The latter responds with 503 if backups are unhealthy."""
         token = _token(request)
-        asked = requests.place_in(request.query, (*requests.WHERE, "action", "limit"))
+        asked = requests.parse_query(request.query, (*requests.WHERE, "action", "limit"))
         action, most = asked.get("action", "list"), _limit(asked.get("limit", "100"))
         if action not in ("list", "health"):
             raise Refused("action must be list or health.", reason="BadRequest")
@@ -104,7 +104,7 @@ class Api:
 
         async def handler(request: web.Request) -> web.Response:
             token = _token(request)
-            asked = requests.place_in(request.query, ("namespace",))
+            asked = requests.parse_query(request.query, ("namespace",))
             name, namespace = request.match_info["name"], self._namespace(token, asked)
             if not names.NAME.fullmatch(name):
                 raise Refused(f"{name[:80]} is not a valid {kind} name.", reason="NotFound")
@@ -120,14 +120,14 @@ class Api:
     async def _as(self, token: str) -> AsyncIterator[Kube]:
         """Yield an API client that authenticates as the caller. Its connections serve only this request."""
         async with self.slots:
-            kube = Kube(self.where.bearing(token), timeout=CALL, manager=MANAGER)
+            kube = Kube(self.where.bearing(token), timeout=CALL_TIMEOUT, manager=MANAGER)
             try:
                 yield kube
             finally:
                 await kube.close()
 
     def _namespace(self, token: str, asked: Mapping[str, Any]) -> str:
-        found = asked.get("namespace") or home(token) or self.where.namespace
+        found = asked.get("namespace") or token_namespace(token) or self.where.namespace
         if not names.NAME.fullmatch(found):  # the token's claims are unverified
             raise Refused("The token's namespace is invalid: set the namespace parameter.", reason="BadRequest")
         return str(found)
@@ -138,10 +138,10 @@ class Api:
         if (cluster := asked.get("cluster")) is not None:
             return RequestScope(namespace, cluster)
         found = sorted(c["metadata"]["name"] for c in await kube.list("DatabaseCluster", namespace))
-        return RequestScope(namespace, only(found, namespace))
+        return RequestScope(namespace, only_cluster(found, namespace))
 
 
-def only(clusters: list[str], namespace: str) -> str:
+def only_cluster(clusters: list[str], namespace: str) -> str:
     """Return the only cluster in the namespace. Raises Refused if there is none, or more than one."""
     if not clusters:
         raise Refused(f"There is no DatabaseCluster in namespace {namespace}.", reason="NotFound")
@@ -155,12 +155,12 @@ def only(clusters: list[str], namespace: str) -> str:
     return clusters[0]
 
 
-async def earlier(kube: Kube, asked: requests.ResourceRequest, namespace: str) -> Object | None:
+async def find_earlier_request(kube: Kube, asked: requests.ResourceRequest, namespace: str) -> Object | None:
     """Return the resource that an earlier request with the same Idempotency-Key created, if there is one."""
     if asked.kept_name is None:
         return None
     found = await kube.get(asked.kind, namespace, asked.kept_name)
-    return requests.same(found, asked) if found is not None else None
+    return requests.check_same_request(found, asked) if found is not None else None
 
 
 async def submit(kube: Kube, asked: requests.ResourceRequest, place: RequestScope) -> Object:
@@ -174,7 +174,7 @@ async def submit(kube: Kube, asked: requests.ResourceRequest, place: RequestScop
     try:
         return await kube.create(requests.resource(asked, place.namespace, name, spec), strict=True)
     except Conflict as error:
-        found = await earlier(kube, asked, place.namespace) if error.exists else None
+        found = await find_earlier_request(kube, asked, place.namespace) if error.exists else None
         if found is None:
             raise
         return found  # an identical concurrent request created it
@@ -190,7 +190,7 @@ async def _restore(kube: Kube, asked: requests.ResourceRequest, place: RequestSc
             f"data of {place.cluster}.",
             reason="TargetExists",
         )
-    backup = records.named(asked.given["backupId"], await backups_of(kube, place.namespace, place.cluster))
+    backup = records.find_backup(asked.given["backupId"], await backups_of(kube, place.namespace, place.cluster))
     return requests.restore_for(asked, place.cluster, backup["metadata"]["name"])
 
 
@@ -206,21 +206,21 @@ async def _schedules(kube: Kube, place: RequestScope) -> list[Object]:
 
 
 @web.middleware
-async def answered(
+async def request_middleware(
     request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
     """Give every request a timeout, a JSON error response, and a log line that omits its headers and query."""
     began = time.monotonic()
     try:
-        async with asyncio.timeout(WHOLE):
+        async with asyncio.timeout(REQUEST_TIMEOUT):
             answer = await handler(request)
     except web.HTTPException as error:  # raised by aiohttp: unknown path, wrong method, or oversized body
         allowed = {"Allow": error.headers["Allow"]} if "Allow" in error.headers else {}
         answer = _problem(error.status, error.reason.replace(" ", ""), f"{error.reason}.", allowed)
     except TimeoutError:
-        answer = _problem(504, "Timeout", f"The request timed out after {WHOLE:.0f} s.{_unknown(request)}")
+        answer = _problem(504, "Timeout", f"The request timed out after {REQUEST_TIMEOUT:.0f} s.{_unknown(request)}")
     except MatriarchError as error:
-        answer = refusal(error, _unknown(request))
+        answer = error_response(error, _unknown(request))
     except Exception:  # a bug: send a response, but keep the exception's text from the caller
         log.exception("%s %s failed", request.method, request.path)
         answer = _problem(500, "InternalError", f"Internal error: see the server's log for details.{_unknown(request)}")
@@ -230,7 +230,7 @@ async def answered(
     return answer
 
 
-def refusal(error: MatriarchError, unknown: str = "") -> web.Response:
+def error_response(error: MatriarchError, unknown: str = "") -> web.Response:
     """Convert an error into a response, passing on the API server's own message if it rejected the call.
 
     `unknown` is appended to the message if the outcome of the call is unknown.
@@ -275,8 +275,8 @@ def _token(request: web.Request) -> str:
 
 
 def _limit(text: str) -> int:
-    if not re.fullmatch("[0-9]{1,9}", text) or not 1 <= int(text) <= MOST:
-        raise Refused(f"limit must be a number from 1 to {MOST}.", reason="BadRequest")
+    if not re.fullmatch("[0-9]{1,9}", text) or not 1 <= int(text) <= MAX_LIMIT:
+        raise Refused(f"limit must be a number from 1 to {MAX_LIMIT}.", reason="BadRequest")
     return int(text)
 
 

@@ -19,7 +19,7 @@ def bearer(header: str | None) -> str | None:
     return found[1] if found is not None else None
 
 
-def home(token: str) -> str | None:
+def token_namespace(token: str) -> str | None:
     """Return the namespace of the token's ServiceAccount. The claim is unverified, so use it only as a default."""
     parts = token.split(".")
     if len(parts) != 3:

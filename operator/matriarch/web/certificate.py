@@ -20,7 +20,7 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.kube.client import Kube
 from matriarch.kube.errors import Conflict
 
-LOOK_EVERY = 60.0  # seconds
+RELOAD_INTERVAL = 60.0  # seconds
 _PARTS = ("ca.crt", "ca.key", "tls.crt", "tls.key")
 
 Source = Callable[[], Awaitable[pki.Pair]]
@@ -61,7 +61,7 @@ def _load(context: ssl.SSLContext, pair: pki.Pair) -> None:
         os.close(file)
 
 
-async def follow(tls: Tls, source: Source, ready: asyncio.Event) -> None:
+async def reload_forever(tls: Tls, source: Source, ready: asyncio.Event) -> None:
     """Reload the certificate from `source` forever. After a failure, keep the previous certificate and retry."""
     while True:
         try:
@@ -69,10 +69,10 @@ async def follow(tls: Tls, source: Source, ready: asyncio.Event) -> None:
             ready.set()
         except (MatriarchError, OSError, ssl.SSLError) as error:
             log.warning("the certificate can't be read: %s", error)
-        await asyncio.sleep(LOOK_EVERY if ready.is_set() else 2.0)
+        await asyncio.sleep(RELOAD_INTERVAL if ready.is_set() else 2.0)
 
 
-def given(folder: Path) -> Source:
+def mounted_certificate(folder: Path) -> Source:
     """Return a source that reads a mounted Secret of type kubernetes.io/tls."""
 
     async def read() -> pki.Pair:
@@ -81,7 +81,7 @@ def given(folder: Path) -> Source:
     return read
 
 
-def own(kube: Kube, name: str) -> Source:
+def generated_certificate(kube: Kube, name: str) -> Source:
     """Return a source for the generated certificate. The first replica to find it missing or due issues a new one."""
     hosts = [name, f"{name}.{kube.namespace}", f"{name}.{kube.namespace}.svc"]
     hosts += [f"{hosts[-1]}.cluster.local", "localhost"]
@@ -93,7 +93,7 @@ def own(kube: Kube, name: str) -> Source:
                 f"Secret {name}-tls, which stores the certificate, does not exist: apply the installation again."
             )
         data = {part: pki.text(secret, part) for part in _PARTS}
-        if (due := renewed(data, hosts, datetime.now(UTC))) is not None:
+        if (due := renew_if_due(data, hosts, datetime.now(UTC))) is not None:
             version = secret["metadata"]["resourceVersion"]
             change = {"metadata": {"resourceVersion": version}, "stringData": due}
             try:
@@ -113,18 +113,18 @@ async def _publish(kube: Kube, name: str, authority: str) -> None:
         await kube.patch("ConfigMap", kube.namespace, name, {"data": {"ca.crt": authority}})
 
 
-def renewed(data: Mapping[str, str], hosts: list[str], now: datetime) -> dict[str, str] | None:
+def renew_if_due(data: Mapping[str, str], hosts: list[str], now: datetime) -> dict[str, str] | None:
     """Return the Secret's new contents, or None if no renewal is needed. The first host is the common name."""
     authority, leaf = (pki.Pair(data[f"{part}.crt"], data[f"{part}.key"]) for part in ("ca", "tls"))
     signer, found = pki.describe(authority.certificate), pki.describe(leaf.certificate)
-    if signer is None or signer.due(now) or not pki.belongs(authority):
-        authority = pki.make_authority(hosts[0], "api", now)
+    if signer is None or signer.due(now) or not pki.key_matches(authority):
+        authority = pki.create_ca(hosts[0], "api", now)
     elif (
         found is not None
         and found.issuer_key_id == signer.key_id
         and found.hosts == frozenset(hosts)
         and not found.old(now)
-        and pki.belongs(leaf)
+        and pki.key_matches(leaf)
     ):
         return None
     leaf = pki.issue(authority, hosts[0], hosts, now, server=True)

@@ -101,7 +101,7 @@ class ResourceRequest:
         return f"{self.given.get('target') or cluster}-{now:%Y%m%d-%H%M%S}-{secrets.token_hex(2)}"
 
 
-def read_order(body: bytes, query: Mapping[str, str], key: str | None) -> ResourceRequest:
+def parse_request(body: bytes, query: Mapping[str, str], key: str | None) -> ResourceRequest:
     """Parse and validate a `POST` request. Raises Refused with the first error."""
     try:
         found = json.loads(body)
@@ -114,7 +114,7 @@ def read_order(body: bytes, query: Mapping[str, str], key: str | None) -> Resour
     action = found.pop("action", None)
     if not isinstance(action, str) or action not in ACTIONS:
         raise Refused('"action" must be "create" or "restore".', reason="BadRequest")
-    for name, value in place_in(query, tuple(WHERE)).items():
+    for name, value in parse_query(query, tuple(WHERE)).items():
         if found.setdefault(name, value) != value:
             raise Refused(f"{name} is {value} in the URL but has a different value in the body.", reason="BadRequest")
     _check(found, ACTIONS[action], action)
@@ -122,7 +122,7 @@ def read_order(body: bytes, query: Mapping[str, str], key: str | None) -> Resour
     return ResourceRequest(action, found, key, digest)
 
 
-def place_in(query: Mapping[str, str], known: tuple[str, ...]) -> dict[str, str]:
+def parse_query(query: Mapping[str, str], known: tuple[str, ...]) -> dict[str, str]:
     """Validate and return a URL's query parameters. Raises Refused for an unknown parameter."""
     if unknown := sorted(set(query) - set(known)):
         raise Refused(
@@ -196,7 +196,7 @@ def resource(order: ResourceRequest, namespace: str, name: str, spec: Object) ->
     return {"apiVersion": API, "kind": order.kind, "metadata": metadata, "spec": spec}
 
 
-def same(found: Object, order: ResourceRequest) -> Object:
+def check_same_request(found: Object, order: ResourceRequest) -> Object:
     """Return `found` if an identical request with this Idempotency-Key created it.
 
     Raises Refused (KeyReused) if the key was used for a different request.

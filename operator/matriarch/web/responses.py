@@ -98,7 +98,7 @@ def backups(
     """Return the list response with at most `most` backups, newest first. `total` counts all of them."""
     ordered = sorted(found, key=lambda b: (b["metadata"]["creationTimestamp"], b["metadata"]["name"]), reverse=True)
     schedules = tuple(schedules)
-    proven = records.proven(ordered, restores, schedules)
+    proven = records.verified_backup_ids(ordered, restores, schedules)
     going = {
         one["backup"]: one["after"]
         for schedule in schedules

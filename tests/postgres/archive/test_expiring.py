@@ -52,9 +52,9 @@ class Mortal:
 def run(store: Store, window: timedelta | None = None) -> tuple[Step, tuple[str, ...]]:
     """One run, begun anew after a kill at each of its changes."""
     while True:
-        looked = expire.look(store, [KEY], window)
+        looked = expire.plan_expiry(store, [KEY], window)
         try:
-            turn = expire.carry_out(Mortal(store, 1), looked)  # type: ignore[arg-type]  # a store, by delegation
+            turn = expire.apply_expiry(Mortal(store, 1), looked)  # type: ignore[arg-type]  # a store, by delegation
         except Killed:
             if looked.turn.step is Step.DELETE:
                 continue
@@ -99,13 +99,13 @@ def test_old_wal_goes_and_the_backup_that_stays_replays_to_the_end(
     monkeypatch.setattr(wal_retention, "WAIT", timedelta(minutes=-1))  # S3 tells whole seconds
     where.put(catalog.marker_key("abc"), b"{}")
     assert run(where)[0] is Step.UNMARK
-    assert "is running" in (expire.look(where, [KEY], None).plan.frozen or "")
+    assert "is running" in (expire.plan_expiry(where, [KEY], None).plan.frozen or "")
     where.delete(catalog.marker_key("abc"))
     assert [s.name.text for s in read_listing(where).files] == names
     assert run(where, timedelta(days=1))[0] is Step.NOTHING  # the window has all of it
     assert run(where)[0] is Step.MARK
     run(where)
-    begin = segment_name(1, expire.look(where, [KEY], None).archive.backups[0].start)
+    begin = segment_name(1, expire.plan_expiry(where, [KEY], None).archive.backups[0].start)
     left = [s.name.text for s in read_listing(where).files]
     assert left == [n for n in names if n[:24] >= begin]
     assert 3 <= len(left) < len(names)

@@ -9,7 +9,7 @@ import pytest
 
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.restore.pitr import Target
-from matriarch.engines.postgresql.wal_archive.restorable import look_for, read_archive, restorable
+from matriarch.engines.postgresql.wal_archive.restorable import read_archive, require_route, restorable
 from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import Postgres
@@ -47,14 +47,14 @@ def test_a_segment_or_a_history_that_is_gone(place: Path, store: StoreSpec) -> N
 
     def refusal(target: Target) -> str:
         with pytest.raises(MatriarchError) as error:
-            look_for(read_archive(where, (KEY,)), opened.body, target)
+            require_route(read_archive(where, (KEY,)), opened.body, target)
         return str(error.value)
 
     keys = sorted(e.key for e in where.list("wal"))
     assert restorable(where, [KEY]).recovery.gaps == ()
     targets = (Target("latest"), Target("time", last.isoformat()))
     for target in targets:
-        look_for(read_archive(where, (KEY,)), opened.body, target)
+        require_route(read_archive(where, (KEY,)), opened.body, target)
     segments = [k for k in keys if k.startswith("wal/00000001/") and len(Path(k).name.partition(".")[0]) == 24]
     history = next(k for k in keys if k.endswith("00000002.history.zst.enc"))
     of_the_backup = [k for k in segments if "backup" not in k and "partial" not in k]
@@ -69,4 +69,4 @@ def test_a_segment_or_a_history_that_is_gone(place: Path, store: StoreSpec) -> N
             assert name in refusal(target), (name, target)
         where.put(victim, whole)
         for target in targets:
-            look_for(read_archive(where, (KEY,)), opened.body, target)
+            require_route(read_archive(where, (KEY,)), opened.body, target)

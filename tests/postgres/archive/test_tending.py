@@ -28,7 +28,7 @@ from tests.postgres.backup.physbed import physical_backup, physical_restore
 
 
 def tend(store: Store, expected: ExpectedStore, *, delete: bool = True) -> MaintenanceResult:
-    return maintenance.tend(store, (KEY,), MaintenanceTask(expected=expected, wal=True, delete=delete))
+    return maintenance.maintain_store(store, (KEY,), MaintenanceTask(expected=expected, wal=True, delete=delete))
 
 
 def remember(found: MaintenanceResult) -> ExpectedStore:
@@ -101,7 +101,7 @@ def test_what_is_marked_goes_under_kills_at_every_change_and_nothing_while_anyth
     deleted = kills = 0
     for _ in range(100):
         try:
-            found = maintenance.tend(
+            found = maintenance.maintain_store(
                 Mortal(where, 1),  # type: ignore[arg-type]  # a store, by delegation
                 (KEY,),
                 MaintenanceTask(expected=expected, wal=True, delete=True),
@@ -137,7 +137,7 @@ def test_two_clusters_in_one_folder_delete_nothing_until_one_is_gone(
 
     def look(uid: str) -> tuple[str, str]:
         task = MaintenanceTask(expected=ExpectedStore(backups=tuple(made)), wal=True, delete=True)
-        found = maintenance.tend(where, (KEY,), task, uid).wal
+        found = maintenance.maintain_store(where, (KEY,), task, uid).wal
         assert found is not None
         return found.step, found.frozen or ""
 
@@ -150,7 +150,7 @@ def test_two_clusters_in_one_folder_delete_nothing_until_one_is_gone(
         done = expire.retain(where, (KEY,), Retention(count=1), None, uid)
         assert (done.deleted, done.frozen) == ((), why)
     assert segments(where) == all_names
-    monkeypatch.setattr(sharing, "AWAY", timedelta(minutes=-1))
+    monkeypatch.setattr(sharing, "GONE_AFTER", timedelta(minutes=-1))
     assert [look("uid-b")[0] for _ in range(2)] == ["Mark", "Delete"]
     assert len(segments(where)) < len(all_names)
     assert expire.retain(where, (KEY,), Retention(count=1), None, "uid-b").deleted == (made[0].id,)

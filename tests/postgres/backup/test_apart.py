@@ -288,8 +288,8 @@ def test_one_of_its_sessions_is_ended_in_the_middle(
 def test_a_dump_that_fails_is_not_found_out_at_the_end(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
-    original = sql_dump._shares
-    monkeypatch.setattr(sql_dump, "_shares", lambda tables: [original(tables)[0], ["--section=nonsense"]])
+    original = sql_dump._dump_options
+    monkeypatch.setattr(sql_dump, "_dump_options", lambda tables: [original(tables)[0], ["--section=nonsense"]])
     monkeypatch.setattr(copy_reader, "_LOOK", 0.0)
     taken: list[int] = []
     at_first_rows(monkeypatch, lambda: taken.append(1))

@@ -70,7 +70,7 @@ BIG = (
 @pytest.fixture
 def small_stretches(monkeypatch: pytest.MonkeyPatch) -> None:
     """As if tables were as big as those that are cut."""
-    monkeypatch.setattr(parallel, "STRETCH", 2 << 20)
+    monkeypatch.setattr(parallel, "RANGE_BYTES", 2 << 20)
 
 
 @pytest.fixture(scope="module")
@@ -143,7 +143,7 @@ def made(source: Postgres, big: str, tmp_path_factory: pytest.TempPathFactory) -
     """A store with one backup of `big`."""
     folder = tmp_path_factory.mktemp("directory") / "store"
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(parallel, "STRETCH", 2 << 20)
+        patch.setattr(parallel, "RANGE_BYTES", 2 << 20)
         patch.setattr("matriarch.engines.postgresql.dump.large_tables.LEAST", 0)
         spread(local(folder), source, big)
     return folder

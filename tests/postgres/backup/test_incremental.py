@@ -212,7 +212,7 @@ def test_a_chain_with_a_broken_link_is_refused_before_anything_is_changed(
     known = catalog.read_catalog(store)
     if damage != "map altered":  # which shows only when it is read
         assert lineage.ChainInspector(store, known, [KEY]).fault(made[2].body.id) is not None
-        good = {f.id: f.good for f in expire.gather(store, known, [KEY], Retention())}
+        good = {f.id: f.good for f in expire.gather_facts(store, known, [KEY], Retention())}
         assert not good[made[2].body.id]
         assert not any(f.good for f in wal_expire.facts(store, known, [KEY]) if f.id == made[2].body.id)
     plan = expire.plan(store, known, [KEY], Retention(count=1), store.now())
@@ -305,7 +305,7 @@ def test_a_parent_that_is_going_is_not_built_on(
 
     def going(then: object) -> object:
         def late(*how: object, **more: object) -> object:
-            store.put(catalog.tombstone_key(newest), catalog.whole(store, newest).raw)
+            store.put(catalog.tombstone_key(newest), catalog.load_full_manifest(store, newest).raw)
             return then(*how, **more)  # type: ignore[operator]  # the engine's own
 
         return late
@@ -358,7 +358,9 @@ def test_missing_and_damaged_summaries_end_in_a_full_backup(server: Postgres, tm
     start = opened.body.physical.start_lsn
     server.sql("CREATE TABLE more AS SELECT generate_series(1, 1000)")
     incremental(store, server)
-    (first,) = [p for s, p in wal_summaries.available(server.folder / "data").items() if s.start == parse_lsn(start)]
+    (first,) = [
+        p for s, p in wal_summaries.list_summaries(server.folder / "data").items() if s.start == parse_lsn(start)
+    ]
     server.sql("CHECKPOINT", "DROP TABLE more")
     incremental(store, server)  # now there are summaries on both sides
     for newer in catalog.read_catalog(store).manifests[:2]:

@@ -189,7 +189,7 @@ def test_killed_at_random_moments(primary: Postgres, short_folder: Path, tmp_pat
     assert own.type == "incremental"
     known = catalog.read_catalog(store)
     assert known.broken == ()
-    good = expire.gather(store, known, [KEY], Retention())
+    good = expire.gather_facts(store, known, [KEY], Retention())
     assert all(f.good for f in good)
     assert expire.retain(store, [KEY], Retention(count=1), None).frozen is None
     same_as(primary, store, short_folder / f"k{time.monotonic_ns() % 10**9}")

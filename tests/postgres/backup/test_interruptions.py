@@ -274,7 +274,7 @@ def test_a_job_that_is_killed_in_its_middle(
 def test_a_job_whose_store_never_answers_tells_its_end_before_it_is_killed(
     tmp_path: Path, source: Postgres, small: str, s3server: S3Server
 ) -> None:
-    hasty = ("-c", "from matriarch.jobs import main; main.TO_END = 2; main.main()")
+    hasty = ("-c", "from matriarch.jobs import main; main.SHUTDOWN_TIMEOUT = 2; main.main()")
     with faultproxy.before(s3server) as proxy:
         proxy.strike(
             1, faultproxy.Fault.STALLED, for_good=True, of=lambda r: r.method == "PUT" and "/logical/" in r.target

@@ -169,8 +169,8 @@ def test_the_kinds_are_not_mistaken_for_each_other(store: Store, tmp_path: Path,
 
 
 def test_a_backup_with_a_missing_pack_does_not_count(store: Store) -> None:
-    facts = expire.gather(store, catalog.read_catalog(store), [KEY], Retention())
+    facts = expire.gather_facts(store, catalog.read_catalog(store), [KEY], Retention())
     assert [f.good for f in facts] == [True, True, True]
     packs(store)[2].unlink()
-    facts = expire.gather(store, catalog.read_catalog(store), [KEY], Retention())
+    facts = expire.gather_facts(store, catalog.read_catalog(store), [KEY], Retention())
     assert [f.good for f in facts] == [False, True, True]

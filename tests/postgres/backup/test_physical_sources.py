@@ -292,7 +292,7 @@ def test_a_bad_page_makes_the_backup_suspect(source: Postgres, short_folder: Pat
         source.sql("DROP TABLE broken")
     assert opened.body.suspect
     assert any(name in w and f"block {offset // PAGE}" in w for w in opened.body.warnings)
-    facts = {f.id: f.good for f in expire.gather(store, catalog.read_catalog(store), [KEY], Retention())}
+    facts = {f.id: f.good for f in expire.gather_facts(store, catalog.read_catalog(store), [KEY], Retention())}
     assert facts == {good.body.id: True, opened.body.id: False}
     with pytest.raises(Refused, match="Suspect") as error:
         physical_restore(store, tmp_path / "data")

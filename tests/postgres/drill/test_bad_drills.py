@@ -193,7 +193,7 @@ def instance(tools: Path, short_folder: Path) -> Iterator[TemporaryServer]:
     ],
 )
 def test_a_question_that_is_answered(instance: TemporaryServer, sql: str, expect: str | None) -> None:
-    in_loop(checks.ask(instance, [DrillQuery(name="it", sql=sql, database="app", expect=expect)]))
+    in_loop(checks.run_queries(instance, [DrillQuery(name="it", sql=sql, database="app", expect=expect)]))
 
 
 @pytest.mark.parametrize(
@@ -225,10 +225,10 @@ def test_a_question_that_is_answered(instance: TemporaryServer, sql: str, expect
 def test_a_question_that_is_not(instance: TemporaryServer, sql: str, expect: str | None, says: str | None) -> None:
     query = DrillQuery(name="it", sql=sql, database="app", expect=expect, timeout=1.0)
     if says is None:  # allowed and harmless: it ends with its session; pg_read_all_data covers the catalogue
-        in_loop(checks.ask(instance, [query]))
+        in_loop(checks.run_queries(instance, [query]))
         return
     with pytest.raises(Refused) as error:
-        in_loop(checks.ask(instance, [query]))
+        in_loop(checks.run_queries(instance, [query]))
     assert error.value.reason == Reason.QUERY_FAILED
     assert "Query it failed" in str(error.value)
     assert says in str(error.value)
@@ -238,7 +238,7 @@ def test_a_question_that_is_not(instance: TemporaryServer, sql: str, expect: str
 def test_a_question_to_a_database_that_is_not_there(instance: TemporaryServer) -> None:
     query = DrillQuery(name="it", sql="SELECT 1", database="ap")
     with pytest.raises(Refused, match="has no database ap"):
-        in_loop(checks.ask(instance, [query]))
+        in_loop(checks.run_queries(instance, [query]))
 
 
 def test_keys_are_needed_and_not_shown(folder_store: StoreSpec, source: Postgres, tmp_path: Path) -> None:

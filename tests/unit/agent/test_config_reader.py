@@ -34,31 +34,31 @@ class World:
             kube=self,
             nudge=lambda: None,
         )
-        config_reader.take(self.instance, manifest(1))
+        config_reader.adopt_config(self.instance, manifest(1))
 
     async def get(self, *_: object, **__: object) -> dict[str, Any]:
         if self.fails:
             self.fails -= 1
             raise Unavailable("no answer")
         if self.during is not None:
-            config_reader.take(self.instance, self.during)
+            config_reader.adopt_config(self.instance, self.during)
         return self.answer
 
 
 async def test_what_the_watch_did_not_tell_is_asked_for() -> None:
     world = World(manifest(2, closed_by="r1"), fails=1)
     assert world.instance.config.closed_by == ""
-    await config_reader.ask(world.instance)
+    await config_reader.fetch_config(world.instance)
     assert world.instance.config.closed_by == "r1"
 
 
 async def test_an_answer_that_was_overtaken_by_the_watch_is_old() -> None:
     world = World(manifest(2), during=manifest(3, closed_by="r1"))
-    await config_reader.ask(world.instance)
+    await config_reader.fetch_config(world.instance)
     assert world.instance.config.closed_by == "r1"
 
 
 async def test_who_does_not_lead_any_more_stops_asking() -> None:
     world = World(manifest(2, closed_by="r1"), fails=10**9)
     world.instance.is_holder = False
-    await config_reader.ask(world.instance)
+    await config_reader.fetch_config(world.instance)

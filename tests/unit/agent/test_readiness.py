@@ -82,4 +82,7 @@ def test_the_operator_goes_by_what_its_agent_says() -> None:
     assert not facts.pod(pod("False", probe=True), agent).ready, "its node is lost"
     assert facts.pod(pod("False", probe=False), agent).ready_changed is None, "the hour is its copy's"
     found = Instance("orders-2", "new", facts.pod(pod("False", probe=False), agent), None, agent)
-    assert rollout.broken(ClusterSnapshot(DesiredCluster("orders", ("orders-1", "orders-2")), (found,)), NOW) == []
+    assert (
+        rollout.replace_broken_pods(ClusterSnapshot(DesiredCluster("orders", ("orders-1", "orders-2")), (found,)), NOW)
+        == []
+    )

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.agent.settings import _switches
+from matriarch.agent.settings import _uses_archive_timeout
 from matriarch.postgres.config.settings import ServerSettings, render_main
 
 
@@ -27,7 +27,7 @@ def test_not_while_they_would_have_to_stay(archive: dict[str, Any] | None, stopp
     if archive and archive["failing_since"]:
         archive = {**archive, "failing_since": time.time() - archive["failing_since"]}
     instance: Any = SimpleNamespace(archive=archive, space=SimpleNamespace(writes_stopped=stopped))
-    assert _switches(instance) is switches
+    assert _uses_archive_timeout(instance) is switches
 
 
 @pytest.mark.parametrize(("switches", "says"), [(True, "'45s'"), (False, "'0'")])

@@ -8,22 +8,24 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.agent.election.candidate import next_look
-from matriarch.agent.ticks import TURN, next_turn, until_turn
+from matriarch.agent.election.candidate import next_check_delay
+from matriarch.agent.ticks import TICK_INTERVAL, next_tick, until_tick
 from matriarch.decide.ha.election import VoteResponse
 
 
 @given(now=st.floats(0, 1e7), turns=st.integers(1, 10))
 def test_the_next_turn_is_a_whole_multiple_and_never_at_once(now: float, turns: int) -> None:
-    left = until_turn(now, turns)
-    assert TURN / 10 <= left <= turns * TURN + TURN / 10
-    assert (now + left) / (turns * TURN) == pytest.approx(round((now + left) / (turns * TURN)), abs=1e-6)
+    left = until_tick(now, turns)
+    assert TICK_INTERVAL / 10 <= left <= turns * TICK_INTERVAL + TICK_INTERVAL / 10
+    assert (now + left) / (turns * TICK_INTERVAL) == pytest.approx(
+        round((now + left) / (turns * TICK_INTERVAL)), abs=1e-6
+    )
 
 
-@given(now=st.floats(0, 1e7), early=st.floats(0, TURN / 20))
+@given(now=st.floats(0, 1e7), early=st.floats(0, TICK_INTERVAL / 20))
 def test_a_timer_that_fires_early_does_not_fire_twice(now: float, early: float) -> None:
-    woken = now + until_turn(now) - early
-    assert until_turn(woken) > TURN / 2
+    woken = now + until_tick(now) - early
+    assert until_tick(woken) > TICK_INTERVAL / 2
 
 
 async def test_tasks_that_begin_at_different_times_wake_together() -> None:
@@ -31,10 +33,10 @@ async def test_tasks_that_begin_at_different_times_wake_together() -> None:
 
     async def one(after: float) -> None:
         await asyncio.sleep(after)
-        await next_turn(5)
-        woken.append(round(loop.time() / (5 * TURN), 1))
+        await next_tick(5)
+        woken.append(round(loop.time() / (5 * TICK_INTERVAL), 1))
 
-    await next_turn(5)
+    await next_tick(5)
     await asyncio.gather(one(0.0), one(0.05), one(0.11))
     assert len(set(woken)) == 1
 
@@ -42,12 +44,12 @@ async def test_tasks_that_begin_at_different_times_wake_together() -> None:
 @pytest.mark.parametrize(
     ("wait", "leads", "seconds"),
     [
-        pytest.param(None, False, TURN, id="nothing is known of how long: soon"),
+        pytest.param(None, False, TICK_INTERVAL, id="nothing is known of how long: soon"),
         pytest.param(250_000_000, False, 0.25, id="a beat is due in 250 ms"),
-        pytest.param(-5, False, TURN, id="overdue"),
+        pytest.param(-5, False, TICK_INTERVAL, id="overdue"),
         pytest.param(3_000_000_000, False, 0.5, id="a promise to another for 3 s: still looks twice a second"),
         pytest.param(None, True, 0.5, id="leads"),
     ],
 )
 def test_how_soon_a_candidate_looks_again(wait: int | None, leads: bool, seconds: float) -> None:
-    assert next_look(VoteResponse(yes=False, why="", wait=wait), leads=leads) == seconds
+    assert next_check_delay(VoteResponse(yes=False, why="", wait=wait), leads=leads) == seconds

@@ -18,7 +18,7 @@ from matriarch.api.restore import RecoveryTarget
 from matriarch.cli import terminal
 from matriarch.cli.kubernetes import cluster as commands
 from matriarch.cli.kubernetes.cluster import recovery_target, render_status
-from matriarch.cli.options import bytes_a_second
+from matriarch.cli.options import parse_rate
 from matriarch.cli.standalone import context as standalone_context
 from matriarch.cli.terminal import Exit
 from matriarch.common.errors import Corrupt, Refused, Unavailable
@@ -124,7 +124,7 @@ def test_wrong_usage(arguments: tuple[str, ...], code: Exit, says: str) -> None:
 
 @pytest.mark.parametrize("text", ["1Mi", "20Mi", "2000k", "3M", "1G", "2Gi", "1048576"])
 def test_a_limit_is_read_as_the_api_server_reads_it(text: str) -> None:
-    assert bytes_a_second(text) == quantity(text)
+    assert parse_rate(text) == quantity(text)
 
 
 def test_an_empty_folder_and_a_key_that_is_none(tmp_path: Path) -> None:
@@ -352,7 +352,7 @@ def test_a_moment_is_one_that_the_resource_knows(moment: Target) -> None:
 async def test_a_command_that_waits_outlasts_an_api_server_that_is_away(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(commands, "WAIT_EVERY", 0.01)
+    monkeypatch.setattr(commands, "POLL_SECONDS", 0.01)
     restore: dict[str, Any] = {"kind": "Restore", "metadata": {"name": "undo", "namespace": "prod"}}
     done = {**restore, "status": {"conditions": [{"type": "Complete", "status": "True"}]}}
     answers: list[Any] = [restore, *[Unavailable("Connection refused")] * 3, restore, done]
@@ -381,7 +381,7 @@ def test_progress_says_until_when(more: dict[str, str], line: str) -> None:
 
 
 async def test_a_command_that_waits_has_an_end(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(commands, "WAIT_EVERY", 0.01)
+    monkeypatch.setattr(commands, "POLL_SECONDS", 0.01)
 
     class Kube:
         async def get(self, *_: object) -> Any:

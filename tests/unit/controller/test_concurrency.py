@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from matriarch.controller import concurrency
-from matriarch.controller.cluster.gather import _ask
+from matriarch.controller.cluster.gather import _query_agents
 from matriarch.controller.concurrency import WorkerSlots
 from matriarch.controller.env import Env
 from matriarch.controller.queue import Key, WorkQueue
@@ -44,7 +44,7 @@ class Lost:
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(concurrency, "SOON", 0.01)
+    monkeypatch.setattr(concurrency, "USUAL_RESPONSE_TIME", 0.01)
 
 
 def environment(agents: Any) -> Env:
@@ -56,7 +56,7 @@ async def test_clusters_with_a_silent_agent_hold_up_no_other(monkeypatch: pytest
     agents, ended, looked, done = Lost(), list[Key](), asyncio.Event(), asyncio.Event()
 
     async def silent(key: Key, env: Env) -> None:
-        await _ask(VIEW, env)
+        await _query_agents(VIEW, env)
         ended.append(key)
         if len(ended) == 60:
             done.set()
@@ -108,7 +108,7 @@ async def test_no_more_than_the_settings_say_where_agents_answer(monkeypatch: py
 
 
 async def test_those_that_wait_aside_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(concurrency, "ASIDE", 2)
+    monkeypatch.setattr(concurrency, "MAX_WAITING", 2)
     found, back = WorkerSlots(), asyncio.Event()
 
     async def wait() -> None:

@@ -10,10 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.controller.cluster import facts as cluster_facts
-from matriarch.decide.cluster.assessment import HOPELESS_AFTER, LOST_AFTER, assess
+from matriarch.decide.cluster.assessment import LOST_AFTER, STALLED_AFTER, assess
 from matriarch.decide.cluster.facts import ClusterSnapshot, Pod, ReplicaFault, SavedState
 from matriarch.decide.cluster.volume_growth import not_grown, size_text
-from matriarch.decide.conditions import Condition, conditions, of_cluster, standing
+from matriarch.decide.conditions import Condition, cluster_conditions, conditions, readiness_conditions
 from matriarch.decide.ha.lease import Loss
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.timeline import WalPosition
@@ -36,13 +36,13 @@ def ready(count: int = 3, **wish: object) -> World:
     ],
 )
 def test_reconciling_and_stalled_exclude_each_other(stands: Readiness, expected: dict[str, str]) -> None:
-    assert {c.type: c.status for c in standing(Verdict(stands, "Why", "What."))} == expected
+    assert {c.type: c.status for c in readiness_conditions(Verdict(stands, "Why", "What."))} == expected
 
 
 @given(st.sampled_from(list(Readiness)), st.sampled_from(list(Readiness)))
 def test_the_time_moves_exactly_with_the_status(first: Readiness, second: Readiness) -> None:
-    before = conditions((), standing(Verdict(first, "A", "a")), 1, "2026-01-01T00:00:00Z")
-    after = conditions(before, standing(Verdict(second, "B", "b")), 2, "2026-01-02T00:00:00Z")
+    before = conditions((), readiness_conditions(Verdict(first, "A", "a")), 1, "2026-01-01T00:00:00Z")
+    after = conditions(before, readiness_conditions(Verdict(second, "B", "b")), 2, "2026-01-02T00:00:00Z")
     old = {c["type"]: c for c in before}
     for c in after:
         same = c["type"] in old and old[c["type"]]["status"] == c["status"]
@@ -59,11 +59,11 @@ def test_a_long_message_is_cut_to_what_the_schema_takes() -> None:
 def test_available_says_whether_writes_are_taken() -> None:
     w = ready(3)
     plan = w.reconcile()
-    kinds = {c.type: c for c in of_cluster(w.facts(), plan.verdict, w.now)}
+    kinds = {c.type: c for c in cluster_conditions(w.facts(), plan.verdict, w.now)}
     assert kinds["Available"].status == "True"
     assert kinds["SyncDegraded"].status == "False"
     del w.pods["orders-1"]
-    gone = {c.type: c for c in of_cluster(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
+    gone = {c.type: c for c in cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
     assert gone["Available"].status == "False"
 
 
@@ -74,7 +74,7 @@ def test_a_replica_that_is_away_leaves_the_cluster_available_but_not_ready() -> 
     verdict = assess(w.facts(), w.memory, None, w.now)
     assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "InstancesNotReady")
     assert "orders-3" in verdict.message
-    assert {c.type: c.status for c in of_cluster(w.facts(), verdict, w.now)}["Available"] == "True"
+    assert {c.type: c.status for c in cluster_conditions(w.facts(), verdict, w.now)}["Available"] == "True"
 
 
 def test_an_agent_that_has_not_seen_the_configuration_is_waited_for() -> None:
@@ -96,7 +96,7 @@ def test_a_lost_quorum_needs_a_person_in_the_end() -> None:
     now = w.now
     memory = replace(w.memory, down_since=now)
     soon = assess(w.facts(), memory, None, now + timedelta(minutes=2))
-    late = assess(w.facts(), memory, None, now + HOPELESS_AFTER)
+    late = assess(w.facts(), memory, None, now + STALLED_AFTER)
     assert (soon.standing, soon.reason) == (Readiness.WORKING, "QuorumLost")
     assert (late.standing, late.reason) == (Readiness.STALLED, "QuorumLost")
     assert "0 of 2 voters" in late.message
@@ -123,7 +123,7 @@ def test_a_door_that_waits_for_lost_instances_says_how_to_replace_them() -> None
     late = verdict({"orders-2", "orders-3"}, LOST_AFTER)
     assert (late.standing, late.reason) == (Readiness.STALLED, "DoorClosed")
     assert "`kubectl delete pvc/orders-2 pod/orders-2 pvc/orders-3 pod/orders-3`" in late.message
-    assert verdict({"orders-3"}, HOPELESS_AFTER).standing is Readiness.WORKING, "the other one may be copied for hours"
+    assert verdict({"orders-3"}, STALLED_AFTER).standing is Readiness.WORKING, "the other one may be copied for hours"
     five = seen(lost={"orders-3"})  # alone after a forced takeover, until as many hold everything as the spec asks
     assert five.lease is not None
     alone = replace(five, lease=replace(five.lease, mode="alone", k=0, voters=()), wish=replace(five.wish, number=2))
@@ -136,12 +136,12 @@ def test_an_operator_that_reaches_nobody_does_not_call_the_primary_lost(count: i
     w = ready(count)
     silent = replace(w.facts(), instances=tuple(replace(i, agent=None) for i in w.facts().instances))
     memory = replace(w.memory, not_ready_since=w.now)
-    found = assess(silent, memory, None, w.now + HOPELESS_AFTER)
+    found = assess(silent, memory, None, w.now + STALLED_AFTER)
     assert (found.standing, found.reason) == (Readiness.WORKING, "AgentsUnreachable")
     assert "7443" in found.message
     w.pods["orders-1"] = replace(w.pods["orders-1"], ready=False)
     lost = replace(silent, instances=tuple(replace(i, pod=w.pods[i.name]) for i in silent.instances))
-    assert assess(lost, memory, None, w.now + HOPELESS_AFTER).reason != "AgentsUnreachable"
+    assert assess(lost, memory, None, w.now + STALLED_AFTER).reason != "AgentsUnreachable"
 
 
 @pytest.mark.parametrize(
@@ -152,7 +152,7 @@ def test_a_primary_that_acknowledges_alone_is_told(instances: int, required: boo
     w = ready(instances, required=required)
     assert w.lease is not None
     w.lease = replace(w.lease, mode="alone", voters=(), k=0)
-    kinds = {c.type: c for c in of_cluster(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
+    kinds = {c.type: c for c in cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
     assert (kinds["SyncDegraded"].status, kinds["SyncDegraded"].reason) == ("True", "Alone")
     assert f"as soon as {enough} caught up" in kinds["SyncDegraded"].message
 
@@ -162,7 +162,7 @@ def test_a_primary_whose_replicas_never_take_over_is_as_it_should_be() -> None:
     assert w.lease is not None
     w.lease = replace(w.lease, mode="alone", voters=(), k=0)
     w.wish = replace(w.wish, number=0)
-    found = {c.type: c for c in of_cluster(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
+    found = {c.type: c for c in cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
     assert (found["SyncDegraded"].status, found["SyncDegraded"].reason) == ("False", "NoneVotes")
 
 
@@ -170,16 +170,16 @@ def test_a_primary_that_waits_for_fewer_replicas_than_asked_is_told() -> None:
     w = ready(3, number=2, required=False)
     assert w.lease is not None
     w.lease = replace(w.lease, k=1)
-    kinds = {c.type: c for c in of_cluster(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
+    kinds = {c.type: c for c in cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
     assert (kinds["SyncDegraded"].status, kinds["SyncDegraded"].reason) == ("True", "FewerReplicas")
 
 
 def test_advice_is_given_and_taken_back() -> None:
     w = ready(2, advice=("Do not.",))
     verdict = w.reconcile().verdict
-    assert "Advice" in {c.type for c in of_cluster(w.facts(), verdict, w.now)}
+    assert "Advice" in {c.type for c in cluster_conditions(w.facts(), verdict, w.now)}
     w.wish = replace(w.wish, advice=())
-    assert "Advice" not in {c.type for c in of_cluster(w.facts(), verdict, w.now)}
+    assert "Advice" not in {c.type for c in cluster_conditions(w.facts(), verdict, w.now)}
 
 
 def test_a_cpu_limit_that_nobody_asked_for_is_told() -> None:
@@ -187,7 +187,7 @@ def test_a_cpu_limit_that_nobody_asked_for_is_told() -> None:
     w.pods["orders-2"] = replace(w.pods["orders-2"], cpu_limit="500m")
 
     def told() -> str:
-        found = of_cluster(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)
+        found = cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)
         return next((c.message for c in found if c.type == "Advice"), "")
 
     assert "gives orders-2 a CPU limit of 500m" in told()
@@ -225,7 +225,7 @@ def test_a_full_volume_needs_a_person_until_it_grows() -> None:
     assert (verdict.standing, verdict.reason) == (Readiness.STALLED, "VolumeFull")
     assert "spec.storage.size" in verdict.message
     assert "20 of 300 MiB" in verdict.message
-    kinds = {c.type: c for c in of_cluster(facts, verdict, w.now)}
+    kinds = {c.type: c for c in cluster_conditions(facts, verdict, w.now)}
     assert (kinds["Available"].status, kinds["VolumePressure"].status) == ("False", "True")
     larger = replace(facts, wish=replace(facts.wish, storage=2 * facts.wish.storage))
     grows = assess(larger, w.memory, None, w.now)
@@ -253,9 +253,9 @@ def test_an_hour_without_a_replica_is_no_part_of_an_outage() -> None:
         {"type": "Ready", "status": "False", "lastTransitionTime": "2026-01-01T00:00:00Z"},
         {"type": "Available", "status": "False", "lastTransitionTime": "2026-01-01T01:00:00Z"},
     ]
-    assert cluster_facts.memory({"conditions": said}).down_since == START + timedelta(hours=1)
+    assert cluster_facts.parse_saved_state({"conditions": said}).down_since == START + timedelta(hours=1)
     said[1]["status"] = "True"
-    assert cluster_facts.memory({"conditions": said}).down_since is None
+    assert cluster_facts.parse_saved_state({"conditions": said}).down_since is None
 
 
 def test_a_primary_that_commits_nothing_is_not_available() -> None:
@@ -264,7 +264,7 @@ def test_a_primary_that_commits_nothing_is_not_available() -> None:
     assert facts.serving
     verdict = assess(facts, w.memory, None, w.now)
     assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "NotCommitting")
-    available = {c.type: c for c in of_cluster(facts, verdict, w.now)}["Available"]
+    available = {c.type: c for c in cluster_conditions(facts, verdict, w.now)}["Available"]
     assert (available.status, available.reason) == ("False", "NotCommitting")
     assert available.message == "orders-1 takes no writes: its disk hangs."
 
@@ -280,7 +280,7 @@ def test_a_volume_that_may_not_grow_is_told_with_the_way_back_and_hides_nothing(
     assert (told.standing, told.reason) == (Readiness.STALLED, "VolumeNotGrown")
     assert "class slow does not allow volume expansion" in told.message
     assert f"Set it back to {size_text(claimed)}" in told.message
-    assert {c.type: c.status for c in of_cluster(facts, told, w.now)}["Available"] == "True"
+    assert {c.type: c.status for c in cluster_conditions(facts, told, w.now)}["Available"] == "True"
     first = facts.instances[0]
     assert first.claim is not None
     grown = replace(first, claim=replace(first.claim, requested=2 * claimed))
@@ -296,7 +296,7 @@ def test_a_volume_that_may_not_grow_is_told_with_the_way_back_and_hides_nothing(
     told = not_grown(full, assess(full, w.memory, None, w.now), "orders-1", "slow", said)
     assert (told.standing, told.reason) == (Readiness.STALLED, "VolumeFull")
     for verdict in (told, Verdict(Readiness.WORKING, "Forbidden", "Something else was refused.")):
-        available = {c.type: c for c in of_cluster(full, verdict, w.now)}["Available"]
+        available = {c.type: c for c in cluster_conditions(full, verdict, w.now)}["Available"]
         assert available.status == "False"
         assert "is full" in available.message
 
@@ -304,9 +304,9 @@ def test_a_volume_that_may_not_grow_is_told_with_the_way_back_and_hides_nothing(
 def test_a_replica_that_is_repaired_is_told() -> None:
     w = ready(3)
     verdict = assess(w.facts(), w.memory, None, w.now)
-    assert {c.type: c.status for c in of_cluster(w.facts(), verdict, w.now)}["ReplicasHealthy"] == "True"
+    assert {c.type: c.status for c in cluster_conditions(w.facts(), verdict, w.now)}["ReplicasHealthy"] == "True"
     facts = _told(w, "orders-2", illness=ReplicaFault("WalMissing", "its WAL is gone", "clone", "in turn"))
-    found = {c.type: c for c in of_cluster(facts, verdict, w.now)}["ReplicasHealthy"]
+    found = {c.type: c for c in cluster_conditions(facts, verdict, w.now)}["ReplicasHealthy"]
     assert (found.status, found.reason) == ("False", "WalMissing")
     assert found.message == "orders-2: its WAL is gone; remedy: clone (in turn)"
 
@@ -331,7 +331,7 @@ def test_a_replica_that_the_primary_does_not_reach_is_told() -> None:
         "InstancesNotReady",
         f"orders-3: it has received no WAL since {since:%Y-%m-%dT%H:%M:%SZ}",
     )
-    found = {c.type: c for c in of_cluster(facts, verdict, w.now)}["ReplicasHealthy"]
+    found = {c.type: c for c in cluster_conditions(facts, verdict, w.now)}["ReplicasHealthy"]
     assert (found.status, found.reason) == ("False", "NoStream")
     assert found.message.startswith(f"orders-3 has not streamed from orders-1 since {since:%Y-%m-%dT%H:%M:%SZ}")
     assert "5432" in found.message
@@ -365,7 +365,7 @@ def test_nor_does_one_get_well_whose_next_pod_does_not_come() -> None:
 
 def test_one_that_is_replaced_late_in_a_long_update_needs_no_repair() -> None:
     w = ready(3)
-    placed = cluster_facts.memory({"instanceStatuses": [{"name": n, "node": "n"} for n in names(3)]}).placed
+    placed = cluster_facts.parse_saved_state({"instanceStatuses": [{"name": n, "node": "n"} for n in names(3)]}).placed
     w.memory = replace(w.memory, not_ready_since=w.now - timedelta(minutes=5), placed=placed)
     del w.pods["orders-3"]
     assert _replicas_healthy(w.facts(), w) == "True", "its Pod went since the last look"
@@ -378,7 +378,7 @@ def test_one_that_is_replaced_late_in_a_long_update_needs_no_repair() -> None:
 
 def _replicas_healthy(facts: ClusterSnapshot, w: World) -> str:
     verdict = Verdict(Readiness.READY, "AllInstancesReady", "")
-    return {c.type: c.status for c in of_cluster(facts, verdict, w.now)}["ReplicasHealthy"]
+    return {c.type: c.status for c in cluster_conditions(facts, verdict, w.now)}["ReplicasHealthy"]
 
 
 def test_what_replicas_say_of_an_election_is_in_the_status() -> None:
@@ -405,15 +405,15 @@ def test_a_possible_loss_stays_until_somebody_looked_at_it() -> None:
     assert w.lease.holder is not None
     loss = Loss(7, w.lease.holder, WalPosition(1, 3 << 20), WalPosition(1, 1 << 20))
     facts = replace(w.facts(), lease=replace(w.lease, mode="async", k=0, loss=loss))
-    found = {c.type: c for c in of_cluster(facts, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
+    found = {c.type: c for c in cluster_conditions(facts, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
     assert found["PossibleLoss"].status == "True"
     assert "at least 2 MiB" in found["PossibleLoss"].message
     assert found["SyncDegraded"].status == "True", "the spec asks for quorum"
     seen = replace(facts, wish=replace(facts.wish, loss_seen="7", asynchronous=True))
-    after = {c.type: c for c in of_cluster(seen, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
+    after = {c.type: c for c in cluster_conditions(seen, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
     assert "PossibleLoss" not in after
     alone = replace(seen, lease=replace(w.lease, mode="alone", voters=(), k=0))
-    told = {c.type: c for c in of_cluster(alone, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
+    told = {c.type: c for c in cluster_conditions(alone, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
     assert (told["SyncDegraded"].status, told["SyncDegraded"].reason) == ("True", "Alone")
     assert after["SyncDegraded"].status == "False"
 
@@ -427,7 +427,7 @@ def test_a_primary_that_was_lost_after_it_went_on_alone_is_waited_for_and_it_is_
     for age, stands, reason in (
         (timedelta(0), Readiness.WORKING, "Starting"),
         (timedelta(minutes=2), Readiness.WORKING, "PrimaryMissing"),
-        (HOPELESS_AFTER, Readiness.STALLED, "PrimaryMissing"),
+        (STALLED_AFTER, Readiness.STALLED, "PrimaryMissing"),
     ):
         verdict = assess(gone, replace(w.memory, down_since=w.now - age), None, w.now)
         assert (verdict.standing, verdict.reason) == (stands, reason)

@@ -47,7 +47,7 @@ class Copying(Job):
 @pytest.fixture
 def api(monkeypatch: pytest.MonkeyPatch) -> Api:
     made = Api()
-    monkeypatch.setattr(module, "EVERY", 0.05)
+    monkeypatch.setattr(module, "REPORT_INTERVAL", 0.05)
     monkeypatch.setattr(client.Kube, "connect", lambda **_: made)
     return made
 

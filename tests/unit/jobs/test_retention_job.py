@@ -44,7 +44,7 @@ def test_records_of_what_is_gone_go_too(monkeypatch: pytest.MonkeyPatch, before:
         raise Unavailable("the store went away", reason=Reason.STORE_UNAVAILABLE)
 
     monkeypatch.setattr(job_handlers.catalog, "sweep", lambda *_: None)
-    monkeypatch.setattr(job_handlers.integrity, "lacking", lambda *_: ())
+    monkeypatch.setattr(job_handlers.integrity, "make_loss_check", lambda *_: ())
     monkeypatch.setattr(job_handlers.expire, "retain", fails)
     store: Any = SimpleNamespace(check=lambda: None, get=lambda _: b"{}")
     work = runner.Job(SPEC, "/nowhere")
@@ -62,7 +62,7 @@ def test_what_a_killed_pass_deleted_is_told_by_the_next(store: LocalDirectory) -
     gone, begun, kept = add(store, 3), add(store, 2), add(store, 1)
     assert store.get(ownership.OWNER) is not None
     catalog.delete_backup(store, gone)
-    store.put(catalog.tombstone_key(begun), catalog.whole(store, begun).raw)  # its manifest is still there
+    store.put(catalog.tombstone_key(begun), catalog.load_full_manifest(store, begun).raw)  # its manifest is still there
     recorded = tuple(KnownManifest(id=m.body.id, sha256=m.sha256) for m in (gone, begun, kept))
     spec = replace(SPEC, retain=Retention(count=3, expected=ExpectedStore(backups=recorded)))
     work = runner.Job(spec, "/nowhere")

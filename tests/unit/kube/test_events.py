@@ -24,7 +24,7 @@ class Server:
         self.asked = 0
 
     async def create(self, event: Object, *, timeout: float) -> None:
-        assert timeout == events.PATIENCE, "whoever records does not wait for long"
+        assert timeout == events.WRITE_TIMEOUT, "whoever records does not wait for long"
         self.asked += 1
         if self.errors:
             raise self.errors.pop(0)
@@ -33,7 +33,7 @@ class Server:
 
 @pytest.fixture(autouse=True)
 def soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(events, "AGAIN", (0.01, 0.01))
+    monkeypatch.setattr(events, "RETRY_DELAYS", (0.01, 0.01))
 
 
 async def _recorded(server: Server, times: int = 1) -> events.Recorder:

@@ -82,7 +82,7 @@ def paths(tmp_path: Path) -> Paths:
 
 def test_the_service_file_knows_the_source_only_where_its_secret_is_mounted(paths: Paths) -> None:
     tls_files.copy_tls(paths)
-    tls_files.put(paths)
+    tls_files.install_receiver_credentials(paths)
     service = paths.stream / "pg_service.conf"
     assert "[matriarch_source]" not in service.read_text()
     paths.source.mkdir()
@@ -91,7 +91,7 @@ def test_the_service_file_knows_the_source_only_where_its_secret_is_mounted(path
     assert "[matriarch_source]" in service.read_text()
     assert (paths.source_keys / "pgpass").read_text() == "*:*:*:*:secret\n"
     assert (paths.source_keys / "pgpass").stat().st_mode & 0o777 == 0o600
-    tls_files.take_away(paths)
+    tls_files.remove_receiver_credentials(paths)
     assert not service.exists()
     assert not tls_files.copy_tls(paths)
     assert not service.exists()  # a promise is not undone by a new password
@@ -101,7 +101,7 @@ def test_a_password_that_cannot_be_used_breaks_nothing_else(paths: Paths) -> Non
     paths.source.mkdir()
     (paths.source / "password").write_text("a\nb")
     tls_files.copy_tls(paths)
-    tls_files.put(paths)
+    tls_files.install_receiver_credentials(paths)
     assert "[matriarch_stream]" in (paths.stream / "pg_service.conf").read_text()
     with pytest.raises(ValueError, match="line break"):
         tls_files.copy_source_keys(paths)

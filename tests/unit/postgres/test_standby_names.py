@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.common.errors import Refused
-from matriarch.postgres.standby_names import NOBODY, Quorum, meet, parse_names, render_names
+from matriarch.postgres.standby_names import NOBODY, Quorum, combine_quorums, parse_names, render_names
 
 
 def test_the_same_rule_is_the_same_text() -> None:
@@ -59,5 +59,5 @@ def test_what_both_rules_let_through_is_all_that_their_meeting_does(
         quorum = parse_names(rule)
         return len(quorum.names & flushed) >= quorum.k
 
-    assert not acknowledged(meet(*rules)) or all(map(acknowledged, rules))
-    assert meet(rules[0], rules[0]) == rules[0]
+    assert not acknowledged(combine_quorums(*rules)) or all(map(acknowledged, rules))
+    assert combine_quorums(rules[0], rules[0]) == rules[0]

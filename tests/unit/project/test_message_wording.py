@@ -40,7 +40,7 @@ NOW = datetime(2026, 3, 1, tzinfo=UTC)
 
 @pytest.mark.parametrize("listening", [True, False])
 async def test_only_a_silent_agent_raises_a_timeout(listening: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    ca = pki.make_authority("orders", "prod", datetime.now(UTC))
+    ca = pki.create_ca("orders", "prod", datetime.now(UTC))
     door, client = AgentCredentials("prod", "orders", ca, ca.certificate), AgentClient()
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
@@ -113,5 +113,5 @@ def test_a_damaged_segment_is_traced_to_the_backups_it_cuts_off() -> None:
     found = recovery([base], segments, {}, damaged={(1, 2)})
     reworded = replace(found, reaches=tuple(replace(r, gap="any wording") for r in found.reaches))
     archive = Restorable(recovery=reworded, good=frozenset({base.id}), segments=3, strange=())
-    assert base.id in recovery_window.lost_with(parse("000000010000000000000002"), archive)
-    assert base.id not in recovery_window.lost_with(parse("000000010000000000000003"), archive)
+    assert base.id in recovery_window.describe_loss(parse("000000010000000000000002"), archive)
+    assert base.id not in recovery_window.describe_loss(parse("000000010000000000000003"), archive)

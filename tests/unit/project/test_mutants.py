@@ -57,5 +57,5 @@ def test_choice_by_lsn_only_takes_the_longer_dead_branch() -> None:
     a, b = Member("a", "1"), Member("b", "1")
     instance: Any = SimpleNamespace(config=None)
     positions = {a: WalPosition(1, 900), b: WalPosition(2, 500)}
-    assert ballots.winner_of(instance, positions) == b
+    assert ballots.choose_winner(instance, positions) == b
     assert mutated(ballots, "lsn-only").winner_of(instance, positions) == a

@@ -17,7 +17,7 @@ import pytest
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.dump import backup
-from matriarch.engines.postgresql.wal_archive.maintenance import tend
+from matriarch.engines.postgresql.wal_archive.maintenance import maintain_store
 from matriarch.jobs.spec import BackupTask, MaintenanceTask
 from matriarch.repository import catalog, expire, integrity, manifest_reader, names, ownership
 from matriarch.repository.crypto.format import canonical
@@ -80,12 +80,12 @@ def test_the_data_of_manifests_that_are_gone_is_no_leftover(store: LocalDirector
     store.delete(made.key)
     os.utime(Path(store.address) / made.body.object.path, (0, 0))
     for expected in (None, ExpectedStore(), ExpectedStore(head=known)):
-        assert catalog.sweep(store, integrity.lacking(store, expected)) == []
+        assert catalog.sweep(store, integrity.make_loss_check(store, expected)) == []
     other = add(store, 1)
     now = ExpectedStore(
         head=KnownManifest(id=other.body.id, sha256=other.sha256, sequence=other.body.sequence), accepted=9
     )
-    assert catalog.sweep(store, integrity.lacking(store, now)) == [made.body.object.path]
+    assert catalog.sweep(store, integrity.make_loss_check(store, now)) == [made.body.object.path]
 
 
 def test_a_key_slot_that_was_damaged_in_the_store_makes_no_backup_a_forgery(store: LocalDirectory) -> None:
@@ -95,8 +95,8 @@ def test_a_key_slot_that_was_damaged_in_the_store_makes_no_backup_a_forgery(stor
     (slot,) = (Path(store.address) / "keys").rglob("*.json")
     slot.chmod(0o600)
     slot.write_text("{")
-    assert manifest_reader.is_ours(store, made, [KEY, new]) is True
-    assert manifest_reader.is_ours(store, made, [new]) is None
+    assert manifest_reader.is_authentic(store, made, [KEY, new]) is True
+    assert manifest_reader.is_authentic(store, made, [new]) is None
     assert manifest_reader.open_manifest(store, made, [new, KEY]).body == made.body
 
 
@@ -149,7 +149,7 @@ def test_the_look_at_a_store_counts_what_the_key_does_not_open(store: LocalDirec
     let_open(store, slotted, old, KEY)
 
     def others(*keys: Kek) -> dict[str, int]:
-        return tend(store, keys, MaintenanceTask(expected=ExpectedStore())).other_keys
+        return maintain_store(store, keys, MaintenanceTask(expected=ExpectedStore())).other_keys
 
     assert others(KEY) == {old.id: 1}
     assert others(new.public) == {old.id: 2, KEY.id: 1}

@@ -114,7 +114,7 @@ def test_nothing_goes_while_another_cluster_keeps_its_backups_here(store: LocalD
         assert (done.ok, done.deleted) == (True, ())
         assert f"(UID {other})" in done.message
     assert old.body.id in ids(store)
-    gone = time.time() - sharing.AWAY.total_seconds()
+    gone = time.time() - sharing.GONE_AFTER.total_seconds()
     os.utime(Path(store.address) / "tended" / "uid-a.json", (gone, gone))
     assert job("uid-b", task="retain", retain=Retention(days=1)).deleted == (old.body.id,)
 
@@ -207,7 +207,7 @@ def test_one_that_no_key_opens_is_not_the_last_good_one(store: LocalDirectory) -
 
 
 def test_so_many_at_once_and_no_more(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(expire, "AT_ONCE", 2)
+    monkeypatch.setattr(expire, "MAX_DELETIONS", 2)
     made = [add(store, age) for age in (90, 80, 70, 60, 1)]
     assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == tuple(m.body.id for m in made[:2])
     assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == tuple(m.body.id for m in made[2:4])

@@ -44,12 +44,12 @@ def test_it_is_read_and_proven(store: LocalDirectory, key: Kek | None) -> None:
 
 def test_without_it_a_manifest_is_what_it_was(store: LocalDirectory) -> None:
     made = add(store, 1)
-    assert json.loads(catalog.whole(store, made).raw).keys() == {"body", "sha256", "hmac"}
+    assert json.loads(catalog.load_full_manifest(store, made).raw).keys() == {"body", "sha256", "hmac"}
     assert (made.next_xid, made.summaries) == (None, {})
 
 
 @pytest.mark.parametrize("more", [None, 7, "s", [], {}, {"body": []}, {"body": {}}, {"body": {"next_xid": "7"}}])
 def test_something_else_in_its_place_is_damage(store: LocalDirectory, more: object) -> None:
-    made = catalog.whole(store, add(store, 1))
+    made = catalog.load_full_manifest(store, add(store, 1))
     with pytest.raises(Corrupt, match="damaged"):
         FullManifest.parse(canonical(json.loads(made.raw) | {"more": more}), where=made.key)

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from matriarch.common.errors import Refused
 from matriarch.repository import names
 from matriarch.repository.names import BackupName
-from matriarch.repository.records import named
+from matriarch.repository.records import find_backup
 
 
 def record(name: str, file: str | None, phase: str = "Complete") -> dict[str, Any]:
@@ -41,7 +41,7 @@ ALL = [NIGHTLY, BEFORE, RUNNING, NEW]
     ],
 )
 def test_every_form_finds_its_resource(wanted: str, found: dict[str, Any]) -> None:
-    assert named(wanted, ALL) is found
+    assert find_backup(wanted, ALL) is found
 
 
 @pytest.mark.parametrize(
@@ -57,7 +57,7 @@ def test_every_form_finds_its_resource(wanted: str, found: dict[str, Any]) -> No
 )
 def test_nothing_is_guessed(wanted: str, among: list[dict[str, Any]], reason: str, said: str) -> None:
     with pytest.raises(Refused, match=said) as error:
-        named(wanted, among)
+        find_backup(wanted, among)
     assert error.value.reason == reason
 
 
@@ -83,7 +83,7 @@ def test_a_short_form_names_one_backup_or_is_refused(several: list[BackupName], 
         and (name.id.startswith(part) or f"{name.started:%H%M%S}".startswith(part))
     ]
     if len(fitting) == 1:
-        assert names.parse(named(short, among.values())["status"]["backupName"]) == meant
+        assert names.parse(find_backup(short, among.values())["status"]["backupName"]) == meant
     else:
         with pytest.raises(Refused, match=f"matches {len(fitting)} backups"):
-            named(short, among.values())
+            find_backup(short, among.values())

@@ -6,7 +6,7 @@ from typing import Any
 
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
-from matriarch.controller.cluster.drift import gives_more, is_there
+from matriarch.controller.cluster.drift import has_stale_annotations, is_there
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.pod import pod, pod_hash
 from matriarch.resources.rbac import access
@@ -37,10 +37,10 @@ def test_an_annotation_that_was_taken_back_goes() -> None:
     before, now = accounts(blueprint(serviceAccountAnnotations=ROLE)), accounts(blueprint())
     for name in before:
         assert is_there(now[name], before[name]), "others may annotate it, too"
-        assert gives_more(now[name], before[name])
-        assert not gives_more(before[name], before[name])
-        assert not gives_more(before[name], now[name])
-        assert not gives_more(now[name], None)
+        assert has_stale_annotations(now[name], before[name])
+        assert not has_stale_annotations(before[name], before[name])
+        assert not has_stale_annotations(before[name], now[name])
+        assert not has_stale_annotations(now[name], None)
 
 
 def test_pods_are_made_anew_for_another_role_and_not_for_none() -> None:

@@ -21,7 +21,7 @@ from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.controller.backup import archive_key, store
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.cluster.facts import agent
-from matriarch.controller.cluster.spec import wish_of
+from matriarch.controller.cluster.spec import desired_cluster
 from matriarch.decide.backup.archive_health import condition
 from matriarch.decide.cluster.actions import Apply, CreatePod, Plan
 from matriarch.decide.cluster.facts import Archive, Ref, SavedState
@@ -89,8 +89,8 @@ def test_a_cluster_with_a_bucket_is_ready_to_archive_without_another_start() -> 
     asks = blueprint({"stores": ARCHIVE["stores"], "walArchive": {}})
     assert "archive" not in json.loads(config(waits, "orders-1")["data"][KEY])
     assert (read(waits).archive, read(waits).archive_ready) == (None, True)
-    assert not wish_of(waits).archives
-    assert wish_of(asks).archives
+    assert not desired_cluster(waits).archives
+    assert desired_cluster(asks).archives
     assert pod_hash(waits, "orders-1") == pod_hash(asks, "orders-1")
     assert settings("ready")["archive_mode"] == settings("on")["archive_mode"] == "always"
     assert settings("ready")["archive_command"] == "/bin/true"
@@ -155,7 +155,7 @@ def test_while_the_key_is_refused_a_cluster_does_not_begin_to_archive() -> None:
         published = config(blueprint(before), "orders-1")
         assert published["metadata"]["name"] == told.name
         view: Any = SimpleNamespace(blueprint=blueprint(ARCHIVE), existing={told: published})
-        assert len(archive_key.held_back(plan, view).actions) == left
+        assert len(archive_key.postpone_archiving(plan, view).actions) == left
 
 
 def test_who_reads_the_archive_has_its_earlier_keys_and_who_reads_another_store_has_not() -> None:
@@ -227,7 +227,7 @@ def test_the_archiver_locks_what_it_stores_and_never_has_the_right_to_delete() -
 def test_a_lock_that_ends_before_the_recovery_window_is_said(window: int | None, lock: int, said: bool) -> None:
     locking = {**S3, "objectLock": {"mode": "Compliance", "days": lock}}
     archive = {"store": "main", "recoveryWindowDays": window}
-    advice = wish_of(blueprint({"stores": [{"name": "main", "s3": locking}], "walArchive": archive})).advice
+    advice = desired_cluster(blueprint({"stores": [{"name": "main", "s3": locking}], "walArchive": archive})).advice
     assert any("object lock" in a and "the recovery window" in a for a in advice) == said
 
 

@@ -23,7 +23,7 @@ from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.errors import Unavailable
 from matriarch.decide.cluster.facts import ClusterSnapshot, DesiredCluster, Pooler
-from matriarch.decide.conditions import of_cluster
+from matriarch.decide.conditions import cluster_conditions
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.config.hba import render_hba
 from matriarch.postgres.config.parameters import validate
@@ -209,7 +209,7 @@ def test_the_pooler_gets_in_when_clients_do() -> None:
 
 def _condition(*poolers: Pooler) -> tuple[str, str, str]:
     wish = DesiredCluster("orders", ("orders-1",), poolers=("orders-pooler-rw",))
-    found = of_cluster(
+    found = cluster_conditions(
         ClusterSnapshot(wish, (), poolers=poolers), Verdict(Readiness.READY, "A", "b"), datetime.now(UTC)
     )
     condition = next(c for c in found if c.type == "PoolerAvailable")

@@ -179,7 +179,7 @@ class World:
                 self.lease = lease_changes.resumed(self.lease, restore)
             case SetLeaving(instances):
                 assert self.lease is not None
-                self.lease = lease_changes.leaving_set(self.lease, instances)
+                self.lease = lease_changes.set_leaving(self.lease, instances)
             case RestartPostgres(name, in_place):
                 assert in_place == (name == self.holder)
                 self.pending.pop(name, None)
@@ -196,8 +196,8 @@ class World:
         heir = next((v for v in self.streaming() if v.instance == to), None)
         if heir is not None:
             old = self.holder
-            named = lease_changes.heir_named(lease, heir, CleanStop(lease.claimed, 1))
-            self.lease = lease_changes.heir_takes(named, lease.epoch + 1, WalPosition(lease.claimed, 1), "n")
+            named = lease_changes.set_switchover_target(lease, heir, CleanStop(lease.claimed, 1))
+            self.lease = lease_changes.complete_switchover(named, lease.epoch + 1, WalPosition(lease.claimed, 1), "n")
             self.pending.pop(old or "", None)  # its server was stopped and started
 
     # --- what everybody else does -----------------------------------------------------------------------------
@@ -256,11 +256,11 @@ class World:
                 voters.add(Member(name, incarnation))
         if voters and (self.wish.number or self.holder not in self.wish.instances):
             k = max(1, min(self.wish.number or 1, len(voters)))
-            lease = lease_changes.voters_set(lease, "quorum", voters, k)
+            lease = lease_changes.set_voters(lease, "quorum", voters, k)
         else:
-            lease = lease_changes.voters_set(lease, "alone", (), 0)
+            lease = lease_changes.set_voters(lease, "alone", (), 0)
         enough = len(self.wish.instances) - len(self.wish.nonvoting) == 1 or len(voters) >= max(1, self.wish.number)
-        self.lease = lease_changes.opened_set(lease) if enough else lease
+        self.lease = lease_changes.mark_opened(lease) if enough else lease
 
     def elect(self) -> None:
         lease = self.lease

@@ -13,7 +13,7 @@ from matriarch.agent import instance
 from matriarch.agent.clock import SECOND
 from matriarch.agent.config import ClusterConfig
 from matriarch.agent.election import ballots, candidate, leases, voting
-from matriarch.agent.election.candidate import taken_from_peer
+from matriarch.agent.election.candidate import complete_handed_over_election
 from matriarch.agent.election.leases import Leases
 from matriarch.agent.heartbeat.messages import HeartbeatState, HeartbeatView, PeerView
 from matriarch.agent.instance import Instance
@@ -147,7 +147,7 @@ class Herd:
             case "/v1/promise":
                 return await voting.promise(other, body["epoch"], to_another=True)
             case "/v1/lead":
-                await taken_from_peer(other, dict(body))
+                await complete_handed_over_election(other, dict(body))
         return {}
 
     @property

@@ -6,7 +6,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from matriarch.decide.jobs import JobFacts, JobState, Need, Phase, Result
+from matriarch.decide.jobs import JobDependency, JobFacts, JobState, Phase, Result
 from matriarch.decide.restore.facts import (
     NO_JOB,
     STEPS,
@@ -35,7 +35,7 @@ NEWER = replace(LEADS, system="8")
 SHOP = Workload(kind="Deployment", name="shop", replicas=3, there=3)
 STOPPED = replace(SHOP, replicas=0, there=0, stopped_by="r1")
 OPEN, CLOSED = ClientAccess(lets_in=True), ClientAccess(told="r1", closed_by="r1")
-KEY = Need(kind="Secret", name="key", holds="the key of the backup", keys=("key",), found=frozenset({"key"}))
+KEY = JobDependency(kind="Secret", name="key", holds="the key of the backup", keys=("key",), found=frozenset({"key"}))
 
 WITH_TARGET = (Step.READY, Step.RESTORE, Step.PREPARE, Step.START)
 OK = Result(ok=True)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from matriarch.common import pki
-from matriarch.web.certificate import Tls, given, renewed
+from matriarch.web.certificate import Tls, mounted_certificate, renew_if_due
 
 HOSTS = ["matriarch-web", "matriarch-web.matriarch-system.svc", "localhost"]
 NOW = datetime.now(UTC)
@@ -18,18 +18,18 @@ NOTHING = dict.fromkeys(("ca.crt", "ca.key", "tls.crt", "tls.key"), "")
 
 
 def test_it_is_made_once_and_then_stays() -> None:
-    made = renewed(NOTHING, HOSTS, NOW)
+    made = renew_if_due(NOTHING, HOSTS, NOW)
     assert made is not None
-    assert renewed(made, HOSTS, NOW + timedelta(days=59)) is None
+    assert renew_if_due(made, HOSTS, NOW + timedelta(days=59)) is None
     assert "PRIVATE" not in made["ca.crt"]
 
 
 def test_a_new_leaf_has_the_authority_that_callers_know() -> None:
-    first = renewed(NOTHING, HOSTS, NOW) or {}
+    first = renew_if_due(NOTHING, HOSTS, NOW) or {}
     for later in (
-        renewed(first, HOSTS, NOW + timedelta(days=61)),
-        renewed(first, [*HOSTS, "other"], NOW),
-        renewed({**first, "tls.key": ""}, HOSTS, NOW),
+        renew_if_due(first, HOSTS, NOW + timedelta(days=61)),
+        renew_if_due(first, [*HOSTS, "other"], NOW),
+        renew_if_due({**first, "tls.key": ""}, HOSTS, NOW),
     ):
         assert later is not None
         assert later["ca.crt"] == first["ca.crt"]
@@ -38,9 +38,9 @@ def test_a_new_leaf_has_the_authority_that_callers_know() -> None:
 
 @pytest.mark.parametrize("part", ["ca.crt", "ca.key"])
 def test_a_lost_authority_is_followed_by_another(part: str) -> None:
-    first = renewed(NOTHING, HOSTS, NOW) or {}
+    first = renew_if_due(NOTHING, HOSTS, NOW) or {}
     for damaged in ({**first, part: ""}, {**first, part: "x"}):
-        later = renewed(damaged, HOSTS, NOW)
+        later = renew_if_due(damaged, HOSTS, NOW)
         assert later is not None
         assert later["ca.crt"] not in ("", "x", first["ca.crt"])
 
@@ -65,15 +65,15 @@ async def _met(tls: Tls, authority: str, host: str | None) -> str:
 @pytest.mark.parametrize("host", ["localhost", None])
 async def test_new_connections_get_the_newest(tmp_path: Path, host: str | None) -> None:
     """As a mounted Secret changes."""
-    tls, source = Tls(), given(tmp_path)
-    data = renewed(NOTHING, HOSTS, NOW) or {}
+    tls, source = Tls(), mounted_certificate(tmp_path)
+    data = renew_if_due(NOTHING, HOSTS, NOW) or {}
     seen = []
     for _ in range(2):
         (tmp_path / "tls.crt").write_text(data["tls.crt"])
         (tmp_path / "tls.key").write_text(data["tls.key"])
         tls.take(await source())
         seen.append(await _met(tls, data["ca.crt"], host))
-        data = renewed({**data, "tls.crt": ""}, HOSTS, NOW) or {}
+        data = renew_if_due({**data, "tls.crt": ""}, HOSTS, NOW) or {}
     assert len(set(seen)) == 2
 
     (tmp_path / "tls.crt").write_text(data["tls.crt"])  # the other half is not there yet

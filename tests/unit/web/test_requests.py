@@ -13,14 +13,14 @@ from matriarch.api.backup.spec import BackupSpec
 from matriarch.api.restore import RestoreSpec
 from matriarch.common.errors import Refused
 from matriarch.web import requests
-from matriarch.web.callers import bearer, home
-from matriarch.web.requests import backup_for, read_order, restore_for
+from matriarch.web.callers import bearer, token_namespace
+from matriarch.web.requests import backup_for, parse_request, restore_for
 
 NOW = datetime(2026, 3, 1, 2, 0, 0, tzinfo=UTC)
 
 
 def order(query: dict[str, str] | None = None, key: str | None = None, **body: Any) -> requests.ResourceRequest:
-    return read_order(json.dumps(body).encode(), query or {}, key)
+    return parse_request(json.dumps(body).encode(), query or {}, key)
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def order(query: dict[str, str] | None = None, key: str | None = None, **body: A
 )
 def test_what_is_wrong_is_said_in_one_sentence(body: bytes, said: str) -> None:
     with pytest.raises(Refused, match=said) as error:
-        read_order(body, {}, None)
+        parse_request(body, {}, None)
     assert str(error.value).endswith(".")
     assert error.value.reason == "BadRequest"
 
@@ -126,9 +126,9 @@ def test_a_key_makes_one_resource_and_only_for_one_request() -> None:
     assert first.kept_name == again.kept_name == other.kept_name
     assert order(action="create", key="b").kept_name != first.kept_name
     made = requests.resource(first, "prod", first.kept_name or "", backup_for(first, "orders"))
-    assert requests.same(made, again) is made
+    assert requests.check_same_request(made, again) is made
     with pytest.raises(Refused, match="use a new key") as error:
-        requests.same(made, other)
+        requests.check_same_request(made, other)
     assert error.value.reason == "KeyReused"
     with pytest.raises(Refused, match="Idempotency-Key"):
         order(action="create", key="ä")
@@ -170,4 +170,4 @@ def claim(claims: object) -> str:
     ],
 )
 def test_a_token_tells_where_its_account_is_at_home(token: str, namespace: str | None) -> None:
-    assert home(token) == namespace
+    assert token_namespace(token) == namespace

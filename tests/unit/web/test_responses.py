@@ -11,7 +11,7 @@ from dev.generate import openapi
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube.errors import from_answer
 from matriarch.web import responses
-from matriarch.web.api import Unauthorized, only, refusal
+from matriarch.web.api import Unauthorized, error_response, only_cluster
 
 NOW = datetime(2026, 3, 2, 2, 0, 0, tzinfo=UTC)
 TYPES: dict[str, Any] = {
@@ -168,7 +168,7 @@ def status_of(code: int, **more: Any) -> Any:
     ],
 )
 def test_a_refusal_keeps_its_code_and_its_words(error: Any, status: int, reason: str, said: str) -> None:
-    answer = refusal(error)
+    answer = error_response(error)
     assert answer.status == status
     assert f'"reason": "{reason}"' in str(answer.text)
     assert said in str(answer.text)
@@ -176,11 +176,11 @@ def test_a_refusal_keeps_its_code_and_its_words(error: Any, status: int, reason:
 
 
 def test_a_cluster_is_chosen_only_where_there_is_no_choice() -> None:
-    assert only(["orders"], "prod") == "orders"
+    assert only_cluster(["orders"], "prod") == "orders"
     with pytest.raises(Refused, match=r"2 clusters \(orders, shop\): set the cluster parameter"):
-        only(["orders", "shop"], "prod")
+        only_cluster(["orders", "shop"], "prod")
     with pytest.raises(Refused, match="no DatabaseCluster in namespace prod"):
-        only([], "prod")
+        only_cluster([], "prod")
 
 
 def test_the_description_is_what_the_sources_say() -> None:

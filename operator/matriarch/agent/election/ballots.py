@@ -8,7 +8,8 @@ from typing import Any
 
 from matriarch.agent.clock import boottime
 from matriarch.agent.instance import Instance
-from matriarch.decide.ha.election import SECOND, Evidence, PreVoteReply, best, no_quorum, shortfall
+from matriarch.decide.ha.election import SECOND, Evidence, PreVoteReply, no_quorum, shortfall
+from matriarch.decide.ha.election import choose_winner as best
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.timeline import WalPosition
@@ -30,7 +31,7 @@ class Ballot:
     last_sign: int | None  # its last heartbeat from the primary, in local boot time; never earlier than the real one
 
 
-def ballot_of(doc: dict[str, Any], member: Member) -> Ballot:
+def parse_ballot(doc: dict[str, Any], member: Member) -> Ballot:
     """Parse the response of `member` to a pre-vote or a promise request."""
     age = doc.get("sign_age")
     told = doc.get("member")
@@ -50,20 +51,22 @@ def ballot_of(doc: dict[str, Any], member: Member) -> Ballot:
     )
 
 
-def winner_of(
+def choose_winner(
     instance: Instance, positions: Mapping[Member, WalPosition], replayed: Mapping[Member, int] | None = None
 ) -> Member:
     """Return the best member by WAL position, then replay progress, then priority (I4)."""
     return best(positions, dict(instance.config.priorities) if instance.config else {}, replayed)
 
 
-def near_enough(lease: LeaseState, ballots: Sequence[Ballot]) -> tuple[list[Ballot], dict[Member, str]]:
+def eligible_ballots(lease: LeaseState, ballots: Sequence[Ballot]) -> tuple[list[Ballot], dict[Member, str]]:
     """Return the eligible ballots, and why the others are not: mode `async` limits the loss of WAL."""
     found = {b.member: shortfall(lease, b.position) for b in ballots}
     return [b for b in ballots if not found[b.member]], {m: why for m, why in found.items() if why}
 
 
-def too_few(instance: Instance, lease: LeaseState, ballots: Sequence[Ballot], lacking: dict[Member, str]) -> str:
+def explain_no_quorum(
+    instance: Instance, lease: LeaseState, ballots: Sequence[Ballot], lacking: dict[Member, str]
+) -> str:
     """Explain why there is no quorum, with each voter's response and when the silent voters were last heard from."""
     said, now = {b.member: b for b in ballots}, boottime()
     replies = []
@@ -78,7 +81,7 @@ def too_few(instance: Instance, lease: LeaseState, ballots: Sequence[Ballot], la
     return no_quorum(lease.election_quorum, replies)
 
 
-def more_to_come(lease: LeaseState, yes: Sequence[Ballot], ballots: Sequence[Ballot]) -> Ballot | None:
+def voter_to_wait_for(lease: LeaseState, yes: Sequence[Ballot], ballots: Sequence[Ballot]) -> Ballot | None:
     """In mode `async`, return a voter that is worth waiting for, if any.
 
     Such a voter saw the last renewal slightly later, so it cannot vote yet, and it has WAL that this election would

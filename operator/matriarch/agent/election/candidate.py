@@ -16,24 +16,31 @@ from typing import Any
 
 from matriarch.agent.clock import boottime
 from matriarch.agent.election import voting
-from matriarch.agent.election.ballots import Ballot, ballot_of, more_to_come, near_enough, too_few, winner_of
+from matriarch.agent.election.ballots import (
+    Ballot,
+    choose_winner,
+    eligible_ballots,
+    explain_no_quorum,
+    parse_ballot,
+    voter_to_wait_for,
+)
 from matriarch.agent.election.leases import LeaseChanged, new_nonce
 from matriarch.agent.instance import Instance
-from matriarch.agent.ticks import TURN
+from matriarch.agent.ticks import TICK_INTERVAL
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.decide.ha import lease_changes, lease_codec
 from matriarch.decide.ha.election import (
     LONG_REPLAY,
     Candidate,
     VoteResponse,
-    door_waits_until,
+    gate_opens_at,
     lease_is_over,
-    may_stand,
+    may_start_election,
     next_epoch,
     shortfall,
     to_replay,
 )
-from matriarch.decide.ha.lease import LeaseState, plain
+from matriarch.decide.ha.lease import LeaseState, without_renewal_fields
 from matriarch.decide.ha.lease_codec import LeaseRead
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.timeline import WalPosition
@@ -42,7 +49,7 @@ log = logging.getLogger(__name__)
 
 PREVOTE_WAIT = 0.4
 PROMISE_WAIT = 4.0
-HEIR_FIRST = 1_500_000_000
+SWITCHOVER_TARGET_WAIT = 1_500_000_000
 """Nanoseconds that voters wait before an election, so that a switchover target can take over or the primary reclaim."""
 SOON = 0.05
 """Seconds within which the other voters also learn that the primary is fenced or gone."""
@@ -76,19 +83,19 @@ def should_start_election(instance: Instance, others_answering: int = 0) -> Vote
     left = instance.courtesy_until - boottime()
     if left > 0 and instance.promised > voter.lease.epoch:
         return VoteResponse(yes=False, why=f"epoch {instance.promised} was promised to another candidate", wait=left)
-    left = instance.leases.renewal_seen + HEIR_FIRST - boottime()
+    left = instance.leases.renewal_seen + SWITCHOVER_TARGET_WAIT - boottime()
     if voter.lease.heir is not None and left > 0:
         return VoteResponse(yes=False, why=f"{voter.lease.heir.instance} is the switchover target", wait=left)
-    return may_stand(Candidate(voter, others_answering))
+    return may_start_election(Candidate(voter, others_answering))
 
 
-def next_look(answer: VoteResponse, *, leads: bool) -> float:
+def next_check_delay(answer: VoteResponse, *, leads: bool) -> float:
     """Return the maximum delay in seconds until the next election check.
 
     Every heartbeat view triggers a check, so this delay matters only if the heartbeat process hangs or an obstacle
     expires with time. The primary has nothing to check.
     """
-    return 5 * TURN if leads else min(max((answer.wait or 0) / 1e9, TURN), 5 * TURN)
+    return 5 * TICK_INTERVAL if leads else min(max((answer.wait or 0) / 1e9, TICK_INTERVAL), 5 * TICK_INTERVAL)
 
 
 def refusal(instance: Instance, answer: VoteResponse) -> str:
@@ -106,13 +113,13 @@ async def run_election(instance: Instance) -> ElectionResult | None:
         ElectionDeferred: there is no quorum, or another attempt overtook this one.
         Unavailable: the API server or PostgreSQL does not respond.
     """
-    known, early = _enough(instance), None
+    known, early = _lease_for_early_prevote(instance), None
     reading = asyncio.create_task(_read(instance))
     try:
         if known is not None:
             # Pre-votes have no side effects, so send them during the read. Clients are waiting.
-            early = await _asked(instance, known.state)
-            if plain((await reading).state) != plain(known.state):
+            early = await _collect_prevotes(instance, known.state)
+            if without_renewal_fields((await reading).state) != without_renewal_fields(known.state):
                 raise ElectionDeferred("the Lease changed during the pre-vote", 0.02)
         base = await reading
     finally:
@@ -121,7 +128,9 @@ async def run_election(instance: Instance) -> ElectionResult | None:
         reading.cancelled() or reading.exception()
     lease = base.state
     if early is None or sum(b.yes for b in early[1]) < lease.election_quorum:
-        early = await _asked(instance, lease)  # ask again: voters that refused may have noticed the failure later
+        early = await _collect_prevotes(
+            instance, lease
+        )  # ask again: voters that refused may have noticed the failure later
     epoch, ballots = early
     newest = max(instance.epoch_heard, *(b.epoch for b in ballots))
     if newest > lease.epoch:
@@ -131,32 +140,36 @@ async def run_election(instance: Instance) -> ElectionResult | None:
             0.5,
         )
     yes = [b for b in ballots if b.yes]
-    yes, lacking = near_enough(lease, yes)
+    yes, lacking = eligible_ballots(lease, yes)
     if len(yes) < lease.election_quorum:
         waits = [b.wait for b in ballots if b.wait is not None]
-        said = too_few(instance, lease, ballots, lacking)
+        said = explain_no_quorum(instance, lease, ballots, lacking)
         wait = min(waits, default=int(BACK_OFF * 1e9)) / 1e9
-        raise ElectionDeferred(said, min(wait, SOON) if waits and _is_final(instance, lease) else wait)
+        raise ElectionDeferred(said, min(wait, SOON) if waits and _primary_is_down(instance, lease) else wait)
     again = should_start_election(instance, others_answering=len(ballots) - 1)
     if not again.yes:
         raise ElectionDeferred(again.why, (again.wait or 100_000_000) / 1e9)
     assert instance.me is not None
-    if (more := more_to_come(lease, yes, ballots)) is not None:
+    if (more := voter_to_wait_for(lease, yes, ballots)) is not None:
         raise ElectionDeferred(
             f"{more.member.instance} has more WAL and may be elected shortly", (more.wait or 0) / 1e9
         )
     held = {b.member: b.position for b in yes}
     replayed = {b.member: b.replayed for b in yes}
-    favourite = winner_of(instance, held, replayed)
-    if favourite != instance.me and not _idle(instance, lease, favourite, held) and await _ask(instance, favourite):
+    favourite = choose_winner(instance, held, replayed)
+    if (
+        favourite != instance.me
+        and not _favourite_is_idle(instance, lease, favourite, held)
+        and await _request_candidacy(instance, favourite)
+    ):
         instance.asked_to_stand = (lease.epoch, favourite)
         raise ElectionDeferred(f"{favourite.instance} was asked to run for election", 0.25 + random.random() * 0.1)  # noqa: S311 - jitter
-    if why := await _replays_first(instance):
+    if why := await _promotion_blocker(instance):
         raise ElectionDeferred(why, 1.0)
     return await _elect(instance, base, epoch, replayed)
 
 
-async def _replays_first(instance: Instance) -> str:
+async def _promotion_blocker(instance: Instance) -> str:
     """Return why this member must not be promoted yet, even if it is the best candidate, or an empty string.
 
     The check uses the status that was polled for the pre-vote.
@@ -184,7 +197,7 @@ async def _elect(
     others = [m for m in replayed if m != instance.me]
     # This member promises last, so that an aborted election never takes a healthy standby from a live primary (L2). No
     # standby streams from a primary that is fenced or gone, so in that case all voters promise at once.
-    early = asyncio.create_task(_own_promise(instance, epoch)) if _is_final(instance, lease) else None
+    early = asyncio.create_task(_own_promise(instance, epoch)) if _primary_is_down(instance, lease) else None
     try:
         answers = await asyncio.gather(*(_promise_of(instance, m, epoch) for m in others))
         promised = [b for b in answers if b is not None]
@@ -200,21 +213,23 @@ async def _elect(
             # Let a promise that has started finish, because the next step needs the same lock.
             await asyncio.wait({early})
             early.cancelled() or early.exception()
-    ballots, lacking = near_enough(lease, [*promised, own])
+    ballots, lacking = eligible_ballots(lease, [*promised, own])
     if not ballots:
         raise ElectionDeferred("; ".join(f"{m.instance}: {why}" for m, why in lacking.items()), _jitter())
     positions = {b.member: b.position for b in ballots}
-    winner = winner_of(instance, positions, replayed)
+    winner = choose_winner(instance, positions, replayed)
     signs = [b.last_sign for b in ballots if b.last_sign is not None]
-    if winner != instance.me and not _idle(instance, lease, winner, positions):
+    if winner != instance.me and not _favourite_is_idle(instance, lease, winner, positions):
         await _hand_over(instance, winner, base, epoch, ballots)
         return None
-    return await take(
+    return await acquire_lease(
         instance, base, epoch, position=positions[winner], others=len(promised), last_sign=max(signs, default=0)
     )
 
 
-def _idle(instance: Instance, lease: LeaseState, favourite: Member, positions: Mapping[Member, WalPosition]) -> bool:
+def _favourite_is_idle(
+    instance: Instance, lease: LeaseState, favourite: Member, positions: Mapping[Member, WalPosition]
+) -> bool:
     """Return whether the favourite was asked to run and has not, and this member has exactly the same WAL.
 
     The favourite may be unable to reach the API server. If it has requested a promise, it has read the Lease, and it is
@@ -228,12 +243,12 @@ def _idle(instance: Instance, lease: LeaseState, favourite: Member, positions: M
 async def _own_promise(instance: Instance, epoch: int) -> Ballot:
     assert instance.me is not None
     try:
-        return ballot_of(await voting.promise(instance, epoch, to_another=False), instance.me)
+        return parse_ballot(await voting.promise(instance, epoch, to_another=False), instance.me)
     except Refused as e:
         raise ElectionDeferred(str(e), _jitter()) from None
 
 
-async def take(
+async def acquire_lease(
     instance: Instance, base: LeaseRead, epoch: int, *, position: WalPosition, others: int, last_sign: int
 ) -> ElectionResult:
     """Take the Lease by compare-and-swap.
@@ -259,7 +274,7 @@ async def take(
     strict = lease.mode == "quorum" and (config is None or config.strict_reads)
     return ElectionResult(
         epoch,
-        door_waits_until(
+        gate_opens_at(
             evidence=evidence,
             clean=False,
             strict=strict,
@@ -271,7 +286,7 @@ async def take(
     )
 
 
-async def _asked(instance: Instance, lease: LeaseState) -> tuple[int, list[Ballot]]:
+async def _collect_prevotes(instance: Instance, lease: LeaseState) -> tuple[int, list[Ballot]]:
     """Choose the epoch to run for, and collect the pre-votes for it."""
     answer = should_start_election(instance, others_answering=len(lease.voters) - 1)
     if not answer.yes:
@@ -285,15 +300,15 @@ async def _asked(instance: Instance, lease: LeaseState) -> tuple[int, list[Ballo
     return epoch, ballots
 
 
-def _enough(instance: Instance) -> LeaseRead | None:
+def _lease_for_early_prevote(instance: Instance) -> LeaseRead | None:
     """Return the watched Lease if it suffices for an early pre-vote, that is, if the primary is fenced or gone."""
     known = instance.leases.known if instance.leases.fresh else None
     if known is None or known.state.mode != "quorum":
         return None  # in mode `async` an unseen renewal may report a later end of the primary's WAL
-    return known if _is_final(instance, known.state) else None
+    return known if _primary_is_down(instance, known.state) else None
 
 
-def _is_final(instance: Instance, lease: LeaseState) -> bool:
+def _primary_is_down(instance: Instance, lease: LeaseState) -> bool:
     """Return whether the primary has reported "fenced" or is gone, so that it can acknowledge no more commits."""
     return instance.sight().evidence(lease) in ("fenced", "gone")
 
@@ -312,7 +327,7 @@ async def _prevotes(instance: Instance, lease: LeaseState, epoch: int) -> list[B
     own, *answers = await asyncio.gather(
         voting.prevote(instance, epoch), *(_prevote_of(instance, m, epoch) for m in others)
     )
-    return [ballot_of(own, instance.me), *(b for b in answers if b is not None)]
+    return [parse_ballot(own, instance.me), *(b for b in answers if b is not None)]
 
 
 async def _prevote_of(instance: Instance, member: Member, epoch: int) -> Ballot | None:
@@ -320,7 +335,7 @@ async def _prevote_of(instance: Instance, member: Member, epoch: int) -> Ballot 
         doc = await instance.peers.post(member.instance, "/v1/prevote", {"epoch": epoch}, timeout=PREVOTE_WAIT)
     except (Unavailable, Refused):
         return None
-    return ballot_of(doc, member)
+    return parse_ballot(doc, member)
 
 
 async def _promise_of(instance: Instance, member: Member, epoch: int) -> Ballot | None:
@@ -329,7 +344,7 @@ async def _promise_of(instance: Instance, member: Member, epoch: int) -> Ballot 
     except (Unavailable, Refused) as e:
         log.info("%s did not promise epoch %d: %s", member.instance, epoch, e)
         return None
-    ballot = ballot_of(doc, member)
+    ballot = parse_ballot(doc, member)
     return ballot if ballot.promised == epoch else None
 
 
@@ -350,7 +365,7 @@ async def _hand_over(
         raise ElectionDeferred(f"{winner.instance} has the most WAL but did not take over: {e}", _jitter()) from None
 
 
-async def taken_from_peer(instance: Instance, body: dict[str, Any]) -> ElectionResult:
+async def complete_handed_over_election(instance: Instance, body: dict[str, Any]) -> ElectionResult:
     """Complete an election that a peer handed over. Read the Lease again and apply the checks of a local election.
 
     Raises Refused if the promises handed over do not match the state seen here.
@@ -369,9 +384,9 @@ async def taken_from_peer(instance: Instance, body: dict[str, Any]) -> ElectionR
         raise Refused("this instance saw a recent renewal of the Lease", reason="NotNow")
     if why := shortfall(base.state, position):
         raise Refused(why, reason="Behind")
-    if why := await _replays_first(instance):
+    if why := await _promotion_blocker(instance):
         raise Refused(why, reason="Behind")
-    return await take(
+    return await acquire_lease(
         instance, base, epoch, position=position, others=int(body["others"]), last_sign=max(signs, default=0)
     )
 
@@ -381,11 +396,11 @@ def _is_same(state: LeaseState, told: str) -> bool:
 
     The revision is ignored, because an agent of another version may not know it.
     """
-    known = plain(replace(lease_codec.decode(told), revision=0))
-    return known == plain(replace(state, revision=0))
+    known = without_renewal_fields(replace(lease_codec.decode(told), revision=0))
+    return known == without_renewal_fields(replace(state, revision=0))
 
 
-async def _ask(instance: Instance, favourite: Member) -> bool:
+async def _request_candidacy(instance: Instance, favourite: Member) -> bool:
     """Ask a better voter to run for election, and return whether it accepted the request."""
     try:
         await instance.peers.post(

@@ -18,13 +18,13 @@ from typing import Any
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.decide.ha import lease_changes, lease_codec
-from matriarch.decide.ha.lease import LeaseState, is_older, plain, powers
+from matriarch.decide.ha.lease import LeaseState, is_older, quorum_fields, without_renewal_fields
 from matriarch.decide.ha.lease_codec import LeaseRead
 from matriarch.kube.client import Kube
 from matriarch.kube.errors import Conflict, Forbidden, NotFound
 from matriarch.postgres.timeline import WalPosition
 
-BLIND = 3 * SECOND
+LONG_API_OUTAGE = 3 * SECOND
 """After an API server outage longer than this (ns), a lack of renewals is no evidence that the primary has failed."""
 
 
@@ -41,7 +41,7 @@ class Leases:
     - `renewal_seen`: when the Lease's renew time was last seen to change.
     - `renewal_before`: the value of `renewal_seen` before this process's latest claim of an epoch was applied. A claim
       changes the renew time but is not a renewal.
-    - `watched_since`: when the API server came back after an outage longer than `BLIND`.
+    - `watched_since`: when the API server came back after an outage longer than `LONG_API_OUTAGE`.
     - `read_since`: when this process first read a Lease.
     - `renewed`: when this process sent the request of its last successful write.
     - `claiming`: this process is swapping to a higher epoch. The watch may deliver the result before the response does.
@@ -88,7 +88,7 @@ class Leases:
         # The fields that renewals carry expire with the renewal, so changes to them are neither stored nor logged.
         if known is None or read.state.epoch != known.epoch:
             self.epoch_seen = boottime()
-        lasting = known is None or plain(read.state) != plain(known)
+        lasting = known is None or without_renewal_fields(read.state) != without_renewal_fields(known)
         if lasting:
             self.keep(read.state)
         if not self.fresh:
@@ -154,7 +154,7 @@ class Leases:
         return read
 
     def _answered(self) -> None:
-        if self._away_since is not None and boottime() - self._away_since > BLIND:
+        if self._away_since is not None and boottime() - self._away_since > LONG_API_OUTAGE:
             self.watched_since = boottime()
         self._away_since = None
 
@@ -189,11 +189,11 @@ class Leases:
         self, base: LeaseRead, wanted: LeaseState, wait: float, tries: int, through_renewals: bool
     ) -> LeaseState:
         read = base
-        renewal = plain(wanted) == plain(base.state)
+        renewal = without_renewal_fields(wanted) == without_renewal_fields(base.state)
         for attempt in range(tries):
             sent = boottime()
             manifest = self._manifest(wanted, read)
-            if powers(wanted) != powers(read.state):
+            if quorum_fields(wanted) != quorum_fields(read.state):
                 self._sent_on = _version(read)
             # Update this on every attempt, since a failed one may have conflicted with a renewal.
             if wanted.epoch > base.state.epoch:
@@ -207,10 +207,10 @@ class Leases:
                 # A matching state does not prove that a renewal was applied, as it matched before. Only the renew time
                 # does.
                 renewed = read.renew_time == manifest["spec"]["renewTime"]
-                if plain(read.state) == plain(wanted) and (renewed or not renewal):
+                if without_renewal_fields(read.state) == without_renewal_fields(wanted) and (renewed or not renewal):
                     return self._won(base, wanted, read.manifest, sent if renewed else None)
                 void = not through_renewals and read.renew_time != base.renew_time
-                if void or plain(read.state) != plain(base.state):
+                if void or without_renewal_fields(read.state) != without_renewal_fields(base.state):
                     raise LeaseChanged(
                         f"Lease {self.cluster} changed concurrently and is now at epoch {read.state.epoch}"
                     ) from None

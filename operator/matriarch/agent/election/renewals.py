@@ -13,7 +13,7 @@ from dataclasses import replace
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.election.leases import LeaseChanged
 from matriarch.agent.instance import Instance
-from matriarch.agent.ticks import next_turn
+from matriarch.agent.ticks import next_tick
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha.guard import guard_of
 from matriarch.decide.ha.lease import LeaseState
@@ -25,7 +25,7 @@ PROMOTION = 10 * SECOND
 """A promotion that takes longer than this (ns) has much WAL to replay, or is hung."""
 
 
-STANDS = 60 * SECOND
+UNRESPONSIVE_LIMIT = 60 * SECOND
 """A designated primary whose PostgreSQL is unresponsive for this long (ns) lets another instance take over."""
 FRESH = SECOND * 7 // 10
 """If enough voters answered within this time (ns), the next check can wait 0.5 s.
@@ -35,7 +35,7 @@ without answers.
 """
 
 
-def period(lease: LeaseState, answering: int, *, by_lease: bool = False) -> float:
+def renewal_interval(lease: LeaseState, answering: int, *, by_lease: bool = False) -> float:
     """Return the seconds between two renewals.
 
     `by_lease` means that the fencing deadline depends on renewals. `lease.k` is above 0 whenever voters' answers count,
@@ -50,7 +50,7 @@ def period(lease: LeaseState, answering: int, *, by_lease: bool = False) -> floa
     return CALM
 
 
-async def _does_its_part(instance: Instance) -> bool:
+async def _is_serving(instance: Instance) -> bool:
     """Return whether the Lease holder currently has no reason to let another instance take over."""
     if instance.server_role == "primary" or not instance.is_holder:
         return True
@@ -58,10 +58,10 @@ async def _does_its_part(instance: Instance) -> bool:
     assert lease is not None
     if lease.replacing:
         return True  # a Restore requires PostgreSQL to be stopped
-    return lease.mode != "follow" and await _replays(instance)
+    return lease.mode != "follow" and await _replay_progresses(instance)
 
 
-async def _replays(instance: Instance) -> bool:
+async def _replay_progresses(instance: Instance) -> bool:
     """Return whether an election winner whose promotion is slow is making progress with replay.
 
     The other voters have as much WAL to replay, so giving way would only rotate the Lease among them.
@@ -78,7 +78,7 @@ async def _replays(instance: Instance) -> bool:
     return now.replayed_lsn > before.replayed_lsn
 
 
-def _may_press(instance: Instance) -> bool:
+def _renewal_due_soon(instance: Instance) -> bool:
     """Return whether a renewal may become due within half a second."""
     lease = instance.lease
     if lease is None or not instance.is_holder:
@@ -92,10 +92,10 @@ async def keep_renewing(instance: Instance) -> None:
     """Renew the Lease for the life of the agent. Do nothing while this instance is not the holder."""
     last, stood = 0, boottime()
     while True:
-        await next_turn(2 if _may_press(instance) else 5)
+        await next_tick(2 if _renewal_due_soon(instance) else 5)
         if instance.server_role in ("primary", "standby") or instance.busy or not instance.is_holder:
             stood = boottime()
-        if await _does_its_part(instance):
+        if await _is_serving(instance):
             instance.served = boottime()
         lease = instance.lease
         if lease is None or not instance.is_holder or instance.fenced >= lease.epoch or instance.mute:
@@ -104,12 +104,15 @@ async def keep_renewing(instance: Instance) -> None:
             await instance.sync_beats()  # heartbeats stop and resume as `gives_way` alternates
         if instance.server_role == "stopped" and not (lease.mode == "follow" and instance.busy):
             continue  # no server is running that a renewal would keep alive
-        if instance.gives_way or (lease.mode == "follow" and boottime() - stood > STANDS):
+        if instance.gives_way or (lease.mode == "follow" and boottime() - stood > UNRESPONSIVE_LIMIT):
             continue
         answering = instance.answering(SECOND)
         guard = instance.vouching or guard_of(lease)
         stricter = replace(lease, k=max(lease.k, guard.k)) if guard is not None else lease  # while k is being raised
-        if boottime() - last < period(stricter, answering, by_lease=guard is not None and guard.by_lease) * SECOND:
+        if (
+            boottime() - last
+            < renewal_interval(stricter, answering, by_lease=guard is not None and guard.by_lease) * SECOND
+        ):
             continue
         last = boottime()
         no_voters = lease.mode == "quorum" and answering == 0

@@ -8,7 +8,7 @@ from typing import Any
 
 from matriarch.agent.clock import boottime
 from matriarch.agent.election.leases import LeaseChanged, new_nonce
-from matriarch.agent.election.voting import keep_promise
+from matriarch.agent.election.voting import persist_promise
 from matriarch.agent.instance import Instance
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha import lease_changes, takeover
@@ -31,17 +31,17 @@ async def take_over(instance: Instance, epoch: int) -> int:
         Refused: the takeover is not allowed, and nothing has changed.
         Unavailable: a call got no response. The Lease shows whether the swap was applied.
     """
-    answers = await _answers(instance)
+    answers = await _peer_statuses(instance)
     base = await instance.leases.read(wait=2.0)  # this also picks up the latest renewal
     me = instance.me
     if me is None:
         raise Refused(f"{instance.env.instance} has no data", reason="NoData")
-    others = [o for a in answers if (o := _other(a, base.state)) is not None]
+    others = [o for a in answers if (o := _parse_peer(a, base.state)) is not None]
     async with instance.control:
         position = await instance.position() if instance.server_role == "standby" else WalPosition(0, 0)
         old = bool(instance.outdated)
         facts = takeover.TakeoverFacts(
-            epoch, me, base.state, position, _silent(instance), others, _unable(instance), old
+            epoch, me, base.state, position, _primary_silence(instance), others, _unable(instance), old
         )
         if why := takeover.refusal(facts):
             raise Refused(why, reason="NotNow")
@@ -50,19 +50,19 @@ async def take_over(instance: Instance, epoch: int) -> int:
         position = await instance.position()
         heard = max((instance.promise_heard, *(int(a.get("promised") or 0) for a in answers)))
         above = next_epoch(base.state, instance.promised, heard)
-        wanted = lease_changes.forced_over(base.state, me, above, position, new_nonce())
+        wanted = lease_changes.force_takeover(base.state, me, above, position, new_nonce())
         try:
             # An intervening renewal shows that the primary is alive.
             await instance.leases.swap(base, wanted, through_renewals=False)
         except LeaseChanged as e:
             raise Refused(f"the primary was alive during the takeover: {e}", reason="NotNow") from e
-        await keep_promise(instance, above)  # this member must not vote for an epoch below the one that it holds
+        await persist_promise(instance, above)  # this member must not vote for an epoch below the one that it holds
     instance.nudge()
     log.warning("acquired the Lease by force at epoch %d, from WAL position %s", above, position)
     return above
 
 
-def _silent(instance: Instance) -> int:
+def _primary_silence(instance: Instance) -> int:
     """Return the ns since the primary's last sign of life, not counting an API server outage, when it cannot renew."""
     leases = instance.leases
     return boottime() - max(leases.renewal_seen, leases.watched_since, instance.sight().last_sign)
@@ -77,7 +77,7 @@ def _unable(instance: Instance) -> str:
     return instance.unable()
 
 
-async def _answers(instance: Instance) -> list[dict[str, Any]]:
+async def _peer_statuses(instance: Instance) -> list[dict[str, Any]]:
     """Return the status of every other instance that responds. The lost primary is asked too."""
     known = {*instance.addresses, *(instance.config.instances if instance.config is not None else ())}
 
@@ -91,7 +91,7 @@ async def _answers(instance: Instance) -> list[dict[str, Any]]:
     return [a for a in said if a is not None]
 
 
-def _other(answer: dict[str, Any], lease: LeaseState) -> OtherInstance | None:
+def _parse_peer(answer: dict[str, Any], lease: LeaseState) -> OtherInstance | None:
     """Convert a peer's status. Return None for an instance without data, such as one on a new volume."""
     if not answer.get("incarnation"):
         return None

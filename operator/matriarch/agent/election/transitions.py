@@ -16,7 +16,7 @@ from matriarch.decide.ha.transitions import IllegalTransition, LeaseSnapshot, Lo
 log = logging.getLogger("matriarch.transition")
 
 
-def note(instance: Instance, event: str) -> None:
+def log_transition(instance: Instance, event: str) -> None:
     """Log one transition. Call this after the change has taken effect and before any other process learns of it."""
     lease = instance.lease
     before, instance.noted = instance.noted, instance.server_role
@@ -48,7 +48,7 @@ def note(instance: Instance, event: str) -> None:
     log.info("%s", render(line))
 
 
-def note_lease(instance: Instance, known: LeaseState | None, read: LeaseRead) -> None:
+def log_lease_change(instance: Instance, known: LeaseState | None, read: LeaseRead) -> None:
     """Log a change of the Lease. Illegal changes are logged too, so that a replay of the log finds them.
 
     A member that was disconnected sees several changes as one, which can look illegal. That is not reported as an
@@ -62,4 +62,4 @@ def note_lease(instance: Instance, known: LeaseState | None, read: LeaseRead) ->
         if read.state.revision <= known.revision + 1:
             log.error("illegal Lease transition: %s", e)
         event = "other"
-    note(instance, event)
+    log_transition(instance, event)

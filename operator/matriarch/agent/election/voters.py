@@ -18,9 +18,9 @@ from matriarch.agent.primary.streams import streams_of
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.decide.ha import lease_changes
 from matriarch.decide.ha.election import T_FENCE
-from matriarch.decide.ha.fork import vouches
+from matriarch.decide.ha.fork import confirms_fork
 from matriarch.decide.ha.guard import Guard, guard_during
-from matriarch.decide.ha.lease import LeaseState, plain
+from matriarch.decide.ha.lease import LeaseState, without_renewal_fields
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import DEGRADE_AFTER, STEPS, VoterChange, next_change, standby_names
 from matriarch.postgres.conninfo import STREAM_ROLE
@@ -139,7 +139,7 @@ class Voters:
         log.info("voters: %s (%s): %s, k %d", change.kind, change.why, [str(v) for v in change.voters], change.k)
         async with contextlib.AsyncExitStack() as after:
             await after.enter_async_context(instance.control)
-            if instance.lease is None or plain(instance.lease) != plain(lease):
+            if instance.lease is None or without_renewal_fields(instance.lease) != without_renewal_fields(lease):
                 return
             if not instance.is_holder:
                 return
@@ -195,7 +195,7 @@ class Voters:
         """Derive the Lease's half of a change. If the voters have changed, fail so that PostgreSQL is not updated."""
         if (now.voters, now.k, now.mode) != (planned_on.voters, planned_on.k, planned_on.mode):
             raise LeaseChanged("the voters in the Lease have changed")
-        changed = lease_changes.voters_set(now, change.mode, change.voters, change.k)
+        changed = lease_changes.set_voters(now, change.mode, change.voters, change.k)
         wal = self.instance.status.position if self.instance.status is not None else None
         return lease_changes.renewed_with(changed, no_voters=False, wal=wal)
 
@@ -217,7 +217,9 @@ class Voters:
             for s in senders
             if s.role == STREAM_ROLE
             and (member := Member.parse(s.application_name)) is not None
-            and vouches(record=self.record, fork=self.fork, sent=s.sent_lsn, flushed=s.flush_lsn, replayed=s.replay_lsn)
+            and confirms_fork(
+                record=self.record, fork=self.fork, sent=s.sent_lsn, flushed=s.flush_lsn, replayed=s.replay_lsn
+            )
         }
 
     def wanted_names(self, lease: LeaseState) -> str | None:

@@ -12,7 +12,7 @@ import logging
 from typing import Any
 
 from matriarch.agent.clock import boottime
-from matriarch.agent.election.transitions import note
+from matriarch.agent.election.transitions import log_transition
 from matriarch.agent.instance import Instance
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.decide.ha.election import T_FENCE, LeaderLiveness, VoteResponse, would_promise
@@ -25,17 +25,17 @@ async def prevote(instance: Instance, epoch: int) -> dict[str, Any]:
     voter = instance.voter()
     if voter is None:
         answer = VoteResponse(yes=False, why="this instance has not read the Lease")
-        return _told(answer) | {"promised": instance.promised}
+        return _encode_vote(answer) | {"promised": instance.promised}
     answer = would_promise(voter, epoch)
     left = instance.courtesy_until - boottime()
     if answer.yes and epoch > instance.promised and left > 0:
         answer = VoteResponse(yes=False, why=f"epoch {instance.promised} was just promised", wait=left)
-    told = _told(answer) | {
+    told = _encode_vote(answer) | {
         "member": [voter.me.instance, voter.me.incarnation],
         "promised": instance.promised,
         "epoch": voter.lease.epoch,
         "evidence": voter.sight.evidence(voter.lease),
-        "sign_age": _sign_age(voter.sight),
+        "sign_age": _last_heard_age(voter.sight),
     }
     status = await instance.look(timeout=0.3) if instance.server_role == "standby" else None
     if status is not None:
@@ -48,7 +48,7 @@ async def prevote(instance: Instance, epoch: int) -> dict[str, Any]:
     return told
 
 
-COURTESY = 800_000_000
+CANDIDATE_GRACE = 800_000_000
 """Nanoseconds that a candidate has to use a promise before the voter starts its own election.
 
 Two concurrent elections can leave a voter with a promise above the winner's epoch, which forces a reclaim.
@@ -70,8 +70,8 @@ async def promise(instance: Instance, epoch: int, *, to_another: bool) -> dict[s
         if not answer.yes:
             raise Refused(answer.why, reason="NotNow" if answer.wait is not None else "No")
         if to_another and epoch > instance.promised:
-            instance.courtesy_until = boottime() + COURTESY
-        await keep_promise(instance, epoch)
+            instance.courtesy_until = boottime() + CANDIDATE_GRACE
+        await persist_promise(instance, epoch)
         sight = instance.sight()  # read after the promise is in force, so that it includes every peer lease granted
         instance.following = None
         await instance.server.cut_stream()
@@ -84,11 +84,11 @@ async def promise(instance: Instance, epoch: int, *, to_another: bool) -> dict[s
             "promised": epoch,
             "timeline": position.timeline,
             "lsn": position.lsn,
-            "sign_age": _sign_age(sight),
+            "sign_age": _last_heard_age(sight),
         }
 
 
-async def keep_promise(instance: Instance, epoch: int) -> None:
+async def persist_promise(instance: Instance, epoch: int) -> None:
     """Write the promise to disk, and then apply it in the heartbeat process.
 
     Raises Unavailable if either takes too long, or MatriarchError if the write fails.
@@ -102,18 +102,18 @@ async def keep_promise(instance: Instance, epoch: int) -> None:
         except OSError as e:
             raise MatriarchError(f"could not write the promise to the volume: {e}") from e
         instance.promised = epoch
-        note(instance, "promise")
+        log_transition(instance, "promise")
     sequence = await instance.sync_beats()
     if not await instance.heartbeat.in_force(sequence, 0.5):
         raise Unavailable("the heartbeat process did not apply the promise within 0.5 s")
 
 
-def _sign_age(sight: LeaderLiveness) -> int:
+def _last_heard_age(sight: LeaderLiveness) -> int:
     """Return the ns since this member last heard the primary. Timestamps would be meaningless on another machine."""
     if sight.granted_until is None:
         return -1  # never heard in this epoch
     return boottime() - (sight.granted_until - T_FENCE)
 
 
-def _told(answer: VoteResponse) -> dict[str, Any]:
+def _encode_vote(answer: VoteResponse) -> dict[str, Any]:
     return {"yes": answer.yes, "why": answer.why, "wait": answer.wait}

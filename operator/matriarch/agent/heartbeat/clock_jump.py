@@ -13,7 +13,7 @@ import time
 from matriarch.agent.clock import boottime
 from matriarch.agent.instance import Instance
 from matriarch.agent.settings import apply_config
-from matriarch.agent.ticks import next_turn
+from matriarch.agent.ticks import next_tick
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha.election import ASYNC_FENCE
 from matriarch.decide.ha.voters import standby_names
@@ -31,19 +31,19 @@ async def watch_clock(instance: Instance) -> None:
     known = time.time_ns() - boottime()
     while True:
         exposed = instance.lease is not None and instance.lease.mode == "async" and instance.is_holder
-        await next_turn(1 if exposed else 5)
+        await next_tick(1 if exposed else 5)
         now = time.time_ns() - boottime()
         if jumped(known, now) and instance.lease is not None and instance.lease.mode == "async":
             instance.clock_jumped = True
         known = now
         if instance.clock_jumped:
             try:
-                await _look_again(instance)
+                await _recheck_lease(instance)
             except MatriarchError as e:
                 log.warning("cannot read the Lease after a clock jump: %s", e)
 
 
-async def _look_again(instance: Instance) -> None:
+async def _recheck_lease(instance: Instance) -> None:
     """Close the gate, and then read the Lease. If this instance has lost it, the normal path deposes the server."""
     if instance.door == "open" and instance.server_role == "primary" and instance.config and instance.lease:
         log.warning("the node's clock jumped; clients are blocked until the Lease is read again")

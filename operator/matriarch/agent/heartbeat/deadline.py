@@ -57,7 +57,7 @@ def entitled_until(
     return min(known) if len(known) == len(ends) else None
 
 
-def moved(before: Deadline | None, epoch: int, until: int | None) -> Deadline | None:
+def next_deadline(before: Deadline | None, epoch: int, until: int | None) -> Deadline | None:
     """Return the new deadline, given that the primary of `epoch` may keep running until `until`.
 
     A new epoch starts without a deadline, because peer leases granted to an older epoch do not support it. A deadline

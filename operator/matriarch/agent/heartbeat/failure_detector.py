@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from matriarch.agent.clock import MILLISECOND
 from matriarch.agent.heartbeat.datagrams import SESSION_BYTES, Kind, Packet
-from matriarch.agent.heartbeat.deadline import Deadline, entitled_until, moved
+from matriarch.agent.heartbeat.deadline import Deadline, entitled_until, next_deadline
 from matriarch.agent.heartbeat.messages import HeartbeatState, HeartbeatView, PeerView
 from matriarch.decide.ha.election import SUSPECT, T_FENCE
 from matriarch.decide.ha.member import Member
@@ -115,7 +115,7 @@ class FailureDetector:
         if self._state is not None and self._leads(self._state):
             waits.append(self._next_beat)
         else:
-            waits += [_last_word(p) + PROBE for p in self._peers.values() if p.address]
+            waits += [_last_contact(p) + PROBE for p in self._peers.values() if p.address]
         return min(waits, default=self._next_beat)
 
     def _told_at(self, peer: Peer) -> int | None:
@@ -147,7 +147,7 @@ class FailureDetector:
     @staticmethod
     def _probe_due(state: HeartbeatState, peer: Peer) -> int:
         # A heartbeat wakes both members at once. Only one probes early, or each would also have to answer the other.
-        return _last_word(peer) + PROBE - (_EARLY if state.me.instance < peer.instance else 0)
+        return _last_contact(peer) + PROBE - (_EARLY if state.me.instance < peer.instance else 0)
 
     def receive(self, packet: Packet, address: str, key: bytes, now: int) -> list[OutgoingPacket]:
         """Process an authenticated packet from `address` that was signed with `key`, and return the replies."""
@@ -243,7 +243,7 @@ class FailureDetector:
         if state is None or not self.counts:
             return
         until = entitled_until(state.voters, state.k, self._answered, state.lease_renewed, by_lease=state.by_lease)
-        before, self.deadline = self.deadline, moved(self.deadline, state.epoch, until)
+        before, self.deadline = self.deadline, next_deadline(self.deadline, state.epoch, until)
         if before is None or before.at <= now:
             self.changed = True  # a new primary is waiting for its first deadline in the future
 
@@ -310,6 +310,6 @@ class FailureDetector:
         )
 
 
-def _last_word(peer: Peer) -> int:
+def _last_contact(peer: Peer) -> int:
     """Return when `peer` was last heard from or probed."""
     return max(peer.heard or 0, peer.probed)

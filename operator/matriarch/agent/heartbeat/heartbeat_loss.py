@@ -10,7 +10,7 @@ import asyncio
 
 from matriarch.agent.instance import Instance
 
-APART = 0.7
+POLL_GAP = 0.7
 """Seconds between the two polls of the WAL position. A primary commits every 0.5 s (`decide/ha/canary.py`)."""
 
 
@@ -22,7 +22,7 @@ async def only_beats_are_lost(instance: Instance) -> bool:
     first = await instance.look()
     if first is None or not first.received_lsn:
         return False
-    await asyncio.sleep(APART)
+    await asyncio.sleep(POLL_GAP)
     then = await instance.look()
     return then is not None and (then.received_lsn or 0) > first.received_lsn
 

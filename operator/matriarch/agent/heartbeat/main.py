@@ -19,20 +19,20 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NoReturn
 
 from matriarch.agent.clock import MILLISECOND, boottime
-from matriarch.agent.console import Console, refuse
+from matriarch.agent.console import Console, print_startup_error
 from matriarch.agent.heartbeat.datagrams import MAX_PACKET, PORT, SESSION_BYTES, Context, decode, encode
 from matriarch.agent.heartbeat.failure_detector import BEAT, FailureDetector, OutgoingPacket
 from matriarch.agent.heartbeat.keys import HeartbeatKeys
-from matriarch.agent.heartbeat.messages import state_of, view_fields
+from matriarch.agent.heartbeat.messages import parse_state, view_fields
 from matriarch.agent.heartbeat.presence import Presence
 from matriarch.agent.supervisor import watchdog_message
 from matriarch.agent.supervisor.control_socket import Connection, ControlSocket
 from matriarch.agent.supervisor.presence_port import PORT as PRESENCE_PORT
-from matriarch.agent.supervisor.selector_loop import on_signals, turn
+from matriarch.agent.supervisor.selector_loop import on_signals, poll_once
 from matriarch.decide.ha.election import SUSPECT
 
 _NAME = "heartbeat"
-_SIGN = BEAT + 40 * MILLISECOND
+_KEEPALIVE_INTERVAL = BEAT + 40 * MILLISECOND
 """The longest interval between keep-alives to the supervisor.
 
 It is slightly longer than the heartbeat interval. The answers to a primary's heartbeat extend the deadline just after
@@ -45,7 +45,7 @@ A missed heartbeat counts as a change and is reported at once.
 """
 _SLACK = 60 * MILLISECOND
 """A voter's keep-alive that is due this soon is sent early, usually with a heartbeat answer, to save a wake-up."""
-_AWAITED = BEAT + 50 * MILLISECOND
+_MAX_SLEEP = BEAT + 50 * MILLISECOND
 """The longest sleep. It lets a voter sleep until a heartbeat arrives instead of waking when one is due."""
 
 
@@ -111,7 +111,7 @@ class Heartbeat:
         while True:
             self._step(boottime())
             instants = [self._pulse.due(), self._view_at, self._presence.due(), self._sign_at if self._fuse else None]
-            turn(self._selector, min(i for i in instants if i is not None), longest=_AWAITED)
+            poll_once(self._selector, min(i for i in instants if i is not None), longest=_MAX_SLEEP)
 
     def _step(self, now: int) -> None:
         self._presence.tick(now)
@@ -131,7 +131,7 @@ class Heartbeat:
         due = self._sign_at - (_SLACK if deadline is None else 0)
         if self._fuse is None or (word == self._told and now < due):
             return
-        self._sign_at = now + _SIGN
+        self._sign_at = now + _KEEPALIVE_INTERVAL
         with contextlib.suppress(OSError):  # the supervisor is stalled; the next keep-alive resends the newest deadline
             self._fuse.send(watchdog_message.pack(*word))
             self._told = word
@@ -195,7 +195,7 @@ class Heartbeat:
         if connection is not self._agent:
             return
         try:
-            state = state_of(message)
+            state = parse_state(message)
         except ValueError as error:
             self._control.close(connection, str(error))
             return
@@ -226,7 +226,7 @@ def main() -> NoReturn:
     try:
         heartbeat = Heartbeat(Settings(sys.argv[1:], os.environ), console)
     except (OSError, ValueError) as error:
-        refuse(_NAME, f"cannot start: {error}")
+        print_startup_error(_NAME, f"cannot start: {error}")
         raise SystemExit(1) from None
     gc.collect()
     gc.freeze()

@@ -84,7 +84,7 @@ def encode_state(state: HeartbeatState) -> bytes:
     return json.dumps(asdict(state), separators=(",", ":")).encode()
 
 
-def state_of(message: dict[str, Any]) -> HeartbeatState:
+def parse_state(message: dict[str, Any]) -> HeartbeatState:
     """Parse a message from the agent. Raises ValueError if it is not a valid HeartbeatState."""
     try:
         holder = message["holder"]

@@ -19,10 +19,10 @@ from pathlib import Path
 from matriarch.agent.pooler.console import Console, first_login
 from matriarch.agent.pooler.control import Control
 from matriarch.agent.pooler.gate import Gate
-from matriarch.agent.pooler.primary import meet
+from matriarch.agent.pooler.primary import connect_to_primary
 from matriarch.agent.tls import FOLDER as TLS
 from matriarch.agent.tls import Tls
-from matriarch.agent.watches import restarting
+from matriarch.agent.watches import keep_running
 from matriarch.common.errors import MatriarchError
 from matriarch.kube.client import Kube
 from matriarch.postgres.config.pgbouncer import CONSOLE_DATABASE
@@ -32,13 +32,13 @@ log = logging.getLogger("matriarch.pooler")
 PROGRAM = "/usr/sbin/pgbouncer"
 SETTINGS = Path("/etc/matriarch/pooler")
 SOCKET = Path("/run/matriarch/.s.PGSQL.5432")
-LOOK = 5.0
+FILE_POLL_INTERVAL = 5.0
 """Seconds between checks of the mounted files."""
 UNKNOWN = 2.0
 """Seconds between failing the readiness probe and refusing new connections, for the Service to drop this Pod."""
-LEAVE = 40.0
+CLIENT_DRAIN_WAIT = 40.0
 """Seconds to wait for clients to disconnect. PgBouncer's own wait would count this process's console session."""
-ENDS = ((signal.SIGINT, 10.0), (signal.SIGQUIT, 2.0), (signal.SIGKILL, 2.0))
+STOP_SIGNALS = ((signal.SIGINT, 10.0), (signal.SIGQUIT, 2.0), (signal.SIGKILL, 2.0))
 """Signals sent after that, each with its timeout in seconds. SIGINT waits for transactions and the others do not. The
 total is less than the Pod's termination grace period.
 """
@@ -94,7 +94,9 @@ class Pooler:
         files = [env.settings, *(TLS / name for name in ("tls.crt", "tls.key", "ca.crt"))]
         self.mounted = Mounted(files, self._reload)
         self.console = Console(SOCKET)
-        self.gate = Gate(SOCKET, lambda seconds: meet(env.host, TLS, seconds)) if env.door == "rw" else None
+        self.gate = (
+            Gate(SOCKET, lambda seconds: connect_to_primary(env.host, TLS, seconds)) if env.door == "rw" else None
+        )
         self.kube = Kube.connect(timeout=5.0, manager="matriarch-pooler")
         self.ending = asyncio.Event()
         self.up = False
@@ -116,7 +118,7 @@ class Pooler:
         jobs = {"files": self._files, "Service": self._service, "health": self._health}
         if self.gate is not None:
             jobs["primary"] = self.gate.run
-        tasks = [asyncio.create_task(restarting(name, job)) for name, job in jobs.items()]  # type: ignore[arg-type]
+        tasks = [asyncio.create_task(keep_running(name, job)) for name, job in jobs.items()]  # type: ignore[arg-type]
         ended = asyncio.create_task(child.wait())
         asked = asyncio.create_task(self.ending.wait())
         await asyncio.wait([ended, asked], return_when=asyncio.FIRST_COMPLETED)
@@ -134,10 +136,10 @@ class Pooler:
     async def _end(self, child: asyncio.subprocess.Process, ended: asyncio.Task[int]) -> None:
         await asyncio.wait([ended], timeout=UNKNOWN)
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(LEAVE):
+            async with asyncio.timeout(CLIENT_DRAIN_WAIT):
                 while not ended.done() and await self._clients():
                     await asyncio.wait([ended], timeout=0.2)
-        for number, seconds in ENDS:
+        for number, seconds in STOP_SIGNALS:
             if ended.done():
                 return
             with contextlib.suppress(ProcessLookupError):
@@ -165,7 +167,7 @@ class Pooler:
     async def _files(self) -> None:
         """Reload the settings and certificates when their mounted files change. This disconnects no client."""
         while True:
-            await asyncio.sleep(LOOK)
+            await asyncio.sleep(FILE_POLL_INTERVAL)
             await self.mounted.look()
 
     async def _reload(self) -> None:

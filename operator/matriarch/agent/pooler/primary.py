@@ -16,7 +16,7 @@ import asyncpg
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.config.pgbouncer import LOOKUP_DATABASE, POOLER_ROLE
 
-_WHO = """
+_IDENTITY_QUERY = """
 SELECT current_setting('cluster_name') AS instance, pg_postmaster_start_time()::text AS started,
        pg_is_in_recovery() AS standby, host(inet_server_addr()) AS address
 """
@@ -48,7 +48,7 @@ class Sentinel:
         self._connection.terminate()
 
 
-async def meet(host: str, tls: Path, seconds: float, *, port: int = 5432) -> Sentinel:
+async def connect_to_primary(host: str, tls: Path, seconds: float, *, port: int = 5432) -> Sentinel:
     """Open a session with a writable server within `seconds`. Raise Unavailable on failure or if it is a standby."""
     connection = None
     try:
@@ -62,7 +62,7 @@ async def meet(host: str, tls: Path, seconds: float, *, port: int = 5432) -> Sen
                 statement_cache_size=0,
                 server_settings={"application_name": "matriarch_pooler", "idle_session_timeout": "0"},
             )
-            row = await connection.fetchrow(_WHO)
+            row = await connection.fetchrow(_IDENTITY_QUERY)
         assert row is not None
         if row["standby"]:
             raise Unavailable(f"{row['instance']} is a standby")

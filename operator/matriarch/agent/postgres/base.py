@@ -33,7 +33,8 @@ class ServerBase:
         self._supervisor = supervisor
         self._sessions = Sessions(paths.socket_dir)
         self._settings: ServerSettings | None = None
-        # True while the files have higher limits than the spec and must be rewritten later (see `settings.held_up`).
+        # True while the files have higher limits than the spec and must be rewritten later (see
+        # `settings.is_raised_by_floors`).
         self.held_up = False
         self._stream: StreamSettings | None = None  # cached content of the stream file; None until read
         self._stream_turn = asyncio.Lock()
@@ -137,9 +138,9 @@ class ServerBase:
             if sequence != self._stream_sequence:
                 return False
             if key is True:
-                tls_files.put(self.paths)
+                tls_files.install_receiver_credentials(self.paths)
             elif key is False:
-                tls_files.take_away(self.paths)
+                tls_files.remove_receiver_credentials(self.paths)
             return files.write_durably(self.paths.pgdata / STREAM_FILE, render_stream(wanted), flush=False)
 
     async def _wait_gone(self, process: processes.Process, timeout: float) -> bool:

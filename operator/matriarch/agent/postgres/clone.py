@@ -33,7 +33,7 @@ STATUS = "archive_status"
 _BEGINS_WITH = re.compile(r"^START WAL LOCATION: \S+ \(file ([0-9A-F]{24})\)", re.MULTILINE)
 
 
-def keep(pg_wal: Path, folder: Path) -> frozenset[str]:
+def preserve_wal(pg_wal: Path, folder: Path) -> frozenset[str]:
     """Hard-link every WAL segment into `folder`, and return the names of those not yet archived.
 
     `folder` must be on the same volume. If the file system has no hard links, no segments are saved, which is enough
@@ -49,7 +49,7 @@ def keep(pg_wal: Path, folder: Path) -> frozenset[str]:
     return frozenset(name for name in _segments(pg_wal) if (pg_wal / STATUS / f"{name}.ready").exists())
 
 
-def put_back(pgdata: Path, folder: Path, waiting: frozenset[str] = frozenset()) -> tuple[str, ...]:
+def restore_preserved_wal(pgdata: Path, folder: Path, waiting: frozenset[str] = frozenset()) -> tuple[str, ...]:
     """Restore saved WAL segments that the rewound directory needs but lacks, and return their names.
 
     Only segments that lie entirely within the source's history qualify. Segments in `waiting` (not yet archived) are
@@ -58,7 +58,7 @@ def put_back(pgdata: Path, folder: Path, waiting: frozenset[str] = frozenset()) 
     """
     pg_wal = pgdata / "pg_wal"
     begins = _BEGINS_WITH.search((pgdata / "backup_label").read_text())
-    left_at = {switch.parent: switch.lsn for switch in wal_files.newest_line(pg_wal)}
+    left_at = {switch.parent: switch.lsn for switch in wal_files.newest_history(pg_wal)}
     missing: list[str] = []
     first = segment_start(begins[1]) if begins is not None else 0
     present = set(_segments(pg_wal))
@@ -76,7 +76,7 @@ def put_back(pgdata: Path, folder: Path, waiting: frozenset[str] = frozenset()) 
     return tuple(missing)
 
 
-def ask_again(pgdata: Path) -> None:
+def mark_wal_unarchived(pgdata: Path) -> None:
     """Mark all WAL in a new clone as not yet archived.
 
     pg_basebackup marks the WAL that it streams as archived, although it may not be. The archiver detects which segments
@@ -170,7 +170,7 @@ class Cloning(WalDump):
         if done.status != 0:
             msg = f"the clone of {source.instance} is damaged: {done.complaint}"
             raise Corrupt(msg)
-        await files.in_thread(DISK, ask_again, new)
+        await files.in_thread(DISK, mark_wal_unarchived, new)
 
     async def assert_no_tablespaces(self) -> None:
         """Raise Unavailable if the data directory has tablespaces.
@@ -243,19 +243,19 @@ class Cloning(WalDump):
             self._tool("pg_rewind"), f"--target-pgdata={self.paths.pgdata}", f"--source-server={conninfo}",
             "--no-ensure-shutdown", "--progress",
         ]  # fmt: skip
-        tried = await _rewound([*argv, "--dry-run"], timeout)
+        tried = await _run_pg_rewind([*argv, "--dry-run"], timeout)
         if not tried.done or tried.needless:
             return tried
         kept = self._folder("wal")
         try:
-            waiting = await files.in_thread(_REMOVAL, keep, self._pg_wal, kept)
+            waiting = await files.in_thread(_REMOVAL, preserve_wal, self._pg_wal, kept)
             await files.in_thread(DISK, files.write_durably, marker, f"from {source.instance}\n")
             self._stream = None
-            result = await _rewound(argv, timeout)
+            result = await _run_pg_rewind(argv, timeout)
             if not result.done and not result.refused:
                 return replace(result, unusable=True)
             if result.done and not result.needless:
-                back = await files.in_thread(_REMOVAL, put_back, self.paths.pgdata, kept, waiting)
+                back = await files.in_thread(_REMOVAL, restore_preserved_wal, self.paths.pgdata, kept, waiting)
                 log.info("rewind finished; restored %d required WAL files", len(back))
             await files.in_thread(DISK, files.remove_durably, marker)
         finally:
@@ -288,7 +288,7 @@ class Cloning(WalDump):
             except Unavailable:  # the checkpoint continues on the source
                 self._hurried = (source.instance, now + _HURRY)
                 return early
-        if done.status == _NO_CONNECTION and not any(words in done.err for words in _FOR_GOOD):
+        if done.status == _NO_CONNECTION and not any(words in done.err for words in _PERMANENT_ERRORS):
             raise Unavailable(f"{source.instance} does not accept connections for a rewind")
         return ""
 
@@ -355,7 +355,7 @@ async def _removed_if_it_fails(new: Path, timeout: float) -> AsyncIterator[None]
         raise
 
 
-async def _rewound(argv: Sequence[str], stall: float) -> RewindResult:
+async def _run_pg_rewind(argv: Sequence[str], stall: float) -> RewindResult:
     """Run pg_rewind and classify the outcome. A stall counts as a failure, because a retry would stall too.
 
     A refused connection is recognized from the error text. pg_rewind opens its only connection before it touches any
@@ -368,11 +368,11 @@ async def _rewound(argv: Sequence[str], stall: float) -> RewindResult:
     if done.status == 0:
         return RewindResult(done=True, needless="no rewind required" in done.err)
     met = "connection to server" in done.err and "connected to server" not in done.err
-    refused = met and not any(words in done.err for words in _FOR_GOOD)
+    refused = met and not any(words in done.err for words in _PERMANENT_ERRORS)
     return RewindResult(done=False, refused=refused, reason=done.complaint)
 
 
-_FOR_GOOD = ("no pg_hba.conf entry", "authentication failed", "permission denied", "does not exist")
+_PERMANENT_ERRORS = ("no pg_hba.conf entry", "authentication failed", "permission denied", "does not exist")
 """Errors which show that the source rejects this role permanently, rather than being out of connections. The rewind
 then fails, and the instance is re-cloned.
 """

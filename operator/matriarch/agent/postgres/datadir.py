@@ -120,7 +120,7 @@ class DataDirectory(ServerBase):
 
     async def history(self, *, timeout: float = 5.0) -> list[Switch]:
         """Return the history of the newest real timeline in pg_wal, oldest switch first. It is empty on timeline 1."""
-        return list(await files.in_thread(timeout, wal_files.newest_line, self._pg_wal))
+        return list(await files.in_thread(timeout, wal_files.newest_history, self._pg_wal))
 
     async def former_segments(self) -> int:
         """Return the number of segments in pg_wal that belong to earlier timelines."""
@@ -131,7 +131,7 @@ class DataDirectory(ServerBase):
 
         Every start does this. `newest_real` can name a real timeline higher than any in pg_wal.
         """
-        pruned = await files.in_thread(DISK, wal_files.prune, self._pg_wal, newest_real)
+        pruned = await files.in_thread(DISK, wal_files.remove_tombstones, self._pg_wal, newest_real)
         if pruned:
             log.info("removed the tombstones of timelines %s", ", ".join(map(str, pruned)))
 
@@ -166,7 +166,7 @@ class DataDirectory(ServerBase):
             pid = int((self.paths.pgdata / "postmaster.pid").read_text().split("\n", 1)[0])
         except (FileNotFoundError, ValueError):
             return False
-        process = processes.look(pid)
+        process = processes.read_process(pid)
         if process is None or process.state in "ZX" or pid not in processes.working_in(self.paths.pgdata):
             return False
         self._process = process
@@ -175,9 +175,9 @@ class DataDirectory(ServerBase):
 
     async def _end_strays(self) -> None:
         """Kill the tools that a crashed agent left running, so that two never write to the same directory."""
-        for pid in processes.strays(self.paths.pgdata):
+        for pid in processes.find_orphaned_tools(self.paths.pgdata):
             log.warning("killing process %s, which a previous agent left running", pid)
-            stray = processes.look(pid)
+            stray = processes.read_process(pid)
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
             if stray is not None and not await self._wait_gone(stray, DISK):

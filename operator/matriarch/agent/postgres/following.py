@@ -139,7 +139,7 @@ class Following(Lifecycle):
 
     async def reaches(self, lsn: int) -> bool:
         """Return whether the local WAL contains the byte before `lsn`. Raise Unavailable if the disk times out."""
-        return await files.in_thread(DISK, wal_files.reaches, self._pg_wal, lsn)
+        return await files.in_thread(DISK, wal_files.contains_lsn, self._pg_wal, lsn)
 
     async def replayed_all(self, *, timeout: float = 10.0) -> None:
         """Wait until all WAL fetched from the source's archive has been replayed.

@@ -26,8 +26,8 @@ from matriarch.postgres.config.settings import (
     MAIN_FILE,
     ServerSettings,
     StreamSettings,
-    held_up,
     include_main,
+    is_raised_by_floors,
     render_main,
 )
 from matriarch.postgres.conninfo import SERVICE_FILE, Upstream
@@ -63,7 +63,7 @@ class Lifecycle(Replacing):
             return False
         floors = await self._floors(None if self._as_primary else await self.control_data())
         changed = await files.in_thread(timeout, self._write_files, floors)
-        self.held_up = held_up(settings.parameters, floors)
+        self.held_up = is_raised_by_floors(settings.parameters, floors)
         if changed:
             await self.reload()
         return changed
@@ -253,7 +253,7 @@ class Lifecycle(Replacing):
         }
         self._started_with = self._main
         pid = await self._supervisor.start_postgres([self._tool("postgres"), "-D", str(self.paths.pgdata)], environment)
-        self._process = processes.look(pid)
+        self._process = processes.read_process(pid)
         end = asyncio.get_running_loop().time() + timeout
         while (left := end - asyncio.get_running_loop().time()) > 0:
             if self.postmaster() is None:

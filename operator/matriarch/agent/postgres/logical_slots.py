@@ -100,7 +100,7 @@ class Logical(Slots):
         The consumers are expected to reconnect.
         """
         users = [r["pid"] for r in await self._sessions.fetch("consumers", _CONSUMERS, timeout=timeout)]
-        found = [p for pid in users if (p := processes.look(pid)) is not None]
+        found = [p for pid in users if (p := processes.read_process(pid)) is not None]
         end = asyncio.get_running_loop().time() + timeout
         while left := [p for p in found if processes.alive(p)]:
             # Signal repeatedly. After the first signal the process can block while it sends the error to a client that

@@ -28,7 +28,7 @@ class Process:
     started: int
 
 
-def look(pid: int) -> Process | None:
+def read_process(pid: int) -> Process | None:
     """Return the process with this PID, or None if there is none. A zombie is returned with state Z."""
     try:  # This runs several times a second, and pathlib would double its cost.
         descriptor = os.open(f"/proc/{pid}/stat", os.O_RDONLY | os.O_CLOEXEC)
@@ -44,7 +44,7 @@ def look(pid: int) -> Process | None:
     return Process(pid, int(fields[1]), fields[0].decode(), int(fields[19]))
 
 
-def computed(pid: int) -> float:
+def cpu_seconds(pid: int) -> float:
     """Return the CPU time that the process has used, in seconds, or 0 if it has exited."""
     try:
         raw = (_PROC / str(pid) / "stat").read_bytes()
@@ -54,7 +54,7 @@ def computed(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def turns(pid: int) -> int | None:
+def context_switches(pid: int) -> int | None:
     """Return the number of context switches of a process that is not runnable.
 
     Return None if it has exited, is running or runnable, or the kernel does not report the counters.
@@ -72,7 +72,7 @@ def alive(process: Process | None) -> bool:
     """Return whether this exact process is still running, and not another one with its PID."""
     if process is None:
         return False
-    now = look(process.pid)
+    now = read_process(process.pid)
     return now is not None and now.started == process.started and now.state not in "ZX"
 
 
@@ -82,7 +82,7 @@ def children(parent: int) -> list[Process]:
     The result includes every child that lives throughout the call, which /proc/PID/task/TID/children does not
     guarantee.
     """
-    found = (look(int(entry)) for entry in os.listdir(_PROC) if entry.isdecimal())  # noqa: PTH208 - hot path
+    found = (read_process(int(entry)) for entry in os.listdir(_PROC) if entry.isdecimal())  # noqa: PTH208 - hot path
     return [p for p in found if p is not None and p.parent == parent and p.state not in "ZX"]
 
 
@@ -147,7 +147,7 @@ def is_slot_worker(text: str) -> bool:
     return words[0] == "postgres:" and words[2:] == ["slotsync", "worker"]
 
 
-def strays(pgdata: Path) -> list[int]:
+def find_orphaned_tools(pgdata: Path) -> list[int]:
     """Return the PIDs of processes that an earlier agent left working on `pgdata` or `pgdata.new`.
 
     These are PostgreSQL's tools, and the server that initdb runs in the new directory, which can outlive initdb.

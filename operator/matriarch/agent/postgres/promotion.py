@@ -65,7 +65,7 @@ class Promoting(Following):
         if timeline != claim:
             msg = f"PostgreSQL was promoted to timeline {timeline} instead of {claim}; it must not accept writes"
             raise Corrupt(msg)
-        line = await files.in_thread(DISK, wal_files.line_of, self._pg_wal, claim)
+        line = await files.in_thread(DISK, wal_files.read_history, self._pg_wal, claim)
         if not line:
             msg = f"PostgreSQL is on timeline {claim} but has no history file for it; it must not accept writes"
             raise Corrupt(msg)
@@ -104,4 +104,4 @@ class Promoting(Following):
             msg = f"timeline {claim} cannot follow the local WAL's timeline {end.timeline}; claim a higher one"
             raise Refused(msg, reason="TimelineTaken")
         await self._drop_dead_branches(end, (), timeout)
-        await files.in_thread(DISK, wal_files.bury, self._pg_wal, end.timeline, claim)
+        await files.in_thread(DISK, wal_files.write_tombstones, self._pg_wal, end.timeline, claim)

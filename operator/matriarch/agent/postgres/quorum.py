@@ -18,7 +18,7 @@ from matriarch.agent.postgres import files, processes
 from matriarch.agent.postgres.facts import WalSender
 from matriarch.agent.postgres.status import StatusQueries
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.decide.ha.fork import vouches
+from matriarch.decide.ha.fork import confirms_fork
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn
 
 _POLL = 0.005
@@ -205,7 +205,7 @@ class Quorum(StatusQueries):
                 s.application_name
                 for s in senders
                 if s.application_name in voters
-                and vouches(record=lsn, fork=fork, sent=s.sent_lsn, flushed=s.flush_lsn, replayed=s.replay_lsn)
+                and confirms_fork(record=lsn, fork=fork, sent=s.sent_lsn, flushed=s.flush_lsn, replayed=s.replay_lsn)
             }
         )
 
@@ -227,7 +227,7 @@ class Quorum(StatusQueries):
 
     async def _end_senders(self, senders: Sequence[WalSender]) -> None:
         """Terminate these WAL senders and wait for them to exit. The caller must apply a timeout."""
-        found = [p for s in senders if (p := processes.look(s.pid)) is not None]
+        found = [p for s in senders if (p := processes.read_process(s.pid)) is not None]
         for sender in senders:
             await self._sessions.fetch(
                 "terminate a WAL sender", "SELECT pg_terminate_backend($1)", sender.pid, timeout=2.0

@@ -87,7 +87,7 @@ class Slots(Quorum):
 
         `allowed` maps each application name to the IP address of its Pod.
         """
-        found = foreign(await self.replication(timeout=timeout), allowed)
+        found = foreign_senders(await self.replication(timeout=timeout), allowed)
         for sender in found:
             log.warning("terminating the WAL sender of %s from %s", sender.application_name, sender.address)
             await self._sessions.fetch(
@@ -96,7 +96,7 @@ class Slots(Quorum):
         return found
 
 
-def foreign(senders: Iterable[WalSender], allowed: Mapping[str, str]) -> list[WalSender]:
+def foreign_senders(senders: Iterable[WalSender], allowed: Mapping[str, str]) -> list[WalSender]:
     """Return the senders that use a voter's name or the streaming role but are not that voter's single stream.
 
     PostgreSQL counts synchronous standbys by name only, so two connections with one name would count as two voters. If

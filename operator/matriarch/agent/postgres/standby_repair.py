@@ -19,7 +19,7 @@ from matriarch.agent.postgres.base import DISK
 from matriarch.agent.postgres.following import WAITS_FOR_WAL
 from matriarch.agent.postgres.logical_slots import Logical
 from matriarch.common.errors import Unavailable
-from matriarch.postgres.config.settings import SHARED_DEFAULTS, lacking
+from matriarch.postgres.config.settings import SHARED_DEFAULTS, lower_than_primary
 from matriarch.postgres.lsn import parse_lsn
 
 _FAILED = """
@@ -73,16 +73,16 @@ class StandbyRepair(Logical):
         """
         control = await self.control_data()
         rows = await self._sessions.fetch("shared settings", _SHARED, list(SHARED_DEFAULTS), timeout=timeout)
-        return () if control is None else lacking({r["name"]: r["value"] for r in rows}, control.critical)
+        return () if control is None else lower_than_primary({r["name"]: r["value"] for r in rows}, control.critical)
 
     def knock(self) -> bool:
         """Probe the postmaster with an empty connection. See `Sessions.knock`."""
         return self._sessions.knock()
 
     def turns(self) -> tuple[int, int] | None:
-        """Return the postmaster's PID and context switch count, or None if `processes.turns` has no count."""
+        """Return the postmaster's PID and context switch count, or None if the count is unavailable."""
         pid = self.postmaster()
-        found = None if pid is None else processes.turns(pid)
+        found = None if pid is None else processes.context_switches(pid)
         return None if pid is None or found is None else (pid, found)
 
     def carry_on(self) -> None:
@@ -98,7 +98,7 @@ class StandbyRepair(Logical):
 
         Return False if the old one is still running after `timeout` seconds.
         """
-        found = [processes.look(pid) for pid in self._children(processes.is_walreceiver)]
+        found = [processes.read_process(pid) for pid in self._children(processes.is_walreceiver)]
         for process in found:
             if process is not None:
                 with suppress(ProcessLookupError):
@@ -120,7 +120,7 @@ class StandbyRepair(Logical):
         This works even if the server does not respond.
         """
         found = self._children(processes.is_startup)
-        return (processes.title(found[0]), processes.computed(found[0])) if found else ("", 0.0)
+        return (processes.title(found[0]), processes.cpu_seconds(found[0])) if found else ("", 0.0)
 
     async def free_kept_wal(self, *, timeout: float = 60.0) -> None:
         """On a standby, release the WAL retained for other members and for summaries, then force a restartpoint.
@@ -157,7 +157,7 @@ class StandbyRepair(Logical):
         # Consider every slot, including synchronized logical slots and the slot of a running backup.
         row = await self._sessions.fetchrow("WAL retained by slots", _KEPT_FROM, timeout=5.0)
         kept = parse_lsn(row["kept"]) if row["kept"] else control.redo
-        removed = await files.in_thread(DISK, wal_files.remove_stored, self._pg_wal, min(control.redo, kept))
+        removed = await files.in_thread(DISK, wal_files.remove_archived, self._pg_wal, min(control.redo, kept))
         if removed:
             log.warning("removed %d archived WAL files that are no longer needed", removed)
 

@@ -12,7 +12,7 @@ from matriarch.agent.postgres.promotion import Promoting
 from matriarch.common.errors import Unavailable
 from matriarch.decide.instance.sync_commit_overrides import SyncCommitOverride
 from matriarch.decide.instance.xid_age import XidAge
-from matriarch.postgres.config.settings import says_of
+from matriarch.postgres.config.settings import setting_line
 from matriarch.postgres.version import from_number
 
 _STATIC = """
@@ -172,7 +172,7 @@ class StatusQueries(Promoting):
         It would not if the server started with the same line in its configuration and derived another value from it.
         Every later start would do the same, which would cause a restart loop.
         """
-        return self._started_with is None or says_of(self._started_with, name) != says_of(self._main, name)
+        return self._started_with is None or setting_line(self._started_with, name) != setting_line(self._main, name)
 
     async def _timeline_of(self, row: asyncpg.Record) -> int:
         """Return the timeline of the newest WAL.

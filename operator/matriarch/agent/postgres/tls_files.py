@@ -28,7 +28,7 @@ def copy_tls(paths: Paths) -> bool:
     with suppress(ValueError):
         _, other = copy_source_keys(paths)
     if (any(changed) or other) and (paths.stream / SERVICE_FILE).exists():
-        put(paths)
+        install_receiver_credentials(paths)
     return any(changed)
 
 
@@ -53,7 +53,7 @@ def copy_source_keys(paths: Paths) -> tuple[tuple[str, ...], bool]:
     return present, any(changed)
 
 
-def put(paths: Paths) -> None:
+def install_receiver_credentials(paths: Paths) -> None:
     """Install the WAL receiver's credentials. The service file is written last."""
     paths.stream.mkdir(mode=0o700, parents=True, exist_ok=True)
     for name in _FILES:
@@ -66,7 +66,7 @@ def put(paths: Paths) -> None:
     files.write_durably(paths.stream / SERVICE_FILE, service)
 
 
-def take_away(paths: Paths) -> None:
+def remove_receiver_credentials(paths: Paths) -> None:
     """Remove the WAL receiver's credentials, service file first, so that no new receiver can connect."""
     if paths.stream.is_dir():
         for name in (SERVICE_FILE, "tls.key", "tls.crt", "ca.crt"):

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from matriarch.common.errors import Unavailable
 
 _KEPT = 64 * 1024  # bytes of output retained for error messages
-_AT_LAST = 3600.0
+_FINAL_STALL_TIMEOUT = 3600.0
 """Stall timeout in seconds after a tool has reported 100%. It then syncs the disk or scans WAL without any output."""
 # pg_basebackup estimates the total in advance, so its last progress line may show 99%. Only that line counts every
 # tablespace as done: `12345/12399 kB (99%), 1/1 tablespace`.
@@ -93,7 +93,7 @@ async def _collect(
         if not line:
             return
         if stall is not None and _ALL_DONE.search(line):
-            stall = max(stall, _AT_LAST)
+            stall = max(stall, _FINAL_STALL_TIMEOUT)
         kept += line
         del kept[:-_KEPT]
         if on_line is not None:

@@ -51,7 +51,7 @@ def _is_real(pg_wal: Path, timeline: int) -> bool:
         return True  # not valid text, so not a tombstone that could safely be deleted
 
 
-def line_of(pg_wal: Path, timeline: int) -> tuple[Switch, ...]:
+def read_history(pg_wal: Path, timeline: int) -> tuple[Switch, ...]:
     """Return the history of `timeline`. It is empty if the file is missing, a tombstone or malformed."""
     try:
         return _line(pg_wal, timeline)
@@ -77,10 +77,10 @@ def _same(switch: Switch) -> Switch:
     return switch
 
 
-def newest_line(pg_wal: Path) -> tuple[Switch, ...]:
+def newest_history(pg_wal: Path) -> tuple[Switch, ...]:
     """Return the history of the newest real timeline."""
     newest = max((n for n, real in histories(pg_wal).items() if real), default=1)
-    return line_of(pg_wal, newest)
+    return read_history(pg_wal, newest)
 
 
 def end_of_wal(pg_wal: Path, lsn: int) -> WalPosition:
@@ -100,12 +100,12 @@ def end_of_wal(pg_wal: Path, lsn: int) -> WalPosition:
     for page in pages:
         for timeline in timelines:
             if _page_address(pg_wal / segment_name(timeline, page), page) == page - page % PAGE_SIZE:
-                return canonical(WalPosition(timeline, lsn), line_of(pg_wal, timeline))
+                return canonical(WalPosition(timeline, lsn), read_history(pg_wal, timeline))
     msg = f"no local WAL segment contains the end position {format_lsn(lsn)}"
     raise Unavailable(msg)
 
 
-def reaches(pg_wal: Path, lsn: int) -> bool:
+def contains_lsn(pg_wal: Path, lsn: int) -> bool:
     """Return whether a segment contains the byte before `lsn`. A recycled segment with old pages does not count."""
     try:
         end_of_wal(pg_wal, lsn)
@@ -114,7 +114,7 @@ def reaches(pg_wal: Path, lsn: int) -> bool:
     return True
 
 
-def around(pg_wal: Path, wanted: str, before: int) -> list[Path]:
+def segments_around(pg_wal: Path, wanted: str, before: int) -> list[Path]:
     """Return the consecutive segments around `wanted` that recovery would read, oldest first.
 
     The list starts up to `before` segments before `wanted`, which need not exist, and ends at the first gap. A recycled
@@ -122,9 +122,9 @@ def around(pg_wal: Path, wanted: str, before: int) -> list[Path]:
     same segment.
     """
     here, own, names = segment_start(wanted), int(wanted[:8], 16), set(os.listdir(pg_wal))  # noqa: PTH208 - only the names are needed
-    line = newest_line(pg_wal)
+    line = newest_history(pg_wal)
     if own not in {t for s in line for t in (s.timeline, s.parent)}:
-        line = line_of(pg_wal, own)
+        line = read_history(pg_wal, own)
     timelines = sorted({own, *(t for s in line for t in (s.timeline, s.parent))}, reverse=True)
 
     def file(start: int) -> Path | None:
@@ -146,14 +146,14 @@ def around(pg_wal: Path, wanted: str, before: int) -> list[Path]:
 def without_gap(pg_wal: Path, end: WalPosition, replayed: int) -> WalPosition:
     """Return `end`, or the replay position if a timeline's first segment never arrived (decide/ha/fork.py)."""
     names = [name for name in os.listdir(pg_wal) if len(name) == 24]  # noqa: PTH208 - only the names are needed
-    for switch in reversed(line_of(pg_wal, end.timeline)):
+    for switch in reversed(read_history(pg_wal, end.timeline)):
         if switch.lsn < replayed:
             break
         first = segment_name(0, switch.lsn)[8:]
         if first < segment_name(0, max(end.lsn - 1, 0))[8:] and not any(
             name[8:] == first and int(name[:8], 16) >= switch.timeline for name in names
         ):
-            return canonical(WalPosition(end.timeline, replayed), line_of(pg_wal, end.timeline))
+            return canonical(WalPosition(end.timeline, replayed), read_history(pg_wal, end.timeline))
     return end
 
 
@@ -180,7 +180,7 @@ def former_segments(pg_wal: Path) -> int:
     return sum(timeline < newest and number <= reached for timeline, number in files)
 
 
-def remove_stored(pg_wal: Path, before: int) -> int:
+def remove_archived(pg_wal: Path, before: int) -> int:
     """Remove the archived segments that end at or before the LSN `before`, and return their number."""
     removed = 0
     for mark in (pg_wal / "archive_status").glob("*.done"):
@@ -192,7 +192,7 @@ def remove_stored(pg_wal: Path, before: int) -> int:
     return removed
 
 
-def bury(pg_wal: Path, own: int, claim: int) -> None:
+def write_tombstones(pg_wal: Path, own: int, claim: int) -> None:
     """Write the tombstones that make a promotion from timeline `own` choose `claim`.
 
     Also remove any tombstones numbered `claim` or higher.
@@ -209,7 +209,7 @@ def bury(pg_wal: Path, own: int, claim: int) -> None:
         fsync_folder(pg_wal)
 
 
-def prune(pg_wal: Path, newest_real: int | None = None) -> tuple[int, ...]:
+def remove_tombstones(pg_wal: Path, newest_real: int | None = None) -> tuple[int, ...]:
     """Remove the tombstones above the newest real timeline, and return their numbers."""
     return remove_histories(pg_wal, tombstones_to_prune(histories(pg_wal), newest_real))
 

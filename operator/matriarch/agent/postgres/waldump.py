@@ -34,7 +34,7 @@ class WalDump(StandbyRepair):
         WAL, whereas during replay it is running or in disk I/O.
         """
         for pid in self._children(processes.is_startup):
-            process, wanted = processes.look(pid), processes.wanted_segment(processes.title(pid))
+            process, wanted = processes.read_process(pid), processes.wanted_segment(processes.title(pid))
             if process is not None and process.state == "S" and wanted:
                 return pid, wanted
         return None
@@ -52,7 +52,7 @@ class WalDump(StandbyRepair):
         async with files.ends_within(timeout, "the end of the local WAL was not found"):
             before, read = 1, 0
             while before <= _FURTHEST:
-                found = await files.in_thread(DISK, wal_files.around, self._pg_wal, wanted, before)
+                found = await files.in_thread(DISK, wal_files.segments_around, self._pg_wal, wanted, before)
                 if len(found) == read:
                     break
                 if (end := await self._end_of(found, timeout)) is not None:

@@ -13,16 +13,16 @@ from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.background_query import BackgroundQuery
 from matriarch.agent.primary import demotion
 from matriarch.agent.standby.connection_probe import ConnectionProbe
-from matriarch.agent.ticks import TURN, next_turn
+from matriarch.agent.ticks import TICK_INTERVAL, next_tick
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha import canary
 from matriarch.decide.ha.canary import DEADLINE, EVERY, MOST_WAITING, STARVED, CanaryFacts
 
 log = logging.getLogger(__name__)
 
-ON_TIME = int(TURN * SECOND) // 2
+ON_TIME = int(TICK_INTERVAL * SECOND) // 2
 """Half a tick of tolerance, because a tick can fire slightly early or late."""
-HELPED = 60 * SECOND
+REPEAT_HANG_WINDOW = 60 * SECOND
 """In mode `async`, a second hang within this time shows that a restart did not help, so the primary fences itself."""
 
 
@@ -36,7 +36,7 @@ class Canary:
         self._failed = self._starved = 0
         self._out_of_ids = False
         self._primary_since = self._begun
-        self._restarted = self._begun - HELPED - 1
+        self._restarted = self._begun - REPEAT_HANG_WINDOW - 1
         self._knocks = ConnectionProbe(instance)
 
     async def watch(self) -> None:
@@ -45,9 +45,9 @@ class Canary:
                 # A result is normally read when the next attempt starts. If it is late or has failed, poll on every
                 # tick.
                 before, turns = boottime(), 1 if len(self._attempts) > 1 or self._failed else 5
-                await next_turn(turns)
+                await next_tick(turns)
                 now = boottime()
-                if now - before - int(turns * TURN * SECOND) > STARVED:
+                if now - before - int(turns * TICK_INTERVAL * SECOND) > STARVED:
                     self._starved = now
                 self._instance.frozen_since = self._knocks.look(now)
                 if not self._is_watched(now):
@@ -100,7 +100,11 @@ class Canary:
                 )
             case "hung" if demotion.enough_voters(instance):
                 self._forget(now)
-                if instance.lease is not None and instance.lease.mode == "async" and now - self._restarted > HELPED:
+                if (
+                    instance.lease is not None
+                    and instance.lease.mode == "async"
+                    and now - self._restarted > REPEAT_HANG_WINDOW
+                ):
                     self._restarted = now
                     await self._restart()
                     return
@@ -117,10 +121,10 @@ class Canary:
         all.
         """
         try:
-            await demotion.postgres_ended(self._instance, None)
+            await demotion.handle_postgres_exit(self._instance, None)
         # Its processes are blocked on the disk, so the replicas must wait for the Lease to expire.
         except MatriarchError:
-            await demotion.fall_silent(self._instance)
+            await demotion.stop_heartbeats(self._instance)
 
     def _forget(self, now: int) -> None:
         """Discard the pending attempts and reset the counters, which no longer apply to the current server state."""

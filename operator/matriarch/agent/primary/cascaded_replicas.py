@@ -20,7 +20,7 @@ from matriarch.postgres.conninfo import STREAM_ROLE
 from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
 
 ASK_EVERY = 2 * SECOND
-BELIEVED_FOR = 5 * SECOND
+RESPONSE_TTL = 5 * SECOND
 """How long a response stays valid: the time PostgreSQL takes to notice a silent direct replica (wal_sender_timeout)."""
 
 
@@ -64,7 +64,7 @@ class CascadedReplicas:
             name: heard
             for name, heard in self._heard.items()
             if name in config.cascading
-            and now - heard.at < BELIEVED_FOR
+            and now - heard.at < RESPONSE_TTL
             and heard.address == instance.addresses.get(name)
             and self._follows(heard.told)
         }

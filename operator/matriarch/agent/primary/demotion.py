@@ -13,12 +13,12 @@ from itertools import pairwise
 
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.election.leases import LeaseChanged
-from matriarch.agent.election.transitions import note
+from matriarch.agent.election.transitions import log_transition
 from matriarch.agent.instance import Instance
 from matriarch.agent.primary import last_segment, poolers, switchover_routing
 from matriarch.agent.primary.logical_slots import await_copies
 from matriarch.agent.replica_cluster import role_changes
-from matriarch.agent.volume.summarizer import quiet
+from matriarch.agent.volume.summarizer import disable_for_shutdown
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.decide.ha import lease_changes
 from matriarch.decide.ha.election import DEFAULT_PRIORITY, LONG_REPLAY, REPLAYED_ALIKE
@@ -43,7 +43,9 @@ NEEDED_EXIT_WAIT = 0.5
 REPLAY_WAIT = 10.0
 """Seconds for a switchover target with replay lag to catch up, while clients are still being served."""
 REPLAYED_WITHIN = 0.5
-"""A target that needs longer to replay is lagging. After the shutdown it has 1 s (`role.HEIR_GRACE`) for the rest."""
+"""A target that needs longer to replay is lagging. After the shutdown it has 1 s (`role.SWITCHOVER_GRACE`) for the
+rest.
+"""
 ROUTES_WAIT = 5.0
 """The longest wait for kube-proxy to become idle.
 
@@ -51,7 +53,7 @@ A rolling update starts a switchover when the last replica is back, which is als
 """
 
 
-async def end_postgres(instance: Instance) -> bool:
+async def kill_postgres(instance: Instance) -> bool:
     """SIGKILL all PostgreSQL processes and wait for them to exit. Return False if some are blocked on the disk."""
     with instance.wanted_stop():
         try:
@@ -66,7 +68,7 @@ async def end_postgres(instance: Instance) -> bool:
         return gone
 
 
-async def postgres_ended(instance: Instance, status: int | None) -> None:
+async def handle_postgres_exit(instance: Instance, status: int | None) -> None:
     """Handle a crash of PostgreSQL. Fence if an election is possible, and otherwise let the main loop restart it.
 
     Intentional stops are ignored. Raises MatriarchError if processes remain or the volume does not respond.
@@ -91,7 +93,7 @@ async def postgres_ended(instance: Instance, status: int | None) -> None:
             await fence(instance, f"PostgreSQL exited with status {status}")
             return
         instance.door, instance.door_reason = "closed", "PostgreSQL is restarting"
-        if not await end_postgres(instance):
+        if not await kill_postgres(instance):
             raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
         if led:
             await instance.disarm()
@@ -109,11 +111,11 @@ async def depose(instance: Instance) -> None:
     """Kill PostgreSQL at once, whatever is in progress, because another instance holds the Lease."""
     instance.door, instance.door_reason = "closed", "another instance is the primary"
     instance.leases.authority = 0
-    if not await end_postgres(instance):
+    if not await kill_postgres(instance):
         raise MatriarchError(
             "PostgreSQL processes cannot be killed; they are blocked on disk I/O, so this instance cannot rejoin"
         )
-    note(instance, "depose")
+    log_transition(instance, "depose")
     async with instance.control:
         await instance.disarm()
 
@@ -127,7 +129,7 @@ async def stop(instance: Instance, why: str, *, timeout: float) -> None:
     if led:
         instance.leases.authority = 0
         instance.door, instance.door_reason = "closed", why
-    if not await instance.server.stop("fast", timeout=timeout) and not await end_postgres(instance):
+    if not await instance.server.stop("fast", timeout=timeout) and not await kill_postgres(instance):
         raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
     instance.server_role, instance.status, instance.following = "stopped", None, None
     if led:
@@ -146,13 +148,13 @@ async def fence(instance: Instance, why: str) -> None:
     # Start the write now. On a hung disk processes are slow to exit, and the voters are waiting for heartbeats to stop.
     written = asyncio.create_task(_write_fence(instance, lease.epoch))
     if instance.control.locked():
-        await end_postgres(instance)  # the task that holds the lock is waiting for this server
+        await kill_postgres(instance)  # the task that holds the lock is waiting for this server
     async with instance.control:
         if instance.lease is None or instance.lease.epoch != lease.epoch:
             await asyncio.wait((written,))
             return  # deposed or reclaimed in the meantime, so that epoch is over
         await _persist_fence(instance, lease.epoch, written)
-        await _say_fenced(instance)
+        await _report_fenced(instance)
         instance.state, instance.reason = "fenced", why
 
 
@@ -169,18 +171,18 @@ async def _persist_fence(
     # Both steps must finish before "fenced" is reported. Their order does not matter, because the fence on disk only
     # forbids this member to resume by itself.
     written = written or asyncio.create_task(_write_fence(instance, epoch))
-    gone = final or await end_postgres(instance)
+    gone = final or await kill_postgres(instance)
     if not await written:
         if final:
-            await end_postgres(instance)
+            await kill_postgres(instance)
         raise MatriarchError(
             "cannot write the fence to the volume, so it is not reported; the voters must wait for the lease to expire"
         )
     if not gone:
-        await fall_silent(instance)
+        await stop_heartbeats(instance)
         raise MatriarchError("PostgreSQL cannot be killed, so the fence is not reported; the fencing deadline applies")
     instance.fenced, instance.server_role = epoch, "stopped"
-    note(instance, "fence")
+    log_transition(instance, "fence")
     instance.quiet_since = boottime()
 
 
@@ -191,18 +193,18 @@ async def _write_fence(instance: Instance, epoch: int) -> bool:
             await asyncio.to_thread(instance.files.write_fenced, epoch)
     except (TimeoutError, OSError) as e:
         log.warning("cannot write the fence to the volume: %s", e or "no response within 0.5 s")
-        await fall_silent(instance)
+        await stop_heartbeats(instance)
         return False
     return True
 
 
-async def fall_silent(instance: Instance) -> None:
+async def stop_heartbeats(instance: Instance) -> None:
     """Stop the heartbeats. The peer leases expire, the voters elect, and the deadline kills what remains here."""
     instance.mute = True
     await instance.sync_beats()
 
 
-async def _see_ended(instance: Instance, lease: LeaseState) -> None:
+async def _await_exit(instance: Instance, lease: LeaseState) -> None:
     """Wait for the last processes after a clean shutdown, and kill any that remain.
 
     Those are blocked on the disk, and PostgreSQL must not start while they exist.
@@ -210,19 +212,19 @@ async def _see_ended(instance: Instance, lease: LeaseState) -> None:
     needed = len(lease.voters) <= lease.k
     if not await instance.server.ended(NEEDED_EXIT_WAIT if needed else EXIT_WAIT):
         log.warning("PostgreSQL shut down cleanly, but some processes did not exit; killing them")
-    await end_postgres(instance)
+    await kill_postgres(instance)
 
 
-async def _say_fenced(instance: Instance) -> None:
+async def _report_fenced(instance: Instance) -> None:
     """Report "fenced": disarming sends the state with the new `fenced` epoch to the heartbeat process."""
     await instance.disarm()
 
 
-async def heirs(instance: Instance, lease: LeaseState) -> list[Member]:
+async def switchover_candidates(instance: Instance, lease: LeaseState) -> list[Member]:
     """Return the voters, best switchover target first, in the order of `decide.cluster.switchover.best_target`.
 
-    A voter with replay lag ranks last because it would keep clients waiting. `check_heir` decides whether a voter can
-    take over now.
+    A voter with replay lag ranks last because it would keep clients waiting. `check_switchover_target` decides whether
+    a voter can take over now.
     """
     late: set[str] = set()
     with contextlib.suppress(MatriarchError):
@@ -232,11 +234,11 @@ async def heirs(instance: Instance, lease: LeaseState) -> list[Member]:
     return sorted(lease.voters, key=lambda v: (str(v) in late, -priorities.get(v.instance, DEFAULT_PRIORITY)))
 
 
-async def check_heir(instance: Instance, to: str) -> Member:
+async def check_switchover_target(instance: Instance, to: str) -> Member:
     """Return the voter `to` if it is a valid switchover target, or raise Refused. This changes nothing."""
     lease, me = instance.lease, instance.me
     if lease is not None and lease.mode == "follow" and instance.is_holder:
-        return await role_changes.check_next(instance, to)
+        return await role_changes.check_designation_target(instance, to)
     if lease is None or not instance.is_holder or instance.server_role != "primary":
         raise Refused(
             f"{instance.env.instance} is not the primary; send the request to the primary", reason="NotPrimary"
@@ -311,7 +313,7 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
             await instance.server.checkpoint(timeout=LAST_CHECKPOINT_WAIT if pod_ends else CHECKPOINT_WAIT)
         if not writes_stopped:
             await instance.routing.rest(timeout=ROUTES_WAIT)
-        await quiet(instance, NOBODY if lease.mode == "follow" else _names(instance, lease), stopping)
+        await disable_for_shutdown(instance, NOBODY if lease.mode == "follow" else _names(instance, lease), stopping)
         await last_segment.prepare(instance, lease, heir)
         await await_copies(instance, heir)
         if not pod_ends:
@@ -321,13 +323,13 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
                 "this instance is no longer the primary"
             )  # paused poolers would wait for the successor to step down
         await poolers.pause(instance)
-        await switchover_routing.send_clients(instance, heir, pod_ends=pod_ends or instance.terminating)
+        await switchover_routing.route_to_target(instance, heir, pod_ends=pod_ends or instance.terminating)
         # Without the API server, neither the target nor this instance could continue.
         await instance.leases.read(wait=1.0)
         async with instance.control:
             if instance.lease is None or instance.lease.epoch != lease.epoch or not instance.is_holder:
                 raise Unavailable("the Lease changed during the switchover")
-            if await check_heir(instance, heir.instance) != heir:
+            if await check_switchover_target(instance, heir.instance) != heir:
                 raise Unavailable(f"{heir.instance} has a new incarnation")
             stopping.enter_context(instance.wanted_stop())
             times = [boottime()]
@@ -335,11 +337,11 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
             times.append(boottime())
             # In mode `async` an unclean shutdown leads to a local restart, so do not fence until the outcome is known.
             written = None if lease.mode == "async" else asyncio.create_task(_write_fence(instance, lease.epoch))
-            clean = await _clean_end(instance) if stopped else None
+            clean = await _read_clean_stop(instance) if stopped else None
             if clean is None and lease.mode == "async":
                 # An election would lose commits that the replicas lack. A local restart loses nothing.
                 instance.leases.authority = 0
-                await end_postgres(instance)
+                await kill_postgres(instance)
                 await instance.disarm()
                 raise Unavailable("PostgreSQL did not shut down cleanly; it restarts on this instance")
             await _persist_fence(instance, lease.epoch, written, final=clean is not None)
@@ -347,7 +349,8 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
             try:
                 if clean is not None:
                     await instance.leases.change(
-                        lambda s: lease_changes.heir_named(s, heir, clean) if s.epoch == lease.epoch else s, wait=1.0
+                        lambda s: lease_changes.set_switchover_target(s, heir, clean) if s.epoch == lease.epoch else s,
+                        wait=1.0,
                     )
                     times.append(boottime())
                     instance.quiet_since = times[-1]  # the target's time to take over starts now
@@ -358,10 +361,10 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
                     log.info(told, *((b - a) // 1_000_000 for a, b in pairwise(times)), heir.instance)
             finally:
                 try:
-                    await _say_fenced(instance)  # only after naming the target, or an election would interfere
+                    await _report_fenced(instance)  # only after naming the target, or an election would interfere
                 finally:
                     if clean is not None:  # after disarming, because this can take longer than the deadline
-                        await _see_ended(instance, lease)
+                        await _await_exit(instance, lease)
         instance.switchover["state"] = "done"
     except (LeaseChanged, ValueError, OSError) as e:
         instance.switchover |= {"state": "aborted", "message": str(e)}
@@ -393,7 +396,7 @@ async def _fast_stop(instance: Instance, heir: Member) -> bool:
     return await instance.server.stop("fast", timeout=STOP_WAIT, late=others, final=True)
 
 
-async def _clean_end(instance: Instance) -> CleanStop | None:
+async def _read_clean_stop(instance: Instance) -> CleanStop | None:
     """Return the end of WAL after a clean shutdown. Return None after an unclean one, which leads to an election."""
     try:
         control = await instance.server.control_data()
@@ -405,7 +408,7 @@ async def _clean_end(instance: Instance) -> CleanStop | None:
     return CleanStop(control.timeline, control.checkpoint)
 
 
-async def inherit_ready(instance: Instance) -> bool:
+async def target_has_replayed(instance: Instance) -> bool:
     """On the switchover target, return whether the old primary's last WAL record has been replayed."""
     lease = instance.lease
     if lease is None or lease.clean_stop is None:

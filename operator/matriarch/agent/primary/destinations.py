@@ -21,7 +21,7 @@ from matriarch.agent.primary.routing import endpoints
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
-from matriarch.decide.instance.routing import Joined, joined
+from matriarch.decide.instance.routing import Joined, read_endpoints
 from matriarch.postgres.conninfo import STREAM_ROLE
 
 ASK_EVERY = SECOND
@@ -112,7 +112,7 @@ class Destinations:
     def _readers(self, senders: list[WalSender]) -> tuple[frozenset[str], frozenset[str]]:
         replicas, now = self._readable.among(senders) | self._relayed.among(senders), boottime()
         everybody, busy = replicas | {self.instance.env.instance}, self.instance.routing.busy(now)
-        self._joined = joined(self._joined, everybody, now=now, busy=busy)
+        self._joined = read_endpoints(self._joined, everybody, now=now, busy=busy)
         return replicas, self._joined.members
 
     async def routed_before(self) -> None:

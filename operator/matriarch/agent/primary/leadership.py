@@ -17,7 +17,7 @@ from matriarch.agent.election.leases import LeaseChanged
 from matriarch.agent.election.voters import Voters
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import WalSender
-from matriarch.agent.postgres.slots import foreign
+from matriarch.agent.postgres.slots import foreign_senders
 from matriarch.agent.primary.destinations import Destinations
 from matriarch.agent.primary.streams import ReplicaAddresses
 from matriarch.agent.settings import apply_config
@@ -28,7 +28,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import standby_names
 from matriarch.decide.instance import sync_commit_overrides, xid_age
 from matriarch.postgres.conninfo import slot_name
-from matriarch.postgres.standby_names import meet
+from matriarch.postgres.standby_names import combine_quorums
 
 log = logging.getLogger(__name__)
 
@@ -46,9 +46,9 @@ PASSWORDS_EVERY = 10.0
 """Seconds between checks of the mounted Secrets, which the kubelet updates within a minute or two."""
 BOOTSTRAP_EVERY = 5.0
 """Seconds between attempts to update the roles and the database. Each writes WAL, even if it finally fails."""
-LOWERED_EVERY = 300.0
+SYNC_OVERRIDES_EVERY = 300.0
 """Seconds between checks of the settings of roles and databases, and of the age of databases."""
-MOST_SEGMENTS = 8
+MAX_SEGMENT_SWITCHES = 8
 """The most segment switches made for voters that request WAL past the end of a segment. One record can span several."""
 
 
@@ -145,7 +145,7 @@ class Leadership:
             await self._attempt("slots", self._slots())
         if self._due("labels", 30.0):
             instance.routing.forget_labels()
-        if self._due("synchronous_commit overrides", LOWERED_EVERY):
+        if self._due("synchronous_commit overrides", SYNC_OVERRIDES_EVERY):
             await self._attempt("synchronous_commit overrides", self._lowered())
             await self._attempt("transaction ID age", self._ageing())
             if instance.door == "open":
@@ -253,7 +253,7 @@ class Leadership:
         if not self._due("foreign", 2.0):
             return
         places = ReplicaAddresses(self.instance.addresses)
-        if not foreign(senders, places):
+        if not foreign_senders(senders, places):
             return
         ended = await self.instance.server.terminate_foreign_walsenders(places)
         for s in ended:
@@ -287,7 +287,7 @@ class Leadership:
         left = self.door_not_before - boottime()
         waits = lease.mode == "quorum" and closed and boottime() - self._begun > SECOND
         # Without free space for another segment, PostgreSQL would crash.
-        if waits and instance.space.state == "ok" and self._passed < MOST_SEGMENTS and self._due("segment", 3.0):
+        if waits and instance.space.state == "ok" and self._passed < MAX_SEGMENT_SWITCHES and self._due("segment", 3.0):
             self._passed += 1
             await instance.server.pass_segment()
         if closed or left > 0:
@@ -299,7 +299,7 @@ class Leadership:
         if not lease.opened:
             if not self.bootstrapped:
                 await self._bootstrap()
-            await self._change(lease_changes.opened_set)
+            await self._change(lease_changes.mark_opened)
         if lease.mode != "alone":
             # Fencing stops reads that a successor's writes would make stale, and in mode `async` also writes. The
             # deadline applies only from the first client on, so that a long recovery does not race against it.
@@ -309,7 +309,7 @@ class Leadership:
         rule = self.voters.wanted_names(lease)
         if rule is not None and not instance.leases.settled:
             # A previous agent process may have sent a Lease update with fewer voters, which can still be applied.
-            rule = meet(await instance.server.standby_names(), rule)
+            rule = combine_quorums(await instance.server.standby_names(), rule)
         if rule is not None and rule != self.voters.names:
             # Set the rule before the gate opens. Clients are waiting, so verifying it is left to the next round.
             self.voters.names = None

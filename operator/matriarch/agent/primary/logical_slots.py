@@ -10,7 +10,12 @@ from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.decide.ha.lease import LeaseState
-from matriarch.decide.ha.logical_slots import ends_consumers, missing_slots, waited_for, waited_for_after
+from matriarch.decide.ha.logical_slots import (
+    missing_slots,
+    must_disconnect_consumers,
+    synchronized_after,
+    synchronized_voters,
+)
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import VoterChange
 from matriarch.postgres.conninfo import slot_name
@@ -30,7 +35,7 @@ class LogicalConsumers:
         # Promotion and start-up set this list before any client can connect (`agent/settings.py`,
         # `agent/primary/promotion.py`). The list in force before an agent restart is unknown, so the first stricter
         # rule terminates all consumers.
-        self._present = waited_for(lease)
+        self._present = synchronized_voters(lease)
         self._known = False
         self._used: set[Member] = set(self._present)
         self._number = 0
@@ -38,7 +43,7 @@ class LogicalConsumers:
 
     async def keep(self, lease: LeaseState, streaming: Collection[Member]) -> None:
         """Prefer streaming voters, so that an absent one blocks no consumer. A failure is retried after a delay."""
-        wanted = waited_for(lease, streaming, self._present)
+        wanted = synchronized_voters(lease, streaming, self._present)
         if (self._known and wanted == self._present) or boottime() < self._again_at:
             return
         self._again_at = boottime() + AGAIN
@@ -50,8 +55,8 @@ class LogicalConsumers:
 
         Raises Unavailable if a consumer that ran under an older list remains. The Lease must not be updated then.
         """
-        await self._set(waited_for_after(change, streaming, self._present))
-        if ends_consumers(change, self._used, self._number):
+        await self._set(synchronized_after(change, streaming, self._present))
+        if must_disconnect_consumers(change, self._used, self._number):
             ended = await self._instance.server.end_consumers()
             if ended:
                 log.info(

@@ -26,25 +26,25 @@ async def pause(instance: Instance) -> None:
     """Pause all poolers of the write Service. Return when they have paused or the timeout has expired."""
     wait = instance.config.pooler_pause if instance.config is not None else None
     if wait is not None:
-        await _tell_all(instance, "pause", {"seconds": wait}, wait + ANSWER)
+        await _notify_poolers(instance, "pause", {"seconds": wait}, wait + ANSWER)
 
 
 async def resume(instance: Instance) -> None:
     """Resume the poolers after an aborted switchover that left this instance primary."""
     if instance.config is not None and instance.config.pooler_pause is not None:
-        await _tell_all(instance, "resume", {}, ANSWER)
+        await _notify_poolers(instance, "resume", {}, ANSWER)
 
 
-async def _tell_all(instance: Instance, what: str, body: dict[str, Any], timeout: float) -> None:
+async def _notify_poolers(instance: Instance, what: str, body: dict[str, Any], timeout: float) -> None:
     addresses = sorted({a for found in instance.poolers.values() for a in found})
     if not addresses:
         return
     connector = aiohttp.TCPConnector(ssl=instance.peers.tls.client)
     async with aiohttp.ClientSession(connector=connector) as session:
-        await asyncio.gather(*(_tell(instance, session, a, what, body, timeout) for a in addresses))
+        await asyncio.gather(*(_notify_pooler(instance, session, a, what, body, timeout) for a in addresses))
 
 
-async def _tell(
+async def _notify_pooler(
     instance: Instance, session: aiohttp.ClientSession, address: str, what: str, body: dict[str, Any], timeout: float
 ) -> None:
     host = f"[{address}]" if ":" in address else address

@@ -14,20 +14,20 @@ from matriarch.agent import config_reader
 from matriarch.agent.clock import MILLISECOND, boottime
 from matriarch.agent.election.candidate import ElectionResult
 from matriarch.agent.election.leases import LeaseChanged, new_nonce
-from matriarch.agent.election.transitions import note
-from matriarch.agent.election.voting import keep_promise
+from matriarch.agent.election.transitions import log_transition
+from matriarch.agent.election.voting import persist_promise
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import Promotion
 from matriarch.agent.primary import demotion
 from matriarch.agent.primary.leadership import Leadership
 from matriarch.agent.replica_cluster.role_changes import Demotion
-from matriarch.agent.settings import apply_anew, apply_config
+from matriarch.agent.settings import apply_before_start, apply_config
 from matriarch.agent.volume import last_good_config, summarizer
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.decide.ha import lease_changes
 from matriarch.decide.ha.election import LEASE, next_epoch
 from matriarch.decide.ha.lease import LeaseState
-from matriarch.decide.ha.logical_slots import waited_for
+from matriarch.decide.ha.logical_slots import synchronized_voters
 from matriarch.decide.ha.voters import standby_names
 from matriarch.postgres.conninfo import slot_name
 from matriarch.postgres.timeline import WalPosition
@@ -61,7 +61,9 @@ class Holder:
                 state = await instance.leases.change(again)
             except LeaseChanged as e:
                 raise Unavailable(str(e)) from e
-            await keep_promise(instance, state.epoch)  # this member must not vote in an election for the epoch it holds
+            await persist_promise(
+                instance, state.epoch
+            )  # this member must not vote in an election for the epoch it holds
         if instance.switchover.get("state") in ("running", "done"):
             instance.switchover |= {"state": "aborted", "message": "the switchover target did not take over in time"}
         log.info("reclaimed the Lease at epoch %d", state.epoch)
@@ -76,18 +78,20 @@ class Holder:
             if not instance.is_holder:
                 return 0.0
             names = standby_names(lease, config.wish)
-            await apply_anew(instance, names, door="waits")
+            await apply_before_start(instance, names, door="waits")
             instance.server_role, instance.starts_primary = "starting", True
             instance.state, instance.reason = "starting", "recovers"
             try:
                 await instance.server.start_primary(timeout=START_WAIT)
             except Unavailable as e:
-                if instance.server.postmaster() is None and (changed := await last_good_config.changed(instance)):
+                if instance.server.postmaster() is None and (
+                    changed := await last_good_config.changed_parameters(instance)
+                ):
                     why = f"PostgreSQL fails to start since {', '.join(changed)} changed; see its log"
                     raise Unavailable(why) from e
                 raise
             instance.server_role, instance.mute = "primary", False  # the server that could not be fenced is gone
-            note(instance, "start-primary")
+            log_transition(instance, "start-primary")
         return await self.lead()
 
     async def _promote_to(self, claim: int) -> Promotion | None:
@@ -107,7 +111,7 @@ class Holder:
             await self._claim_from(await instance.position())
             return None
         except Corrupt:
-            await demotion.end_postgres(instance)
+            await demotion.kill_postgres(instance)
             raise
 
     async def claim(self) -> float:
@@ -156,7 +160,7 @@ class Holder:
             routing = asyncio.create_task(self._route_here(lease))
             if instance.config_asked is not None:
                 instance.config_asked.cancel()
-            instance.config_asked = asyncio.create_task(config_reader.ask(instance))
+            instance.config_asked = asyncio.create_task(config_reader.fetch_config(instance))
             # The heartbeat process collects peer leases from now on, so that the gate need not wait for the first one.
             # The supervisor enforces the deadline only once the gate opens.
             instance.armed = lease.mode != "alone"
@@ -164,7 +168,9 @@ class Holder:
             try:
                 before: list[Awaitable[object]] = [
                     instance.sync_beats(),
-                    instance.server.set_standby_names(names, slots=[slot_name(m.instance) for m in waited_for(lease)]),
+                    instance.server.set_standby_names(
+                        names, slots=[slot_name(m.instance) for m in synchronized_voters(lease)]
+                    ),
                     instance.server.ensure_slots(others),  # the voters need these to attach
                     self._close_door(names, promoting),
                 ]
@@ -181,7 +187,7 @@ class Holder:
                 return 0.0
             instance.server_role, instance.starts_primary = "primary", True
             instance.following, instance.mute = None, False
-            note(instance, "promote")
+            log_transition(instance, "promote")
         log.info(
             "promoted to timeline %d at %X: %d ms to prepare, %d ms to promote",
             promotion.timeline,
@@ -199,7 +205,7 @@ class Holder:
         return 0.0
 
     async def _close_door(self, names: str, promoting: ExitStack) -> None:
-        await summarizer.set_aside(self._instance, promoting)
+        await summarizer.disable_for_promotion(self._instance, promoting)
         await apply_config(self._instance, names, door="waits")
         await self._instance.server.end_client_sessions()
 
@@ -237,7 +243,7 @@ class Holder:
         """
         instance = self._instance
         seen = instance.lease
-        if seen is None or not await demotion.inherit_ready(instance):
+        if seen is None or not await demotion.target_has_replayed(instance):
             return 0.01
         # Clients are waiting, so skip the read. That is safe because the swap names the version.
         base = instance.leases.known or await instance.leases.read(wait=1.0)
@@ -245,9 +251,9 @@ class Holder:
             return 0.01  # a different switchover is now in progress, and its last record must be replayed too
         epoch = next_epoch(base.state, instance.promised, instance.promise_heard)
         async with instance.control:
-            await keep_promise(instance, epoch)
+            await persist_promise(instance, epoch)
             position = await instance.position()
-            wanted = lease_changes.heir_takes(base.state, epoch, position, new_nonce())
+            wanted = lease_changes.complete_switchover(base.state, epoch, position, new_nonce())
             try:
                 await instance.leases.swap(base, wanted)
             except LeaseChanged as e:

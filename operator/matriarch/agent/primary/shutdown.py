@@ -21,7 +21,7 @@ RUNNING_WAIT = 10 * SECOND
 """How long to wait for a switchover already in progress. After that the Pod starts its own, with shorter timeouts."""
 
 
-def heirs(instance: Instance) -> int:
+def count_successors(instance: Instance) -> int:
     """Return the number of instances that could take over."""
     lease = instance.lease
     return len(lease.voters) if lease is not None and lease.filling is None else 0
@@ -36,15 +36,15 @@ async def step_down(instance: Instance) -> None:
         if await _short_grace(instance):
             if lease.mode == "async":
                 followed = await _is_followed(instance, lease)
-                _end_unwatched(instance)
+                _disable_canary(instance)
                 # The shutdown completes when the streaming replicas have all WAL.
                 if not await instance.server.stop("fast", timeout=1.0) or not followed:
                     return  # "fenced" would allow an immediate election, losing WAL that only this volume has
             await demotion.fence(instance, "the Pod is terminating with too short a grace period")
             return
-        for voter in await demotion.heirs(instance, lease):
+        for voter in await demotion.switchover_candidates(instance, lease):
             try:
-                heir = await demotion.check_heir(instance, voter.instance)
+                heir = await demotion.check_switchover_target(instance, voter.instance)
             except MatriarchError:
                 continue
             try:
@@ -56,7 +56,7 @@ async def step_down(instance: Instance) -> None:
                     return  # another instance is primary now, and the local server is being deposed
                 break  # there is no time to try another target, and the server still has to shut down cleanly
         if lease.mode == "async":
-            _end_unwatched(instance)
+            _disable_canary(instance)
             await instance.server.stop("fast", timeout=20.0)
             return  # "fenced" would allow an immediate election, losing WAL that only this volume has
         with instance.wanted_stop():
@@ -74,7 +74,7 @@ async def step_down(instance: Instance) -> None:
     copies: list[int] = []
     with suppress(MatriarchError):  # a clone in progress has to start over anyway
         copies = [s.pid for s in await instance.server.replication() if s.role == CLONE_ROLE]
-    gone = await instance.server.stop("fast", timeout=45.0, late=copies) or await demotion.end_postgres(instance)
+    gone = await instance.server.stop("fast", timeout=45.0, late=copies) or await demotion.kill_postgres(instance)
     if gone and instance.is_holder and lease is not None and lease.mode == "quorum":
         # This instance holds the Lease but had no primary to hand over. Voters would not elect while heartbeats arrive.
         instance.mute = True
@@ -99,7 +99,7 @@ async def _is_followed(instance: Instance, lease: LeaseState) -> bool:
     return any(s.application_name in voters and s.state == "streaming" and s.role == STREAM_ROLE for s in senders)
 
 
-def _end_unwatched(instance: Instance) -> None:
+def _disable_canary(instance: Instance) -> None:
     """Disable the canary permanently. It would mistake a slow shutdown for a hang and report "fenced"."""
     instance.stopping += 1
     instance.door = "closed"
@@ -117,7 +117,7 @@ async def _short_grace(instance: Instance) -> bool:
     return int(pod["metadata"].get("deletionGracePeriodSeconds") or 60) * SECOND < SHORT_GRACE
 
 
-async def see_clients_off(instance: Instance, others: int) -> None:
+async def drain_clients(instance: Instance, others: int) -> None:
     """Wait while clients are still routed here, because a removed address does not even refuse connections.
 
     See `decide.instance.routing`.
@@ -126,6 +126,6 @@ async def see_clients_off(instance: Instance, others: int) -> None:
     while True:
         now = boottime()
         facts = instance_routing.ShutdownFacts(now=now, ended=ended, led_here=routing.led_here(now), others=others)
-        if not instance_routing.stays(facts):
+        if not instance_routing.should_delay_exit(facts):
             return
         await asyncio.sleep(0.1)

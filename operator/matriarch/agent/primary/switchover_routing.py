@@ -29,7 +29,7 @@ EXPECTED = 5 * SECOND
 """How long a target holds clients without being promoted. PostgreSQL itself holds no client for longer either."""
 
 
-async def send_clients(instance: Instance, heir: Member, *, pod_ends: bool = False) -> None:
+async def route_to_target(instance: Instance, heir: Member, *, pod_ends: bool = False) -> None:
     """On the primary, route new connections to the target. A failure only costs clients a few retries or 2 s."""
     lease = instance.lease
     address = instance.addresses.get(heir.instance)
@@ -63,10 +63,10 @@ async def expect_clients(instance: Instance, epoch: int, *, ends: bool = False) 
     return {"waits": True}
 
 
-def door_of_standby(instance: Instance) -> Door:
+def standby_gate_state(instance: Instance) -> Door:
     """Return the state that a standby's connection gate should have now."""
     now = boottime()
-    return routing.door(
+    return routing.gate_state(
         routing.StandbyAccessFacts(
             now=now,
             follows=instance.follows_line,

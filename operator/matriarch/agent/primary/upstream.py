@@ -8,7 +8,8 @@ from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha.member import Member
-from matriarch.decide.instance.replica_repair import PrimaryReport, permitted
+from matriarch.decide.instance.replica_repair import PrimaryReport
+from matriarch.decide.instance.replica_repair import grant_clone_permit as permitted
 from matriarch.postgres.conninfo import STREAM_ROLE, slot_name
 from matriarch.postgres.lsn import format_lsn, parse_lsn
 
@@ -16,7 +17,7 @@ PERMIT = 60 * SECOND
 """The lifetime of a permit. A cloning member renews it in time, and another member may start once it has expired."""
 
 
-async def tell(instance: Instance, asks: str, *, frozen: bool = False, address: str = "") -> dict[str, Any]:
+async def report_upstream(instance: Instance, asks: str, *, frozen: bool = False, address: str = "") -> dict[str, Any]:
     """On the primary, report the WAL and the slot that are available for the replica `asks`.
 
     `frozen` is the replica's report on its own PostgreSQL (`decide/instance/frozen.py`), and `address` is its Pod IP.
@@ -46,7 +47,7 @@ async def tell(instance: Instance, asks: str, *, frozen: bool = False, address: 
     }
 
 
-async def ask(instance: Instance, holder: Member) -> PrimaryReport | None:
+async def request_upstream_report(instance: Instance, holder: Member) -> PrimaryReport | None:
     """On a standby, request the primary's report. Return None if that fails."""
     try:
         env = instance.env
@@ -65,7 +66,7 @@ async def ask(instance: Instance, holder: Member) -> PrimaryReport | None:
         return None
 
 
-def permit(instance: Instance, asks: str) -> None:
+def grant_clone_permit(instance: Instance, asks: str) -> None:
     """On the primary, permit one member at a time to re-clone. Raises Refused while another member has the permit."""
     now = boottime()
     found = permitted(instance.permits, asks, now, now + PERMIT)

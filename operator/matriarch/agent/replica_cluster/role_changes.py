@@ -17,13 +17,13 @@ from pathlib import Path
 from matriarch.agent import config_reader
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.election.leases import LeaseChanged, new_nonce
-from matriarch.agent.election.transitions import note
-from matriarch.agent.election.voting import keep_promise
+from matriarch.agent.election.transitions import log_transition
+from matriarch.agent.election.voting import persist_promise
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import ServerStatus
 from matriarch.agent.primary import poolers
 from matriarch.agent.replica_cluster.source_archive import SourceArchive
-from matriarch.agent.ticks import rest
+from matriarch.agent.ticks import sleep_aligned
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.decide.ha.election import next_epoch
 from matriarch.decide.ha.lease import LeaseState
@@ -43,7 +43,7 @@ Derive = Callable[[LeaseState], LeaseState]
 CHECKPOINT_WAIT = 60.0
 STOP_WAIT = 60.0
 """The shutdown waits until streaming replica clusters have the last record, so it gets longer than in a switchover."""
-MOST_BEHIND = 128 << 20
+MAX_SITE_LAG = 128 << 20
 """The most bytes of WAL that another site may lag when a demotion starts."""
 AGAIN = 60 * SECOND
 """How long clients are served after a failed demotion before the next attempt."""
@@ -64,7 +64,7 @@ async def change(instance: Instance, derive: Derive) -> LeaseState:
 # --- promotion --------------------------------------------------------------------------------------------------------
 
 
-async def promotes(instance: Instance, status: ServerStatus, archive: SourceArchive) -> bool:
+async def promote_if_requested(instance: Instance, status: ServerStatus, archive: SourceArchive) -> bool:
     """Promote the cluster if the spec requests it, and report progress in the status. Return True once promoted.
 
     Raises Unavailable if the outcome of the swap is unknown or a call got no response. The next iteration resolves
@@ -77,7 +77,7 @@ async def promotes(instance: Instance, status: ServerStatus, archive: SourceArch
         return False
     wish = config.replica.wish
     rest_of_archive = archive.unfinished(status, wanted=wish.forced and not wish.enabled)
-    own = authorities(instance.server.paths.secret) if wish.token else ()
+    own = read_ca_ids(instance.server.paths.secret) if wish.token else ()
     here = promotion.PromotionFacts(lease, wish, status.position, status.replayed_lsn, rest_of_archive, own)
     found = promotion.verdict(here)
     if found.kind != "promote":
@@ -89,7 +89,7 @@ async def promotes(instance: Instance, status: ServerStatus, archive: SourceArch
     env, before = instance.env, instance.config_version
     told = await instance.kube.get("ConfigMap", env.namespace, f"{env.cluster}-config")
     if told is not None and instance.config_version == before:  # otherwise the watch delivered a newer one
-        config_reader.take(instance, told)
+        config_reader.adopt_config(instance, told)
     config = instance.config
     if config is None or config.replica is None or config.replica.wish != wish:
         return False
@@ -114,13 +114,13 @@ async def promotes(instance: Instance, status: ServerStatus, archive: SourceArch
             await instance.leases.swap(base, wanted)
         except LeaseChanged as e:
             raise Unavailable(str(e)) from e
-        await keep_promise(instance, epoch)  # this member must not vote for an epoch below the one that it holds
+        await persist_promise(instance, epoch)  # this member must not vote for an epoch below the one that it holds
     instance.site.clear()
     log.warning("promoted this cluster at epoch %d: %s", epoch, found.why)
     return True
 
 
-def authorities(folder: Path) -> tuple[str, ...]:
+def read_ca_ids(folder: Path) -> tuple[str, ...]:
     """Return the identifiers of the CAs in the `ca.crt` of a mounted Secret, or nothing if the file is unavailable."""
     try:
         return tokens.authorities((folder / "ca.crt").read_text())
@@ -224,7 +224,7 @@ class Demotion:
         except (TimeoutError, OSError) as e:
             raise Unavailable(f"cannot write the fence to the volume, so this cluster is not demoted: {e}") from e
         instance.fenced = epoch
-        note(instance, "fence")
+        log_transition(instance, "fence")
 
     async def _look_at_source(self, lease: LeaseState) -> None:
         """Raise Unavailable if the source is a different database system, because this cluster would stop for nothing.
@@ -297,7 +297,7 @@ class Demotion:
                 continue
             if not sender.flush_lsn:
                 continue  # it reports no flush position, like pg_receivewal
-            if (lag := status.flushed_lsn - sender.flush_lsn) > MOST_BEHIND:
+            if (lag := status.flushed_lsn - sender.flush_lsn) > MAX_SITE_LAG:
                 why = (
                     f"the other site ({sender.address}) is {lag >> 20} MiB behind: this cluster keeps serving "
                     "clients and is demoted when that site has caught up"
@@ -337,13 +337,13 @@ class Demotion:
             return "", ()
         if replica.secret != instance.env.source_secret:
             return "", ()  # the source was just changed, and this Pod still mounts the previous source's Secret
-        return replica.host, authorities(instance.server.paths.source)
+        return replica.host, read_ca_ids(instance.server.paths.source)
 
 
 # --- the designated primary -------------------------------------------------------------------------------------------
 
 
-async def check_next(instance: Instance, to: str) -> Member:
+async def check_designation_target(instance: Instance, to: str) -> Member:
     """Return the member `to` if it may become the designated primary, or raise Refused. This changes nothing."""
     if instance.server_role != "standby" or instance.status is None:
         raise Refused(f"{instance.env.instance} is not running as a standby; wait until it is", reason="NotNow")
@@ -358,7 +358,7 @@ async def check_next(instance: Instance, to: str) -> Member:
     raise Refused(f"{to} is not streaming; wait until it is", reason="NotStreaming")
 
 
-async def hand_on(instance: Instance, to: Member) -> None:
+async def designate(instance: Instance, to: Member) -> None:
     """Make `to` the designated primary. Raises Unavailable on failure, which loses no data."""
     instance.switchover = {"to": to.instance, "state": "running", "message": ""}
 
@@ -376,7 +376,7 @@ async def hand_on(instance: Instance, to: Member) -> None:
     log.info("%s is the designated primary at epoch %d", to.instance, state.epoch)
 
 
-async def take_place(instance: Instance) -> None:
+async def record_new_incarnation(instance: Instance) -> None:
     """Record the designated primary's new incarnation in the Lease after a re-clone. Raises Unavailable."""
     me = instance.me
     assert me is not None
@@ -397,34 +397,34 @@ async def take_place(instance: Instance) -> None:
 async def keep_designated(instance: Instance) -> None:
     """Take over when the designated primary is gone and it is this instance's turn. Runs for the life of the agent."""
     while True:
-        await rest(1.0)
+        await sleep_aligned(1.0)
         lease = instance.lease
         if lease is None or lease.mode != "follow" or lease.holder is None or instance.is_holder:
             continue
         if instance.unable() or instance.never_leads or not instance.leases.fresh:
             continue
-        if _silent(instance) < designation.AWAY:
+        if _renewal_age(instance) < designation.REPLACE_AFTER:
             continue
         try:
-            await _stand(instance)
+            await _claim_designation(instance)
         except (MatriarchError, ValueError) as e:
             log.info("cannot take over as designated primary: %s", e)
 
 
-def _silent(instance: Instance) -> int:
+def _renewal_age(instance: Instance) -> int:
     """Return for how long (ns) the designated primary has not renewed the Lease, not counting an API server outage."""
     return boottime() - max(instance.leases.renewal_seen, instance.leases.watched_since)
 
 
-async def _stand(instance: Instance) -> None:
+async def _claim_designation(instance: Instance) -> None:
     """Become the designated primary if it is this instance's turn. An intervening renewal fails the swap."""
     standbys = await _standbys(instance)
     base = await instance.leases.read(wait=2.0)  # this also picks up the latest renewal
     me, config = instance.me, instance.config
     if me is None or config is None:
         return
-    facts = designation.DesignationFacts(me, base.state, _silent(instance), standbys, dict(config.priorities))
-    if not designation.stands(facts):
+    facts = designation.DesignationFacts(me, base.state, _renewal_age(instance), standbys, dict(config.priorities))
+    if not designation.should_take_over(facts):
         return
     epoch = next_epoch(base.state, instance.promised, instance.promise_heard)
     await instance.leases.swap(base, following.designated(base.state, me, epoch, new_nonce()), through_renewals=False)

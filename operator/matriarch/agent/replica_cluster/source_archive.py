@@ -23,12 +23,12 @@ from matriarch.agent.instance import Instance
 from matriarch.agent.postgres import files
 from matriarch.agent.postgres.base import DISK
 from matriarch.agent.postgres.facts import CloneProgress, ServerStatus
-from matriarch.agent.ticks import rest
+from matriarch.agent.ticks import sleep_aligned
 from matriarch.agent.volume.archiving import config_for
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.common.jsonclass import decode
 from matriarch.decide.replica_cluster import archive_follower
-from matriarch.decide.replica_cluster.source import SourceStatus, copied_anew, verdict
+from matriarch.decide.replica_cluster.source import SourceStatus, reclone_instructions, verdict
 from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, MIB, ArchiveConfig
 from matriarch.engines.postgresql.wal_archive.report import FollowerReport
 from matriarch.postgres.timeline import Switch
@@ -95,7 +95,7 @@ class SourceArchive:
             return (
                 f"{told.store} is missing {told.gap} but has later WAL, so replay cannot continue: the "
                 "archive's retention was shorter than this cluster's downtime. Create a physical Backup of "
-                f"the source. {copied_anew(config.instances)}"
+                f"the source. {reclone_instructions(config.instances)}"
             )
         return told.error
 
@@ -113,7 +113,7 @@ class SourceArchive:
         try:
             while True:
                 await self._look()
-                await rest(EVERY)
+                await sleep_aligned(EVERY)
         finally:
             await self._stop()
 
@@ -189,12 +189,14 @@ class SourceArchive:
         self._asked = self._asked or now
         told, since = self.told, now - self._asked
         if told is None:
-            return archive_follower.rest(archive_follower.FollowerProgress(streams, since, failing=since))
+            return archive_follower.promotion_wait_reason(
+                archive_follower.FollowerProgress(streams, since, failing=since)
+            )
         says, ended = self.source(), told.ended
         found = verdict(status.position, lease, says, says.system_identifier).kind if says is not None else "attach"
         if found != "attach":  # PostgreSQL fetches nothing more, so the reader never reaches the end
             ended = told.looked if found == "wait" else None
-        return archive_follower.rest(
+        return archive_follower.promotion_wait_reason(
             archive_follower.FollowerProgress(
                 streams,
                 since,

@@ -17,7 +17,7 @@ from dataclasses import replace
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.config import ReplicaConfig
 from matriarch.agent.election.leases import LeaseChanged, new_nonce
-from matriarch.agent.election.transitions import note
+from matriarch.agent.election.transitions import log_transition
 from matriarch.agent.events import EventReporter
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import CloneProgress, ServerStatus
@@ -26,11 +26,11 @@ from matriarch.agent.replica_cluster.cascade import Cascade
 from matriarch.agent.replica_cluster.source_archive import SourceArchive
 from matriarch.agent.settings import apply_config
 from matriarch.agent.standby.rewinds import Rewinds
-from matriarch.agent.volume.disk_space import park
+from matriarch.agent.volume.disk_space import suspend_streaming
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
-from matriarch.decide.instance.disk_space import takes_wal
+from matriarch.decide.instance.disk_space import should_receive_wal
 from matriarch.decide.replica_cluster import following, source
 from matriarch.postgres.conninfo import Upstream
 from matriarch.postgres.standby_names import NOBODY
@@ -43,7 +43,7 @@ SILENT_STREAM = 10 * SECOND
 ASK_EVERY = 5 * SECOND
 GONE_AFTER = 300 * SECOND
 """A source that responds but sends no WAL for this long has probably removed the WAL that is needed."""
-ENDLESS = 600 * SECOND
+ARCHIVE_IDLE_LIMIT = 600 * SECOND
 """An archive that delivers no WAL for this long no longer counts as a source."""
 STUCK_AFTER = 60 * SECOND
 """A new timeline in the archive that PostgreSQL has not entered after this long is one it rejects (see `attach`)."""
@@ -118,12 +118,12 @@ class SourceFollower:
         await self._cascade.keep(lease)
         if await self._restarts():  # before a promotion, which would wait for the paused replay forever
             return 0.0
-        if await role_changes.promotes(instance, status, self.archive):
+        if await role_changes.promote_if_requested(instance, status, self.archive):
             return 0.0
-        self._takes_wal = takes_wal(self._takes_wal, instance.space)
+        self._takes_wal = should_receive_wal(self._takes_wal, instance.space)
         if not self._takes_wal:
             instance.site |= {"streaming": False, "replays": False, "problem": "the volume is full"}
-            return await park(instance)
+            return await suspend_streaming(instance)
         follows = instance.following == self.key
         replays = follows and not streaming and self._replays(status, lease)
         self._report(status, streaming=streaming and follows, replays=replays)
@@ -236,7 +236,7 @@ class SourceFollower:
                     self._error = self._error or (
                         f"{self._config().host} responds but sends no WAL; it has probably removed the WAL "
                         f"after {at >> 32:X}/{at & 0xFFFFFFFF:X}. "
-                        f"{source.copied_anew(instance.config.instances)}"
+                        f"{source.reclone_instructions(instance.config.instances)}"
                     )
                     return 5.0
                 again = boottime() - self._attached < SILENT_STREAM  # however often the loop is woken in between
@@ -276,7 +276,7 @@ class SourceFollower:
             self._attached = boottime()
             if instance.following != self.key:
                 instance.following = self.key
-                note(instance, "attach-source")
+                log_transition(instance, "attach-source")
                 log.info("following %s", self.key[1])
 
     async def _record_line(self, status: ServerStatus, lease: LeaseState) -> None:
@@ -412,10 +412,10 @@ class SourceFollower:
         if streaming or status.replayed_lsn != self._came[0]:
             self._came = (status.replayed_lsn, boottime())
         problem = "" if streaming else self._away if replays else self._error
-        if replays and boottime() - self._came[1] > ENDLESS:
+        if replays and boottime() - self._came[1] > ARCHIVE_IDLE_LIMIT:
             replays = False
             problem = (
-                f"the archive has had no new WAL for {ENDLESS // SECOND // 60} minutes, although a running "
+                f"the archive has had no new WAL for {ARCHIVE_IDLE_LIMIT // SECOND // 60} minutes, although a running "
                 "source always writes WAL: check whether the source still archives there, or has moved to "
                 "another folder after a Restore"
             )

@@ -21,7 +21,7 @@ class ConnectionProbe:
         if self._instance.server_role != "standby":
             self._knock = None
         elif self._knock is not None:
-            self._knock = frozen.looked(self._knock, server.turns(), now)
+            self._knock = frozen.update_probe(self._knock, server.turns(), now)
         elif now - self._begun >= KNOCK_EVERY:
             self._begun = now
             turns = server.turns()  # read this first, because the postmaster may respond immediately

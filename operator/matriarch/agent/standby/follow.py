@@ -7,24 +7,24 @@ import contextlib
 import logging
 
 from matriarch.agent.clock import SECOND, boottime
-from matriarch.agent.election.transitions import note
+from matriarch.agent.election.transitions import log_transition
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import CloneProgress, RewindResult, ServerStatus
 from matriarch.agent.primary import upstream
-from matriarch.agent.primary.switchover_routing import door_of_standby
+from matriarch.agent.primary.switchover_routing import standby_gate_state
 from matriarch.agent.settings import apply_config
 from matriarch.agent.standby.offline_wal_position import OfflineWalPosition
 from matriarch.agent.standby.relay import Relay
 from matriarch.agent.standby.replica_repair import ReplicaRepair
 from matriarch.agent.standby.rewinds import Rewinds
-from matriarch.agent.volume.disk_space import park
+from matriarch.agent.volume.disk_space import suspend_streaming
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.decide.ha import attach
 from matriarch.decide.ha.lease import LeaseState
-from matriarch.decide.ha.logical_slots import waited_for_if_elected
+from matriarch.decide.ha.logical_slots import synchronized_if_elected
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import names_if_elected
-from matriarch.decide.instance.disk_space import takes_wal
+from matriarch.decide.instance.disk_space import should_receive_wal
 from matriarch.decide.instance.replica_repair import PrimaryReport
 from matriarch.postgres.conninfo import Upstream, slot_name
 from matriarch.postgres.lsn import parse_lsn
@@ -79,9 +79,9 @@ class Follower:
         status = await instance.look()
         if (pause := await self.doctor.examine(status)) is not None:
             return pause
-        self._takes_wal = takes_wal(self._takes_wal, instance.space)
+        self._takes_wal = should_receive_wal(self._takes_wal, instance.space)
         if not self._takes_wal:
-            return await park(instance)
+            return await suspend_streaming(instance)
         if status is None:
             return await self._not_ready(lease, me, lease.holder)
         self._unready.forget()
@@ -107,8 +107,8 @@ class Follower:
             if instance.illness is None:
                 instance.reason = self._relay.reason
             self._made_from = None
-            await apply_config(instance, NOBODY, door=door_of_standby(instance))
-            slots = [slot_name(m.instance) for m in waited_for_if_elected(lease, me)]
+            await apply_config(instance, NOBODY, door=standby_gate_state(instance))
+            slots = [slot_name(m.instance) for m in synchronized_if_elected(lease, me)]
             await instance.server.set_standby_names(names_if_elected(lease, me), slots=slots)
             if boottime() - self._slots_at > SLOTS_EVERY:
                 self._slots_at = boottime()
@@ -121,7 +121,7 @@ class Follower:
         if why := await self._stays(status):
             instance.state, instance.reason = "running", why
             instance.follows_line = True  # a delayed replica is never elected, so all of its WAL came from a primary
-            await apply_config(instance, NOBODY, door=door_of_standby(instance))
+            await apply_config(instance, NOBODY, door=standby_gate_state(instance))
             return 2.0
         return await self._decide(lease, me, lease.holder, address)
 
@@ -177,7 +177,7 @@ class Follower:
         verdict = attach.verdict(facts)
         if verdict.kind == "wait" and instance.promised <= lease.epoch:
             confirmed, streaming = await self._confirmed(holder)
-            verdict = attach.verdict(attach.replaced(facts, confirmed=confirmed, streaming=streaming))
+            verdict = attach.verdict(attach.with_primary_response(facts, confirmed=confirmed, streaming=streaming))
         instance.reason = verdict.why
         self.doctor.waits = verdict.kind in ("wait", "rewind")
         self._waiting_since = (self._waiting_since or boottime()) if verdict.kind == "wait" else 0
@@ -232,7 +232,7 @@ class Follower:
             with instance.wanted_stop():  # removing an abandoned timeline's history restarts the standby
                 await instance.server.attach(self.upstream(source, at), line=line)
             instance.following = (holder, at)
-            note(instance, "attach")
+            log_transition(instance, "attach")
             self._unready.forget()
             self._streamed = boottime()
         log.info("following %s at epoch %d", source.instance, newest.epoch)
@@ -358,7 +358,7 @@ class Follower:
                 holder.instance, "/v1/join", {"member": [instance.me.instance, instance.me.incarnation]}, timeout=5.0
             )
             # Before the first start, replica repair has not requested the primary's report yet.
-            source = self.doctor.source or await upstream.ask(instance, holder)
+            source = self.doctor.source or await upstream.request_upstream_report(instance, holder)
             await instance.server.clone(
                 self.upstream(holder, address), progress=self._progress, keep_old=self._both_fit(source)
             )

@@ -17,7 +17,7 @@ from matriarch.postgres.lsn import parse_lsn
 log = logging.getLogger(__name__)
 
 ASK_EVERY = 2 * SECOND
-BELIEVED_FOR = 5 * SECOND
+RESPONSE_TTL = 5 * SECOND
 """How long a response stays valid. Each request has a timeout of one second."""
 
 
@@ -39,13 +39,13 @@ class Relay:
             self._way, self._told = relay.RelayState(), None
             return
         own = instance.env.instance
-        name = relay.chosen(instance.config.cascading[own], own, lease, self._name)
+        name = relay.choose_relay(instance.config.cascading[own], own, lease, self._name)
         if name != self._name:
             self._name, self._told = name, None
         self._ask(status.position.lsn, now)
-        told = self._told if self._told is not None and now - self._told[1] < BELIEVED_FOR else None
+        told = self._told if self._told is not None and now - self._told[1] < RESPONSE_TTL else None
         before = self._way
-        self._way = relay.after(
+        self._way = relay.update_relay_state(
             before,
             relay.RelayObservation(
                 now=now,

@@ -31,7 +31,7 @@ from matriarch.postgres.lsn import segment_start
 
 log = logging.getLogger(__name__)
 
-LOOK_EVERY = SECOND
+POLL_EVERY = SECOND
 ASK_EVERY, ASK_SICK_EVERY = 15 * SECOND, 3 * SECOND
 GIVE_UP_AFTER = 60 * SECOND
 """A planned re-clone that cannot start for this long is abandoned, so that this member can vote again."""
@@ -85,7 +85,7 @@ class ReplicaRepair:
         if instance.config is not self._config:  # earlier crashes do not predict a start with different settings
             self._config = instance.config
             instance.ends = [e for e in instance.ends if e[1]]
-        if now - self._looked_at < LOOK_EVERY and self._decided is None:
+        if now - self._looked_at < POLL_EVERY and self._decided is None:
             return self._pause_between_starts(now)
         self._looked_at = now
         await self._look(status, now)
@@ -115,7 +115,7 @@ class ReplicaRepair:
             self._well_since = 0
             return
         self._well_since = self._well_since or now
-        await self._note(rules.well(case, time.time()))
+        await self._note(rules.record_healthy(case, time.time()))
         if now - self._well_since >= rules.NO_LOOP:
             self._instance.ends = [e for e in self._instance.ends if e[1]]
 
@@ -140,7 +140,7 @@ class ReplicaRepair:
             now=now,
             server="standby" if status is not None else "starting" if server != "stopped" else "stopped",
             ends=tuple(end for end, led in instance.ends if not led),
-            changed=await last_good_config.changed(instance) if status is None and instance.ends else (),
+            changed=await last_good_config.changed_parameters(instance) if status is None and instance.ends else (),
             unreadable_since=0,
             frozen_since=instance.frozen_since,
             waits=self.waits,
@@ -226,8 +226,8 @@ class ReplicaRepair:
             holder_serves=lease.mode == "follow" or instance.routing.leads_to("rw", holder.instance),
             has_readers=instance.routing.leads_to("ro", instance.env.instance),
         )
-        self._left_out_since = since = replication_stall.since(self._left_out_since, seen)
-        if not replication_stall.starves(since, now):
+        self._left_out_since = since = replication_stall.stall_start(self._left_out_since, seen)
+        if not replication_stall.is_stalled(since, now):
             instance.starved_since = None
         elif instance.starved_since is None:
             instance.starved_since = datetime.now(UTC) - timedelta(seconds=(now - since) / SECOND)
@@ -246,7 +246,7 @@ class ReplicaRepair:
         lease = self._instance.lease
         found: PrimaryReport | None = None
         if lease is not None and lease.holder is not None and lease.holder != self._instance.me:
-            found = await upstream.ask(self._instance, lease.holder)
+            found = await upstream.request_upstream_report(self._instance, lease.holder)
         self._source = found
         self._goal = found.flushed_lsn if found is not None else 0
 
@@ -255,7 +255,7 @@ class ReplicaRepair:
     async def _treat(self, found: Diagnosis, case: RepairHistory, now: int) -> float | None:
         """Choose and carry out the repair for a diagnosis. The result is as for `examine`."""
         instance = self._instance
-        treatment = rules.treat(found, case, self._signs, time.time())
+        treatment = rules.choose_repair(found, case, self._signs, time.time())
         self._tell_state(found, treatment.remedy, treatment.why)
         if treatment.remedy == "wait":
             # A stopped server stays down only while a full volume or a crash loop makes a start pointless.
@@ -268,7 +268,7 @@ class ReplicaRepair:
         if treatment.remedy == "clone":
             self._decided = (found, now)
             return await self._copy(now)
-        await self._note(rules.noted(case, found, treatment.remedy, time.time()))
+        await self._note(rules.record_repair(case, found, treatment.remedy, time.time()))
         await self._light(treatment.remedy)
         return 0.5
 
@@ -303,7 +303,7 @@ class ReplicaRepair:
         if now - since > GIVE_UP_AFTER:
             self._decided = None
             self._tell_state(found, "wait", "the re-clone could not start")
-            await self._note(rules.noted(await self._known_case(), found, "clone", time.time()))
+            await self._note(rules.record_repair(await self._known_case(), found, "clone", time.time()))
             return 0.5
         if self._instance.server_role != "stopped":
             if self._signs.needed or self._signs.held:
@@ -317,7 +317,7 @@ class ReplicaRepair:
             self._instance.reason = str(e)
             return 1.0
         self._decided = None
-        await self._note(rules.noted(await self._known_case(), found, "clone", time.time()))
+        await self._note(rules.record_repair(await self._known_case(), found, "clone", time.time()))
         return 0.0
 
     # --- re-cloning ---------------------------------------------------------------------------------------------
@@ -383,7 +383,9 @@ class ReplicaRepair:
     async def _known_case(self) -> RepairHistory:
         if self._case is None:
             self._case = _parse(await asyncio.to_thread(self._instance.files.doctor))
-        self._case = rules.by_now(self._case, time.time())  # every time, because the clock can be corrected at run time
+        self._case = rules.clamp_timestamps(
+            self._case, time.time()
+        )  # every time, because the clock can be corrected at run time
         return self._case
 
     async def _note(self, case: RepairHistory) -> None:

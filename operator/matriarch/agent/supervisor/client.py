@@ -21,7 +21,7 @@ from matriarch.common.errors import Refused, Unavailable
 log = logging.getLogger(__name__)
 
 SOCKET = "/run/matriarch/supervisor.sock"
-_SIGN_OF_LIFE = 5.0  # seconds between keep-alives; an agent that is silent for 30 s is killed and restarted
+_KEEPALIVE_INTERVAL = 5.0  # seconds between keep-alives; an agent that is silent for 30 s is killed and restarted
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +132,7 @@ class SupervisorClient:
     async def _say_alive(self) -> None:
         while True:
             await self._connection.send(b'{"op": "alive"}')
-            await asyncio.sleep(_SIGN_OF_LIFE)
+            await asyncio.sleep(_KEEPALIVE_INTERVAL)
 
     async def _call(self, request: dict[str, Any], timeout: float) -> dict[str, Any]:
         identity = next(self._ids)

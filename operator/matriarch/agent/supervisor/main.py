@@ -26,12 +26,12 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NoReturn
 
 from matriarch.agent.clock import MILLISECOND, SECOND, boottime
-from matriarch.agent.console import Console, refuse
+from matriarch.agent.console import Console, print_startup_error
 from matriarch.agent.supervisor import processes, watchdog_message
 from matriarch.agent.supervisor.control_socket import Connection, ControlSocket
 from matriarch.agent.supervisor.presence_port import PORT, PresencePort
 from matriarch.agent.supervisor.processes import ManagedProcess
-from matriarch.agent.supervisor.selector_loop import on_signals, turn
+from matriarch.agent.supervisor.selector_loop import on_signals, poll_once
 from matriarch.postgres.volume_lock import VolumeLock
 
 _FARTHEST = 60 * SECOND  # a deadline further ahead than this is a fault and is ignored
@@ -119,7 +119,7 @@ class Supervisor:
     def run(self) -> NoReturn:
         while True:
             self._step(boottime())
-            turn(self._selector, self._wake_at())
+            poll_once(self._selector, self._wake_at())
 
     def _wake_at(self) -> int | None:
         if self._phase != "running":
@@ -384,7 +384,7 @@ class Supervisor:
 def main() -> NoReturn:
     console = Console(_NAME)
     if os.getpid() != 1:
-        refuse(
+        print_startup_error(
             _NAME,
             "must be PID 1 of its container, because it kills every process that it can see. Run it as the entry "
             "point.",
@@ -394,7 +394,7 @@ def main() -> NoReturn:
     try:
         supervisor = Supervisor(Settings(sys.argv[1:], os.environ), console)
     except (OSError, ValueError) as error:
-        refuse(_NAME, f"cannot start: {error}")
+        print_startup_error(_NAME, f"cannot start: {error}")
         raise SystemExit(1) from None
     _stay_in_memory()
     supervisor.run()

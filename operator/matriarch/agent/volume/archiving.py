@@ -18,7 +18,7 @@ from typing import Any
 
 from matriarch.agent.config import ArchiveSettings
 from matriarch.agent.instance import Instance
-from matriarch.agent.ticks import rest
+from matriarch.agent.ticks import sleep_aligned
 from matriarch.common.errors import Unavailable
 from matriarch.decide.replica_cluster import token as tokens
 from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, KEY_FOLDER, SOCKET, STORE_FOLDER, ArchiveConfig
@@ -31,7 +31,7 @@ EVERY = 1.0  # seconds between status requests
 ANSWER = 5.0
 SILENCE = 60.0  # seconds without a response after which the archiver is restarted
 LONGEST_PAUSE = 10.0
-AFTER_ITS_END = 3.0
+RESTART_DELAY = 3.0
 """Seconds before the archiver is restarted after it exits.
 
 It is killed together with PostgreSQL, just when a successor is being promoted. Its start takes a second or two on a CPU
@@ -71,7 +71,7 @@ class ArchiverProcess:
                     self._instance.archive = None
                     log.warning("the archiver exited with status %s; restarting it", self._process.returncode)
                     pause = min(2 * pause, LONGEST_PAUSE)
-                    await rest(AFTER_ITS_END)
+                    await sleep_aligned(RESTART_DELAY)
                 await self._start(wish)
             else:
                 try:
@@ -83,7 +83,7 @@ class ArchiverProcess:
                     log.debug("cannot get the archiver's status: %s", error)
             if wish is not None:
                 self._wake_checkpointer()
-            await rest(pause)
+            await sleep_aligned(pause)
 
     def _warn(self) -> None:
         """Warn if archiving fails on a replica. Nothing else reports that, and it too retains unarchived segments."""

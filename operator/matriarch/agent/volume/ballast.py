@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 VOLUME = Path("/var/lib/matriarch")
-CRUMB = 1 << 20  # size of the small reserve in bytes
+AGENT_RESERVE_BYTES = 1 << 20  # size of the small reserve in bytes
 TRIES = 3
 
 
@@ -67,7 +67,7 @@ class Ballast:
     def keep_crumb(self) -> None:
         """Allocate the small reserve for the agent's own files, if there is enough free space."""
         try:
-            _fill(self._crumb, CRUMB)
+            _fill(self._crumb, AGENT_RESERVE_BYTES)
         except OSError as e:
             self._crumb.unlink(missing_ok=True)
             log.debug("cannot reserve space for the agent's own files: %s", e)

@@ -16,7 +16,7 @@ from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.events import EventReporter
 from matriarch.agent.instance import Instance
 from matriarch.agent.primary import demotion
-from matriarch.agent.ticks import rest
+from matriarch.agent.ticks import sleep_aligned
 from matriarch.agent.volume.ballast import Ballast
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.decide.instance import disk_space as rules
@@ -53,24 +53,24 @@ class DiskSpaceMonitor:
                 log.warning("cannot check the volume's free space: %s", e)
                 await asyncio.sleep(DISK)
                 continue
-            await rest(rules.next_look(self._instance.space))
+            await sleep_aligned(rules.poll_interval(self._instance.space))
 
     async def look(self) -> None:
         """Measure the free space once and act on it. Raises Unavailable or OSError."""
         instance, before = self._instance, self._instance.space
         instance.read_only = instance.server.postmaster() is None and await self._disk(self._reserve.is_read_only)
-        now = rules.seen(before, *await self._disk(self._reserve.look))
+        now = rules.update_space(before, *await self._disk(self._reserve.look))
         ended = instance.server.postmaster() is None and any(
             boottime() - end < ENDED_WITHIN for end, _ in instance.ends
         )
-        if rules.releases(now, ended=ended, leads=instance.is_holder):
+        if rules.should_release_ballast(now, ended=ended, leads=instance.is_holder):
             await self._disk(self._reserve.release)
             log.warning("the volume is full: released its ballast of %d MiB", now.ballast_bytes >> 20)
-            now = rules.seen(now, *await self._disk(self._reserve.look))
-        elif rules.remakes(now):
+            now = rules.update_space(now, *await self._disk(self._reserve.look))
+        elif rules.should_recreate_ballast(now):
             with contextlib.suppress(OSError):
                 await self._disk(self._reserve.make, rules.ballast(now.total_bytes), timeout=120.0)
-            now = rules.seen(now, *await self._disk(self._reserve.look))
+            now = rules.update_space(now, *await self._disk(self._reserve.look))
         if now.state == "ok" and before.state != "ok":
             self._crumb = False
         if now.state == "ok" and not self._crumb:
@@ -127,7 +127,7 @@ class DiskSpaceMonitor:
             return
         self._handed_over = boottime()
         try:
-            heir = await demotion.check_heir(instance, to)
+            heir = await demotion.check_switchover_target(instance, to)
             message = (
                 f"{instance.env.instance}: the volume is full; switching over to {to}, which has enough free space."
             )
@@ -144,8 +144,8 @@ class DiskSpaceMonitor:
         second.
         """
         temporary = await self._disk(_temporary, self._instance.server.paths.pgdata)
-        now = rules.seen(self._instance.space, *await self._disk(self._reserve.look))
-        return rules.passes(now, temporary, (boottime() - self._stopped_since) / SECOND)
+        now = rules.update_space(self._instance.space, *await self._disk(self._reserve.look))
+        return rules.recovers_by_itself(now, temporary, (boottime() - self._stopped_since) / SECOND)
 
     async def _room_of(self, other: str) -> Space | None:
         try:
@@ -155,7 +155,7 @@ class DiskSpaceMonitor:
             return None
 
 
-async def park(instance: Instance) -> float:
+async def suspend_streaming(instance: Instance) -> float:
     """Stop streaming on a full volume. The standby keeps running and can vote, and resumes when there is free space."""
     if instance.following is not None:
         async with instance.control:

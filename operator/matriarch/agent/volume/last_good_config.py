@@ -14,7 +14,7 @@ from matriarch.postgres.config.settings import differing
 _STARTED_WITH = "started_with"
 
 
-def note(instance: Instance) -> None:
+def record_good_start(instance: Instance) -> None:
     """Record the settings of the current start as working. Call this while PostgreSQL accepts connections."""
     settings = instance.server.started_with
     if settings is None or settings is instance.ran_with:
@@ -23,7 +23,7 @@ def note(instance: Instance) -> None:
     instance.files.keep_settings({_STARTED_WITH: settings})
 
 
-async def changed(instance: Instance) -> tuple[str, ...]:
+async def changed_parameters(instance: Instance) -> tuple[str, ...]:
     """Return the parameters of the last start that differ from the last working settings.
 
     Only parameters that need a restart are included, because the others were already in force. The result is also empty

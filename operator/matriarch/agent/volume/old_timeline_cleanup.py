@@ -1,4 +1,6 @@
-"""Remove WAL of old timelines before it fills a small volume. See `sheds` in `decide/instance/disk_space.py`."""
+"""Remove WAL of old timelines before it fills a small volume. See `should_drop_old_wal` in
+`decide/instance/disk_space.py`.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +9,7 @@ import logging
 
 from matriarch.agent.instance import Instance
 from matriarch.common.errors import MatriarchError
-from matriarch.decide.instance.disk_space import sheds
+from matriarch.decide.instance.disk_space import should_drop_old_wal
 
 log = logging.getLogger(__name__)
 
@@ -47,7 +49,7 @@ class OldTimelineCleanup:
         if role not in ("primary", "standby") or not total or instance.busy:
             return
         former = await instance.server.former_segments()
-        if not sheds(former, total):
+        if not should_drop_old_wal(former, total):
             self._pause, self._in_vain = EVERY, 0
             return
         if role == "primary" and former != self._in_vain:

@@ -33,7 +33,7 @@ CALM = 600 * SECOND
 
 
 _DUTY = "summaries"
-_SAID = (
+_DISABLED_WARNING = (
     "the WAL summarizer keeps failing, which retains WAL, so it is temporarily disabled; the next "
     "incremental backup of this instance will be a full backup"
 )
@@ -68,7 +68,9 @@ class Summarizer:
                 log.info("the WAL summarizer is enabled again")
                 instance.nudge()
             else:
-                instance.warnings[_DUTY] = _SAID  # set it again, because an exit of PostgreSQL clears the warnings
+                instance.warnings[_DUTY] = (
+                    _DISABLED_WARNING  # set it again, because an exit of PostgreSQL clears the warnings
+                )
             return
         if instance.server_role not in ("primary", "standby") or instance.busy or not instance.summarizes:
             return  # if `summarizes` is false here, a planned stop is in progress
@@ -78,12 +80,12 @@ class Summarizer:
         again = self._on_since and now - self._on_since < CALM
         self._rest = min(2 * self._rest, LONGEST_REST) if again else FIRST_REST
         self._until, self._failed, instance.summarizes = now + self._rest, False, False
-        instance.warnings[_DUTY] = _SAID
-        log.warning("%s (for %d s)", _SAID, self._rest // SECOND)
+        instance.warnings[_DUTY] = _DISABLED_WARNING
+        log.warning("%s (for %d s)", _DISABLED_WARNING, self._rest // SECOND)
         instance.nudge()
 
 
-async def set_aside(instance: Instance, promoting: ExitStack) -> None:
+async def disable_for_promotion(instance: Instance, promoting: ExitStack) -> None:
     """Turn off a summarizer that sleeps after an error, from the next reload until `promoting` exits.
 
     PostgreSQL ends recovery only when all WAL of the old timeline is summarized (xlog.c in 17.12). It waits a minute
@@ -94,12 +96,12 @@ async def set_aside(instance: Instance, promoting: ExitStack) -> None:
         if instance.summarizes and await instance.server.summarizer_failed(timeout=0.5, or_off=True):
             log.info("the WAL summarizer failed and would delay the promotion: disabling it until the promotion ends")
             instance.summarizes = False
-            promoting.callback(_again, instance)
+            promoting.callback(_enable_again, instance)
     except (MatriarchError, OSError) as e:
         log.warning("WAL summarizer: %s", e)
 
 
-async def quiet(instance: Instance, names: str, stopping: ExitStack) -> None:
+async def disable_for_shutdown(instance: Instance, names: str, stopping: ExitStack) -> None:
     """Before a planned stop, turn off a summarizer that sleeps after an error, and wait for it to exit.
 
     It may run again when `stopping` exits, that is, after the server has stopped or the stop was aborted. Errors are
@@ -111,12 +113,12 @@ async def quiet(instance: Instance, names: str, stopping: ExitStack) -> None:
                 return
             log.info("the WAL summarizer failed and would delay the shutdown: disabling it first")
             instance.summarizes = False
-            stopping.callback(_again, instance)
+            stopping.callback(_enable_again, instance)
             await apply_config(instance, names, door="open" if instance.door == "open" else "waits")
         await instance.server.summarizer_gone()
     except (MatriarchError, OSError) as e:
         log.warning("WAL summarizer: %s", e)
 
 
-def _again(instance: Instance) -> None:
+def _enable_again(instance: Instance) -> None:
     instance.summarizes = True

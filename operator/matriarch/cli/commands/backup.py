@@ -21,7 +21,7 @@ from matriarch.cli.options import (
     Timeout,
     Unencrypted,
     Wait,
-    bytes_a_second,
+    parse_rate,
     wants_json,
 )
 from matriarch.cli.terminal import usage
@@ -86,7 +86,7 @@ def backup(
         usage("Only physical backups can be incremental: use --method physical --incremental.")
     if not incremental and modes.given(context, "max_increments"):
         usage("--max-increments requires --incremental.")
-    increments, rate = max_increments if incremental else None, bytes_a_second(max_rate)
+    increments, rate = max_increments if incremental else None, parse_rate(max_rate)
     if url is not None:
         if name is not None or store is None:
             usage("Specify either NAME, for a cluster in Kubernetes, or --url and --store.")
@@ -195,7 +195,7 @@ def verify(
 
     Exits with 1 if anything is damaged, missing or different.
     """
-    rate = bytes_a_second(max_rate)
+    rate = parse_rate(max_rate)
     if rate is not None and (recovery or against is not None):
         usage("--max-rate cannot be combined with --recovery or --against, which read no backup data.")
     if recovery:

@@ -54,10 +54,10 @@ def make_bundle(
             raise Refused("A bundle holds one key. Specify exactly one with --key-file.", reason=Reason.KEY_MISSING)
         where = open_store(parse_store(store, endpoint))
         await asyncio.to_thread(where.check)
-        known = await asyncio.to_thread(_known, where, endpoint)
+        known = await asyncio.to_thread(_read_bundle_info, where, endpoint)
         (key,) = keys
-        text = bundle.make(known, key, _sealed(key, passphrase, recipient))
-        return text, key, bundle.check_opens(known.manifests, key)
+        text = bundle.make(known, key, _seal_key(key, passphrase, recipient))
+        return text, key, bundle.backups_without_slot(known.manifests, key)
 
     if out.exists():
         usage(f"{out} already exists. Choose another file name.")
@@ -77,7 +77,7 @@ def make_bundle(
     )
 
 
-def _sealed(key: Kek, passphrase: str | None, recipient: Path | None) -> dict[str, object] | None:
+def _seal_key(key: Kek, passphrase: str | None, recipient: Path | None) -> dict[str, object] | None:
     secret = bundle.secret_of(key)
     if secret is None:
         return None
@@ -92,7 +92,7 @@ def _sealed(key: Kek, passphrase: str | None, recipient: Path | None) -> dict[st
     return bundle.with_passphrase(key.id, secret, passphrase)
 
 
-def _known(store: Store, endpoint: str | None) -> BundleInfo:
+def _read_bundle_info(store: Store, endpoint: str | None) -> BundleInfo:
     ownership.require_cluster(store)
     try:
         owner = json.loads(store.get(ownership.OWNER) or b"")

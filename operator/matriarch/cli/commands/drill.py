@@ -11,13 +11,13 @@ from typing import Any
 
 from matriarch.cli import terminal
 from matriarch.cli.kubernetes.cluster import call
-from matriarch.cli.standalone.context import cluster_store, line, read_keys
+from matriarch.cli.standalone.context import cluster_store, format_progress, read_keys
 from matriarch.cli.terminal import Exit, note, show, show_json
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.jsonclass import encode
 from matriarch.engines.postgresql.drill import run as engine
-from matriarch.engines.postgresql.drill.job_handlers import sentence
+from matriarch.engines.postgresql.drill.job_handlers import summarize_drill
 from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
 from matriarch.jobs.spec import JobSpec
 from matriarch.kube.client import Kube, Object
@@ -26,7 +26,7 @@ from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.factory import open_store
 
 ANNOTATION = "matriarch.dev/drill"
-_EVERY = 2.0  # seconds between polls
+_POLL_SECONDS = 2.0  # seconds between polls
 
 
 def drill(name: str, namespace: str | None, *, wait: bool, timeout: float, as_json: bool) -> None:
@@ -65,17 +65,17 @@ async def _wait(kube: Kube, namespace: str, name: str, wish: str, timeout: float
         found = await kube.get("BackupSchedule", namespace, name)
         if found is None:
             raise Refused(f"BackupSchedule {name} was deleted.", reason="NotFound")
-        if (record := record_of(found, wish)) is not None:
+        if (record := find_drill_record(found, wish)) is not None:
             return record
         active = ((found.get("status") or {}).get("drill") or {}).get("active")
         if active and not said:
             note(f"Job {active['job']} is restoring Backup {active['backup']}")
             said = True
-        await asyncio.sleep(_EVERY)
+        await asyncio.sleep(_POLL_SECONDS)
     raise Unavailable(f"The drill of {name} did not finish within {timeout:.0f} s. It continues in Kubernetes.")
 
 
-def record_of(schedule: Object, wish: str) -> Mapping[str, Any] | None:
+def find_drill_record(schedule: Object, wish: str) -> Mapping[str, Any] | None:
     """Return the record of the drill requested as `wish`, or None until it has finished."""
     status = schedule.get("status") or {}
     drills = status.get("drill") or {}
@@ -85,7 +85,7 @@ def record_of(schedule: Object, wish: str) -> Mapping[str, Any] | None:
     return record
 
 
-def by_hand(
+def run_local_drill(
     store: str, backup_id: str, *, endpoint: str | None, key_files: list[Path], folder: Path | None, archive: bool,
     queries: list[str], database: str, heapallindexed: bool, allow_unencrypted: bool, timeout: float, as_json: bool,
 ) -> None:  # fmt: skip
@@ -114,8 +114,8 @@ def by_hand(
         )  # a drill writes nothing to the store, so it needs no identity
         return await engine.drill(whole, task, place, keys, clock, stop), task.method
 
-    done, method = terminal.run(work(), line=lambda: line(clock), stop=stop.set)
+    done, method = terminal.run(work(), line=lambda: format_progress(clock), stop=stop.set)
     if as_json:
         show_json(encode(done))
         return
-    show(terminal.printable(sentence(done, method)))
+    show(terminal.printable(summarize_drill(done, method)))

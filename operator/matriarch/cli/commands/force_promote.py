@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass
 
-from matriarch.cli.commands.switchover import asked, goes_on
+from matriarch.cli.commands.switchover import interrupt_message, request_promotion
 from matriarch.cli.kubernetes import cluster
 from matriarch.cli.terminal import confirm, note, printable, show
 from matriarch.common.errors import Refused
@@ -32,25 +32,25 @@ class TakeoverChoice:
 
 def promote(name: str, instance: str, namespace: str | None, *, yes: bool) -> None:
     async def look(kube: Kube, here: str) -> TakeoverChoice:
-        obj = await cluster.named(kube, here, name)
-        return choice(obj, instance, await _lease(kube, here, name))
+        obj = await cluster.get_cluster(kube, here, name)
+        return plan_takeover(obj, instance, await _lease(kube, here, name))
 
     found = cluster.call(look, namespace)
-    note(printable(losses(found)))
+    note(printable(describe_data_loss(found)))
     confirm(f"Make {instance} the primary of {name} and accept this data loss?", yes=yes)
 
     async def ask(kube: Kube, here: str) -> str:
         # The timestamp makes a repeated request for the same epoch distinct.
         wish = f"{instance}@{found.epoch}@{int(time.time())}"
-        told = await asked(kube, here, name, TAKEOVER, wish)
+        told = await request_promotion(kube, here, name, TAKEOVER, wish)
         if told.get("state") != "done":
             raise Refused(f"The promotion failed: {told.get('message')}", reason="TakeoverRefused")
         return f"{told.get('message')} The cluster's PossibleLoss condition shows what may have been lost."
 
-    show(printable(cluster.call(ask, namespace, interrupted=goes_on(name, TAKEOVER))))
+    show(printable(cluster.call(ask, namespace, interrupted=interrupt_message(name, TAKEOVER))))
 
 
-def choice(obj: Object, instance: str, lease: LeaseState | None) -> TakeoverChoice:
+def plan_takeover(obj: Object, instance: str, lease: LeaseState | None) -> TakeoverChoice:
     """Describe the takeover by `instance`. Raises Refused if a forced takeover is unnecessary or impossible."""
     name, status = obj["metadata"]["name"], obj.get("status", {})
     if status.get("primary"):
@@ -74,7 +74,7 @@ def choice(obj: Object, instance: str, lease: LeaseState | None) -> TakeoverChoi
     )
 
 
-def losses(c: TakeoverChoice) -> str:
+def describe_data_loss(c: TakeoverChoice) -> str:
     """Describe the possible data loss for the confirmation prompt."""
     if c.known is None:
         how = f"it is unknown how much more {c.holder} and any lost replicas had"

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 Object = dict[str, Any]
 
-_SWITCH = {"true": True, "1": True, "yes": True, "on": True, "false": False, "0": False, "no": False, "off": False}
+_BOOLEANS = {"true": True, "1": True, "yes": True, "on": True, "false": False, "0": False, "no": False, "off": False}
 _KNOWN = {
     f"BACKUP_{name}"
     for name in (
@@ -44,7 +44,7 @@ def import_settings(
 
     Creates the stores, schedules and Secrets that the environment variables describe.
     """
-    from matriarch.cli.kubernetes.cluster import call, named
+    from matriarch.cli.kubernetes.cluster import call, get_cluster
 
     made = resources(name, os.environ, volume=volume, read=Path.read_text, say=note)
     if printed:
@@ -52,8 +52,8 @@ def import_settings(
         return
 
     async def apply(kube: Kube, here: str) -> None:
-        await named(kube, here, name)
-        await _keep_keys(kube, here, made)
+        await get_cluster(kube, here, name)
+        await _refuse_key_change(kube, here, made)
         for obj in made:
             obj["metadata"]["namespace"] = here
             # Server-side apply leaves the cluster's other stores and fields to their own managers.
@@ -64,7 +64,7 @@ def import_settings(
         show(f"{obj['kind']} {obj['metadata']['name']}")
 
 
-async def _keep_keys(kube: Kube, namespace: str, made: list[Object]) -> None:
+async def _refuse_key_change(kube: Kube, namespace: str, made: list[Object]) -> None:
     """Raise Refused if a Secret already holds a different key, which existing backups need."""
     from matriarch.resources.store_secrets import KEY
 
@@ -131,14 +131,14 @@ def resources(
         )
     made: list[Object] = []
     stores = [*_s3(cluster, given, made, say), *_gcs(cluster, given, made, read, say)]
-    if _switch(given, "BACKUP_LOCAL"):
+    if _parse_bool(given, "BACKUP_LOCAL"):
         stores.append({"name": "local", "local": {"size": volume}})
     if not stores:
         raise Refused("No backup store is configured: BACKUP_LOCAL is off and no bucket is set.", reason="NoStore")
     backup: Object = {"stores": stores}
     if (encryption := _encryption(cluster, given, made)) is not None:
         backup["encryption"] = encryption
-    if not _switch(given, "BACKUP_COMPRESSION"):
+    if not _parse_bool(given, "BACKUP_COMPRESSION"):
         backup["compression"] = "none"
     made.append(_object("DatabaseCluster", cluster, spec={"backup": backup}))
     for store in stores:
@@ -207,7 +207,7 @@ def _encryption(cluster: str, given: Mapping[str, str], made: list[Object]) -> O
     from matriarch.repository.crypto.keys import ENVIRONMENT, Kek
 
     key = given.get(ENVIRONMENT)
-    if not _switch(given, "BACKUP_ENCRYPTION"):
+    if not _parse_bool(given, "BACKUP_ENCRYPTION"):
         if key:
             raise Refused(f"BACKUP_ENCRYPTION is off, but {ENVIRONMENT} is set. Unset one of them.", reason="BadValue")
         return {"disabled": "i-accept-plaintext-backups"}
@@ -234,11 +234,11 @@ def _bucket(given: Mapping[str, str], name: str, place: str, say: Callable[[str]
     return given.get(name)
 
 
-def _switch(given: Mapping[str, str], name: str) -> bool:
+def _parse_bool(given: Mapping[str, str], name: str) -> bool:
     value = given.get(name, "true")
-    if value.lower() not in _SWITCH:
+    if value.lower() not in _BOOLEANS:
         raise Refused(f"{name} must be true or false, not {value!r}.", reason="BadValue")
-    return _SWITCH[value.lower()]
+    return _BOOLEANS[value.lower()]
 
 
 def _object(kind: str, name: str, **content: Any) -> Object:

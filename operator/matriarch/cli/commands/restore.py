@@ -21,7 +21,7 @@ from matriarch.cli.options import (
     Timeout,
     Unencrypted,
     Wait,
-    bytes_a_second,
+    parse_rate,
     wants_json,
 )
 from matriarch.cli.terminal import confirm, usage
@@ -116,7 +116,7 @@ def restore(
     In Kubernetes, give NAME, --from, and either --in-place or --as (new cluster). Without Kubernetes, give --store,
     with --to for a logical backup or --to-directory for a physical one.
     """
-    as_json, rate = wants_json(output), bytes_a_second(max_rate)
+    as_json, rate = wants_json(output), parse_rate(max_rate)
     points = {"time": target_time, "lsn": target_lsn, "xid": target_xid, "name": target_name}
     if reuse is not None and to_directory is None:
         usage("--reuse copies files into a new data directory and requires --to-directory DIR.")
@@ -158,7 +158,7 @@ def restore(
         from matriarch.engines.postgresql.server import Server
 
         if in_place:
-            server = terminal.checked(lambda: Server.from_url(to))
+            server = terminal.call_or_exit(lambda: Server.from_url(to))
             if not database and server.database not in (None, "postgres"):
                 database = [str(server.database)]  # the same rule as for `backup --url`
             what = f"database {', '.join(database)}" if database else "all databases in the backup"
@@ -247,7 +247,7 @@ def drill(
     if (schedule is None) == (store is None):
         usage("Specify either SCHEDULE, for a BackupSchedule in Kubernetes, or --store.")
     if store is not None:
-        drills.by_hand(
+        drills.run_local_drill(
             store,
             backup_id,
             endpoint=endpoint,

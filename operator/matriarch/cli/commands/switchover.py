@@ -13,9 +13,9 @@ from matriarch.decide.ha.election import DEFAULT_PRIORITY, REPLAYED_ALIKE
 from matriarch.kube.client import Kube, Object
 from matriarch.resources.names import SWITCHOVER, TAKEOVER
 
-ANSWER_WITHIN = 75.0
+RESPONSE_TIMEOUT = 75.0
 """Seconds to wait. The operator starts immediately and gives up on a switchover or a silent instance after a minute."""
-LOOK_EVERY = 0.5  # seconds
+POLL_SECONDS = 0.5  # seconds
 _HANDLED = {SWITCHOVER: "switchover", TAKEOVER: "forcedTakeover"}
 """Maps each annotation to the field of `status.handled` that acknowledges it."""
 NEVER_PRIMARY = ("delayed", "cascading")
@@ -26,21 +26,21 @@ def switchover(name: str, to: str | None, namespace: str | None) -> None:
     """Request a switchover to `to`, or to the best replica, and wait for the result."""
 
     async def work(kube: Kube, here: str) -> str:
-        obj = await cluster.named(kube, here, name)
+        obj = await cluster.get_cluster(kube, here, name)
         target = to or best_replica(obj)
-        if (problem := obstacle(obj, target)) is not None:
+        if (problem := check_target(obj, target)) is not None:
             raise problem
         # The controller handles each value once. The timestamp makes a repeated request distinct.
         wish = f"{target}@{int(time.time())}"
-        told = await asked(kube, here, name, SWITCHOVER, wish)
+        told = await request_promotion(kube, here, name, SWITCHOVER, wish)
         if told.get("state") != "done":
             raise Refused(f"The switchover failed: {told.get('message')}", reason="SwitchoverRefused")
         return str(told.get("message") or f"{target} is primary.")
 
-    show(printable(cluster.call(work, namespace, interrupted=goes_on(name, SWITCHOVER))))
+    show(printable(cluster.call(work, namespace, interrupted=interrupt_message(name, SWITCHOVER))))
 
 
-def goes_on(name: str, annotation: str) -> str:
+def interrupt_message(name: str, annotation: str) -> str:
     """Return the message for Ctrl-C, which explains that the request stays in effect."""
     return printable(
         f"the operator still carries out a submitted request; `kubectl annotate dbc {name} {annotation}-` "
@@ -48,7 +48,7 @@ def goes_on(name: str, annotation: str) -> str:
     )
 
 
-async def asked(kube: Kube, namespace: str, name: str, annotation: str, wish: str) -> Object:
+async def request_promotion(kube: Kube, namespace: str, name: str, annotation: str, wish: str) -> Object:
     """Set the annotation to `wish` and return the resulting `status.switchover`.
 
     Raises Unavailable on timeout, after withdrawing the request if the operator has not started it.
@@ -56,7 +56,7 @@ async def asked(kube: Kube, namespace: str, name: str, annotation: str, wish: st
     await _annotate(kube, namespace, name, annotation, wish)
     note(printable(f"requested the promotion of {wish.partition('@')[0]}"))
     try:
-        return await outcome(kube, namespace, name, _HANDLED[annotation], wish)
+        return await wait_for_result(kube, namespace, name, _HANDLED[annotation], wish)
     except RequestIgnored as error:
         # Otherwise the primary could change, or writes be lost, hours later when the operator returns.
         await _annotate(kube, namespace, name, annotation, None)
@@ -67,7 +67,7 @@ async def _annotate(kube: Kube, namespace: str, name: str, annotation: str, wish
     await kube.patch("DatabaseCluster", namespace, name, {"metadata": {"annotations": {annotation: wish}}})
 
 
-def obstacle(obj: Object, target: str) -> Refused | None:
+def check_target(obj: Object, target: str) -> Refused | None:
     """Return the error if the cluster object already shows that `target` cannot be promoted."""
     name, status = obj["metadata"]["name"], obj.get("status", {})
     known = [i["name"] for i in status.get("instanceStatuses") or ()]
@@ -78,7 +78,7 @@ def obstacle(obj: Object, target: str) -> Refused | None:
     if status.get("primary") == target:
         return Refused(f"{target} is already the primary.", reason="AlreadyPrimary")
     for part in NEVER_PRIMARY:
-        if target in _named(obj, part):
+        if target in _instances_in(obj, part):
             return Refused(
                 f"{target} cannot become the primary, because it is listed in spec.replication.{part}.",
                 reason="NeverPrimary",
@@ -96,7 +96,7 @@ def best_replica(obj: Object) -> str:
         i
         for i in status.get("instanceStatuses") or ()
         if i.get("role") == "replica" and i.get("ready") and (i.get("voter") or follows)
-        if i["name"] != leader and not any(i["name"] in _named(obj, part) for part in NEVER_PRIMARY)
+        if i["name"] != leader and not any(i["name"] in _instances_in(obj, part) for part in NEVER_PRIMARY)
     ]
     if not replicas:
         raise Refused("No replica is ready to become the primary; see `matriarch status`.", reason="NoReplica")
@@ -110,7 +110,7 @@ def _replication(obj: Object) -> Any:
     return obj.get("spec", {}).get("replication") or {}
 
 
-def _named(obj: Object, part: str) -> set[str]:
+def _instances_in(obj: Object, part: str) -> set[str]:
     return {each["instance"] for each in _replication(obj).get(part) or ()}
 
 
@@ -118,15 +118,15 @@ class RequestIgnored(Unavailable):
     """The operator did not acknowledge the request in time."""
 
 
-async def outcome(kube: Kube, namespace: str, name: str, kind: str, wish: str) -> Object:
+async def wait_for_result(kube: Kube, namespace: str, name: str, kind: str, wish: str) -> Object:
     """Poll until the request has finished, and return `status.switchover`. `kind` is a field of `status.handled`.
 
     Raises RequestIgnored if the operator does not respond, or Unavailable if it started but did not finish in time.
     """
-    heard, until = False, time.monotonic() + ANSWER_WITHIN
+    heard, until = False, time.monotonic() + RESPONSE_TIMEOUT
     while time.monotonic() < until:
         try:
-            status: Any = (await cluster.named(kube, namespace, name)).get("status", {})
+            status: Any = (await cluster.get_cluster(kube, namespace, name)).get("status", {})
         except Unavailable:  # the API server may be back soon
             status = {}
         told: Object = status.get("switchover") or {}
@@ -136,9 +136,11 @@ async def outcome(kube: Kube, namespace: str, name: str, kind: str, wish: str) -
             if not heard:
                 note(printable(f"{told.get('to')} is taking over"))
             heard = True
-        await asyncio.sleep(LOOK_EVERY)
+        await asyncio.sleep(POLL_SECONDS)
     if heard:
         raise Unavailable(
-            f"The promotion is still in progress after {ANSWER_WITHIN:.0f} s; see `matriarch status {name}`."
+            f"The promotion is still in progress after {RESPONSE_TIMEOUT:.0f} s; see `matriarch status {name}`."
         )
-    raise RequestIgnored(f"The operator did not respond within {ANSWER_WITHIN:.0f} s; see `matriarch status {name}`.")
+    raise RequestIgnored(
+        f"The operator did not respond within {RESPONSE_TIMEOUT:.0f} s; see `matriarch status {name}`."
+    )

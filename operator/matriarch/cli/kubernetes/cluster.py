@@ -24,7 +24,7 @@ from matriarch.resources.names import RESTART
 
 T = TypeVar("T")
 API = "matriarch.dev/v1alpha1"
-WAIT_EVERY = 2.0  # seconds
+POLL_SECONDS = 2.0  # seconds
 WRONG_WHEN_TRUE = frozenset(
     {
         "Advice",
@@ -76,14 +76,14 @@ def is_true(obj: Object, kind: str) -> bool:
     return condition(obj, kind).get("status") == "True"
 
 
-async def named(kube: Kube, namespace: str, name: str) -> Object:
+async def get_cluster(kube: Kube, namespace: str, name: str) -> Object:
     found = await kube.get("DatabaseCluster", namespace, name)
     if found is None:
         raise Refused(f"There is no DatabaseCluster {name} in namespace {namespace}.", reason="NotFound")
     return found
 
 
-def _word(obj: Object) -> str:
+def _readiness_label(obj: Object) -> str:
     """Return READY, or STALLED or NOT READY with the reason."""
     ready = condition(obj, "Ready")
     if is_true(obj, "Stalled"):
@@ -108,7 +108,7 @@ def list_clusters(namespace: str | None, *, all_namespaces: bool, as_json: bool)
             (
                 obj["metadata"]["namespace"],
                 obj["metadata"]["name"],
-                _word(obj),
+                _readiness_label(obj),
                 str(status.get("primary") or "-"),
                 f"{status.get('readyInstances', 0)}/{obj['spec'].get('instances', '?')}",
                 ago(status.get("backup", {}).get("lastSuccessAt") or "-"),
@@ -119,7 +119,7 @@ def list_clusters(namespace: str | None, *, all_namespaces: bool, as_json: bool)
 
 def status(name: str, namespace: str | None, *, as_json: bool) -> None:
     async def work(kube: Kube, here: str) -> Object:
-        return await named(kube, here, name)
+        return await get_cluster(kube, here, name)
 
     obj = call(work, namespace)
     if as_json:
@@ -136,7 +136,7 @@ def render_status(obj: Object, now: datetime) -> str:
     seen, generation = state.get("observedGeneration", -1), meta.get("generation")
     lines = [
         f"{meta['name']} ({meta['namespace']})   PostgreSQL {state.get('postgresVersion') or spec.get('version')}   "
-        f"{_word(obj)}   {state.get('readyInstances', 0)}/{spec.get('instances')}   "
+        f"{_readiness_label(obj)}   {state.get('readyInstances', 0)}/{spec.get('instances')}   "
         + (f"gen {generation} seen" if seen == generation else f"gen {generation}, seen {seen}")
     ]
     leader = state.get("primary") or (state.get("replica") or {}).get("designatedPrimary")
@@ -177,7 +177,7 @@ def _backup_line(obj: Object, now: datetime) -> str:
 
 def list_backups(name: str, namespace: str | None, *, as_json: bool) -> None:
     async def work(kube: Kube, here: str) -> list[Object]:
-        await named(kube, here, name)
+        await get_cluster(kube, here, name)
         return [b for b in await kube.list("Backup", here) if b["spec"].get("cluster") == name]
 
     found = call(work, namespace)
@@ -228,16 +228,16 @@ def make_backup(
     }
 
     async def work(kube: Kube, here: str) -> Object:
-        await named(kube, here, name)
+        await get_cluster(kube, here, name)
         obj["metadata"]["namespace"] = here
         made = await kube.create(obj)
         note(f"requested backup {made['metadata']['name']}")
         return await wait_for(kube, made, timeout) if wait else made
 
-    _conclude(call(work, namespace, interrupted=_deletable(obj)), wait=wait, as_json=as_json)
+    _report_result(call(work, namespace, interrupted=_cancel_hint(obj)), wait=wait, as_json=as_json)
 
 
-def _deletable(obj: Object) -> str:
+def _cancel_hint(obj: Object) -> str:
     """Return the message for Ctrl-C, which explains how to cancel the Backup or Restore."""
     kind, name = obj["kind"], obj["metadata"]["name"]
     return (
@@ -280,7 +280,7 @@ def make_restore(
     async def work(kube: Kube, here: str) -> Object:
         if await kube.get("Backup", here, wanted) is None:
             backups = [b for b in await kube.list("Backup", here) if b["spec"].get("cluster") == cluster]
-            chosen = records.named(wanted, backups)["metadata"]["name"]
+            chosen = records.find_backup(wanted, backups)["metadata"]["name"]
             obj["spec"]["source"]["backup"]["name"] = chosen
             note(f"{wanted} is Backup {chosen}")
         if not in_place and await kube.get("DatabaseCluster", here, to) is not None:
@@ -294,7 +294,7 @@ def make_restore(
         note(f"requested restore {made['metadata']['name']}")
         return await wait_for(kube, made, timeout) if wait else made
 
-    _conclude(call(work, namespace, interrupted=_deletable(obj)), wait=wait, as_json=as_json)
+    _report_result(call(work, namespace, interrupted=_cancel_hint(obj)), wait=wait, as_json=as_json)
 
 
 async def wait_for(kube: Kube, obj: Object, timeout: float) -> Object:
@@ -311,7 +311,7 @@ async def wait_for(kube: Kube, obj: Object, timeout: float) -> Object:
             if said != str(error):
                 said = str(error)
                 note(terminal.printable(f"{said}; retrying, the operation continues in Kubernetes"))
-            await asyncio.sleep(WAIT_EVERY)
+            await asyncio.sleep(POLL_SECONDS)
             continue
         if found is None:
             raise Refused(f"{kind} {meta['name']} was deleted.", reason="NotFound")
@@ -321,7 +321,7 @@ async def wait_for(kube: Kube, obj: Object, timeout: float) -> Object:
         if text and text != said:
             said = text
             note(text)
-        await asyncio.sleep(WAIT_EVERY)
+        await asyncio.sleep(POLL_SECONDS)
     raise Unavailable(f"{kind} {meta['name']} did not finish within {timeout:.0f} s. It continues in Kubernetes.")
 
 
@@ -335,7 +335,7 @@ def progress_line(obj: Object) -> str:
     return " ".join(t for t in (progress.get("step"), percent, message, until) if t)
 
 
-def _conclude(obj: Object, *, wait: bool, as_json: bool) -> None:
+def _report_result(obj: Object, *, wait: bool, as_json: bool) -> None:
     if as_json:
         show_json(obj)
     else:
@@ -352,7 +352,7 @@ def _conclude(obj: Object, *, wait: bool, as_json: bool) -> None:
 
 def restart(name: str, namespace: str | None) -> None:
     async def work(kube: Kube, here: str) -> None:
-        await named(kube, here, name)
+        await get_cluster(kube, here, name)
         wish = {RESTART: f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"}  # any value that the Pods do not have yet
         await kube.patch("DatabaseCluster", here, name, {"metadata": {"annotations": wish}})
 

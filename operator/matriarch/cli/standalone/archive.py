@@ -8,7 +8,7 @@ from pathlib import Path
 
 from matriarch.cli import terminal
 from matriarch.cli.standalone.context import cluster_store, parse_store, read_keys
-from matriarch.cli.standalone.recovery_window import recovery_json, tell_recovery
+from matriarch.cli.standalone.recovery_window import print_recovery, recovery_json
 from matriarch.cli.terminal import Exit, note, show, show_json
 from matriarch.common.progress import size
 from matriarch.decide.backup.wal_retention import ExpiryAction, Step
@@ -25,10 +25,10 @@ def expire(
 
     async def work() -> tuple[engine.ArchiveSnapshot, ExpiryAction]:
         where = open_store(parse_store(store, endpoint))
-        looked = await asyncio.to_thread(engine.look, where, read_keys(key_files), window)
+        looked = await asyncio.to_thread(engine.plan_expiry, where, read_keys(key_files), window)
         if dry_run:
             return looked, looked.turn
-        return looked, await asyncio.to_thread(engine.carry_out, where, looked)
+        return looked, await asyncio.to_thread(engine.apply_expiry, where, looked)
 
     looked, turn = terminal.run(work(), line=lambda: "inspecting the WAL archive")
     plan, going = looked.plan, turn.gone or looked.plan.gone
@@ -56,14 +56,14 @@ def expire(
     if dry_run:
         for name in going:
             show(name)
-    show(f"{len(going)} files, {size(looked.size(going))}, {_said(turn, dry_run=dry_run)}")
+    show(f"{len(going)} files, {size(looked.size(going))}, {_describe_step(turn, dry_run=dry_run)}")
     if window is not None and not any(b.finished <= looked.archive.now - window for b in looked.archive.backups):
         note(
             f"warning: no physical backup is {window_days} days old, so the recovery window starts at the oldest backup"
         )
 
 
-def _said(turn: ExpiryAction, *, dry_run: bool) -> str:
+def _describe_step(turn: ExpiryAction, *, dry_run: bool) -> str:
     when = (
         ""
         if turn.until is None
@@ -87,7 +87,7 @@ def show_recovery(store: str, *, endpoint: str | None, key_files: list[Path], as
     if as_json:
         show_json(recovery_json(found))
     else:
-        tell_recovery(found)
+        print_recovery(found)
         if not found.recovery.reaches and not found.segments:
             note("The store has no physical backup and no WAL.")
     if found.recovery.gaps:

@@ -91,7 +91,7 @@ def read_keys(files: list[Path]) -> tuple[Kek, ...]:
     return tuple({key.id: key for key in found}.values())
 
 
-def working(max_rate: int | None) -> tuple[StopFlag, ProgressTracker]:
+def start_tracking(max_rate: int | None) -> tuple[StopFlag, ProgressTracker]:
     """Return the stop flag and progress tracker for a long command. `max_rate` is in bytes per second."""
     stop = StopFlag()
     return stop, ProgressTracker(throttle=Throttle(max_rate, stop.sleep) if max_rate is not None else None)
@@ -101,7 +101,7 @@ def backup(
     url: str, store: str, *, endpoint: str | None, key_files: list[Path], unencrypted: bool, compress: bool,
     directory: bool, jobs: int, max_rate: int | None, databases: list[str], as_json: bool,
 ) -> None:  # fmt: skip
-    stop, tracker = working(max_rate)
+    stop, tracker = start_tracking(max_rate)
 
     async def work() -> tuple[OpenedManifest, tuple[str, ...], Store]:
         keys = read_keys(key_files)
@@ -128,7 +128,7 @@ def backup(
         opened, warnings = await engine.backup(request)
         return opened, warnings, where
 
-    opened, warnings, where = terminal.run(work(), line=lambda: line(tracker), stop=stop.set)
+    opened, warnings, where = terminal.run(work(), line=lambda: format_progress(tracker), stop=stop.set)
     body = opened.body
     for warning in warnings:
         note(f"warning: {warning}")
@@ -142,7 +142,7 @@ def backup(
     )
 
 
-def line(tracker: ProgressTracker) -> str:
+def format_progress(tracker: ProgressTracker) -> str:
     progress = tracker.read()
     percent = f" {progress.percent} %" if progress.percent is not None else ""
     return f"{progress.step}{percent}" + (f": {progress.message}" if progress.message else "")

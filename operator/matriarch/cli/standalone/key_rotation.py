@@ -18,7 +18,7 @@ def show_keys(store: str, *, endpoint: str | None, as_json: bool) -> None:
     async def work() -> list[DataKeyEntry]:
         where = open_store(parse_store(store, endpoint))
         await asyncio.to_thread(where.check)
-        return await asyncio.to_thread(lambda: list(key_rotation.holders(where)))
+        return await asyncio.to_thread(lambda: list(key_rotation.list_data_keys(where)))
 
     found = terminal.run(work(), line=lambda: "reading headers")
     if as_json:

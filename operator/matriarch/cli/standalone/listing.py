@@ -7,13 +7,20 @@ from pathlib import Path
 from typing import NamedTuple
 
 from matriarch.cli import terminal
-from matriarch.cli.standalone.context import cluster_store, describe, line, parse_store, read_keys, working
-from matriarch.cli.standalone.recovery_window import recovery_json, tell_recovery
+from matriarch.cli.standalone.context import (
+    cluster_store,
+    describe,
+    format_progress,
+    parse_store,
+    read_keys,
+    start_tracking,
+)
+from matriarch.cli.standalone.recovery_window import print_recovery, recovery_json
 from matriarch.cli.terminal import Exit, note, show, show_json
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.dump.database import explained
+from matriarch.engines.postgresql.dump.database import translate_errors
 from matriarch.engines.postgresql.load import loader, restore
 from matriarch.engines.postgresql.logical.fingerprint import Difference
 from matriarch.engines.postgresql.server import Server, Session
@@ -107,7 +114,7 @@ def verify(
     store: str, backup_id: str, *, endpoint: str | None, key_files: list[Path], against: str | None,
     allow_unencrypted: bool, max_rate: int | None, as_json: bool,
 ) -> None:  # fmt: skip
-    stop, tracker = working(max_rate)
+    stop, tracker = start_tracking(max_rate)
 
     below: list[str] = []
     place = terminal.run(asyncio.to_thread(cluster_store, store, endpoint), line=lambda: "looking for backups")
@@ -143,7 +150,7 @@ def verify(
             await asyncio.to_thread(restorable, open_store(place, stop), read_keys(key_files)),
         )
 
-    opened, differences, reach = terminal.run(work(), line=lambda: line(tracker), stop=stop.set)
+    opened, differences, reach = terminal.run(work(), line=lambda: format_progress(tracker), stop=stop.set)
     found = {name: [str(d) for d in some] for name, some in differences.items() if some}
     if as_json:
         tables = [
@@ -162,7 +169,7 @@ def verify(
             note("Suspect: pages failed their checksums during the backup, so it does not count as a good backup")
         note("No other backup and no WAL was read. Omit --backup and --quick to verify the whole store.")
         if reach is not None:
-            tell_recovery(reach)
+            print_recovery(reach)
     elif not found:
         show(
             f"The database matches {opened.body.name}: all row counts and hashes are equal in "
@@ -181,7 +188,7 @@ async def _compare(server: Server, opened: OpenedManifest, tracker: ProgressTrac
     for database in opened.details.databases:
         session: Session = await server.connect(database.name, name="matriarch verify")
         try:
-            with explained():
+            with translate_errors():
                 async with session.transaction(isolation="repeatable_read", readonly=True):
                     found[database.name] = await restore.compare_database(session, database, tracker)
         finally:

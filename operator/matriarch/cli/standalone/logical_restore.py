@@ -7,13 +7,13 @@ from pathlib import Path
 from typing import Any
 
 from matriarch.cli import terminal
-from matriarch.cli.standalone.context import cluster_store, line, read_keys, working
+from matriarch.cli.standalone.context import cluster_store, format_progress, read_keys, start_tracking
 from matriarch.cli.terminal import note, show, show_json
 from matriarch.common.jsonclass import encode
 from matriarch.engines.postgresql import subscriptions
 from matriarch.engines.postgresql.load import restore
 from matriarch.engines.postgresql.load.request import RestoreRequest
-from matriarch.engines.postgresql.server import Server, choose
+from matriarch.engines.postgresql.server import Server, choose_server
 from matriarch.jobs.spec import RestoreTask
 from matriarch.repository.names import new_id
 from matriarch.repository.stores.factory import open_store
@@ -24,12 +24,12 @@ def restore_to(
     databases: list[str], allow_unencrypted: bool, trust_source: bool, amcheck: bool, jobs: int, max_rate: int | None,
     as_json: bool,
 ) -> None:  # fmt: skip
-    stop, tracker = working(max_rate)
+    stop, tracker = start_tracking(max_rate)
 
     async def work() -> Any:
         keys = read_keys(key_files)
         server = Server.from_url(to)
-        await choose([server], "any")  # test the connection before spending minutes on the store
+        await choose_server([server], "any")  # test the connection before spending minutes on the store
         where = await asyncio.to_thread(cluster_store, store, endpoint, stop)
         request = RestoreRequest(
             store=open_store(where, stop),
@@ -51,7 +51,7 @@ def restore_to(
         )
         return await restore.restore(request)
 
-    done = terminal.run(work(), line=lambda: line(tracker), stop=stop.set)
+    done = terminal.run(work(), line=lambda: format_progress(tracker), stop=stop.set)
     for warning in tracker.warnings:
         note(f"warning: {terminal.printable(warning)}")
     if as_json:

@@ -8,7 +8,14 @@ from dataclasses import replace
 from pathlib import Path
 
 from matriarch.cli import terminal
-from matriarch.cli.standalone.context import cluster_store, describe, line, parse_store, read_keys, working
+from matriarch.cli.standalone.context import (
+    cluster_store,
+    describe,
+    format_progress,
+    parse_store,
+    read_keys,
+    start_tracking,
+)
 from matriarch.cli.terminal import Exit, note, show, show_json
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Refused, Unavailable
@@ -18,11 +25,11 @@ from matriarch.decide.restore.pitr import Archive, Target
 from matriarch.engines.postgresql.basebackup import backup as engine
 from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.engines.postgresql.recovery import restore as physical_restore
-from matriarch.engines.postgresql.recovery.plan import ends_early
+from matriarch.engines.postgresql.recovery.plan import early_end_message
 from matriarch.engines.postgresql.server import Server
 from matriarch.engines.postgresql.wal_archive import main as archive
 from matriarch.engines.postgresql.wal_archive.config import ArchiveConfig
-from matriarch.engines.postgresql.wal_archive.restorable import base_of, look_for, newest_for, read_archive
+from matriarch.engines.postgresql.wal_archive.restorable import base_of, choose_backup, read_archive, require_route
 from matriarch.engines.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
@@ -36,7 +43,7 @@ def backup(
     url: str, store: str, pgdata: Path, *, endpoint: str | None, key_files: list[Path], unencrypted: bool, jobs: int,
     max_rate: int | None, level: int, max_increments: int | None, as_json: bool,
 ) -> None:  # fmt: skip
-    stop, tracker = working(max_rate)
+    stop, tracker = start_tracking(max_rate)
 
     async def work() -> OpenedManifest:
         keys = read_keys(key_files)
@@ -55,7 +62,7 @@ def backup(
             )
         )
 
-    opened = terminal.run(work(), line=lambda: line(tracker), stop=stop.set)
+    opened = terminal.run(work(), line=lambda: format_progress(tracker), stop=stop.set)
     body = opened.body
     assert body.physical is not None
     for warning in body.warnings:
@@ -91,7 +98,7 @@ def restore(
     Without `restore_command`, the WAL archive is not used. Files in the data directory `reuse` that match the backup
     are copied instead of downloaded.
     """
-    stop, tracker = working(max_rate)
+    stop, tracker = start_tracking(max_rate)
     directory = directory.absolute()
 
     def fill() -> OpenedManifest:
@@ -103,8 +110,8 @@ def restore(
             # If no backup is good, use the newest: it either fails with the reason or has an accepted fault.
             body = body or physical_restore.find(place, backup_id, keys, allow_unencrypted).body
             # Pin the name, because another backup may become the latest.
-            way = look_for(archived, body, target, torn=True)
-            if target.kind == "latest" and (early := ends_early(way, base_of(body))):
+            way = require_route(archived, body, target, torn=True)
+            if target.kind == "latest" and (early := early_end_message(way, base_of(body))):
                 note(early)
             timeline, wanted = way.timeline, body.name
         request = physical_restore.PhysicalRestoreRequest(
@@ -125,7 +132,7 @@ def restore(
         )
         return physical_restore.restore(request)
 
-    opened = terminal.run(in_thread(fill), line=lambda: line(tracker), stop=stop.set)
+    opened = terminal.run(in_thread(fill), line=lambda: format_progress(tracker), stop=stop.set)
     if as_json:
         taken = {} if reuse is None else {"bytesTaken": tracker.reused}
         show_json(describe(opened.manifest) | taken)
@@ -151,7 +158,7 @@ def _newest_good(
     Raises Refused if all of them ended after the target.
     """
     try:
-        found, choice = newest_for(store, keys, target, archived, accept_suspect=accept_suspect)
+        found, choice = choose_backup(store, keys, target, archived, accept_suspect=accept_suspect)
     except Refused as error:
         if error.reason != Reason.BACKUP_NOT_FOUND:
             raise
@@ -190,7 +197,7 @@ def serve_wal(store: str, directory: Path, *, endpoint: str | None, key_files: l
         stop = StopFlag()
         try:
             found = replace(config, store=await asyncio.to_thread(cluster_store, store, endpoint, stop))
-            await asyncio.to_thread(archive.make_vault, found, system, stop, keys)
+            await asyncio.to_thread(archive.open_wal_repository, found, system, stop, keys)
         finally:
             stop.set()
         return found

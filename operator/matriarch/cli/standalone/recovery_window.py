@@ -12,7 +12,7 @@ from matriarch.engines.postgresql.wal_archive.restorable import Restorable
 from matriarch.postgres.lsn import format_lsn
 
 
-def tell_recovery(found: Restorable) -> None:
+def print_recovery(found: Restorable) -> None:
     """Print the restorable ranges and gaps. Print nothing if there is no physical backup and no archive."""
     if found.recovery.reaches:
         head = ("BACKUP", "TIMELINE", "FROM", "TO", "FROM LSN", "TO LSN", "STATE")
@@ -57,7 +57,7 @@ def windows(found: Restorable) -> list[tuple[datetime, datetime]]:
     return spans
 
 
-def lost_with(name: WalName, found: Restorable) -> str:
+def describe_loss(name: WalName, found: Restorable) -> str:
     """Describe what cannot be restored because this archived file is damaged."""
     if name.kind == "history":
         return f"recovery cannot follow timeline {name.timeline}, except from a backup made on it"

@@ -8,17 +8,17 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from matriarch.cli import terminal
-from matriarch.cli.standalone.context import line, parse_store, read_keys, working
-from matriarch.cli.standalone.verify_report import StoreVerification, found_json, tell
+from matriarch.cli.standalone.context import format_progress, parse_store, read_keys, start_tracking
+from matriarch.cli.standalone.verify_report import StoreVerification, print_report, report_json
 from matriarch.cli.terminal import Exit, show_json
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.verify import BackupVerification, read_all, read_small, system_of
+from matriarch.engines.postgresql.verify import BackupVerification, read_all, system_of, verify_metadata
 from matriarch.engines.postgresql.wal_archive.listing import read_listing
 from matriarch.engines.postgresql.wal_archive.restorable import restorable
-from matriarch.engines.postgresql.wal_archive.verify import ArchiveVerification, reread
+from matriarch.engines.postgresql.wal_archive.verify import ArchiveVerification, verify_files
 from matriarch.repository import catalog, ownership
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.stores.base import Store
@@ -26,7 +26,7 @@ from matriarch.repository.stores.factory import open_store
 
 
 @dataclass(slots=True)
-class _Reading:
+class _Verifier:
     keys: tuple[Kek, ...]
     allow_unencrypted: bool
     tracker: ProgressTracker
@@ -37,7 +37,7 @@ class _Reading:
     def cluster(self, store: Store) -> StoreVerification:
         known = catalog.read_catalog(store)
         system, fault = system_of(store, known)
-        small = read_small(store, self.keys, self.stop) | ({} if fault is None else {ownership.OWNER: fault})
+        small = verify_metadata(store, self.keys, self.stop) | ({} if fault is None else {ownership.OWNER: fault})
         backups = tuple(self._backups(store, known))
         self.doing = f"{store.address}: "
         wal = self._wal(store, system)
@@ -62,20 +62,20 @@ class _Reading:
             return ArchiveVerification(
                 len(files), {}, {s.key: "from an unidentified database system" for s in files}, 0
             )
-        return reread(
+        return verify_files(
             store, files, self.keys, system, self.tracker, self.stop, allow_unencrypted=self.allow_unencrypted
         )
 
     def progress(self) -> str:
-        return f"{self.doing}{line(self.tracker)}"
+        return f"{self.doing}{format_progress(self.tracker)}"
 
 
 def verify_all(
     store: str, *, endpoint: str | None, key_files: list[Path], allow_unencrypted: bool, max_rate: int | None,
     as_json: bool,
 ) -> None:  # fmt: skip
-    stop, tracker = working(max_rate)
-    reading = _Reading(read_keys(key_files), allow_unencrypted, tracker, stop)
+    stop, tracker = start_tracking(max_rate)
+    reading = _Verifier(read_keys(key_files), allow_unencrypted, tracker, stop)
 
     async def work() -> list[str]:
         spec = parse_store(store, endpoint)
@@ -100,11 +100,11 @@ def verify_all(
 
     folders, broken_off = terminal.run(as_far_as_it_goes(), line=reading.progress, stop=stop.set)
     if as_json:
-        values = [found_json(one) for one in reading.found]
+        values = [report_json(one) for one in reading.found]
         show_json(values[0] if folders == [""] else {"clusters": values})
     else:
         for one in reading.found:
-            tell(one, named=folders != [""])
+            print_report(one, named=folders != [""])
     if broken_off is not None:
         terminal.fail(broken_off)
     if not all(one.well for one in reading.found):

@@ -9,7 +9,7 @@ from typing import Any
 
 from matriarch.cli import terminal
 from matriarch.cli.standalone.context import describe
-from matriarch.cli.standalone.recovery_window import lost_with, recovery_json, tell_recovery
+from matriarch.cli.standalone.recovery_window import describe_loss, print_recovery, recovery_json
 from matriarch.cli.terminal import note, show
 from matriarch.common.progress import size
 from matriarch.engines.postgresql.verify import BackupVerification
@@ -38,7 +38,7 @@ class StoreVerification:
         return all(one.whole and not one.manifest.body.suspect for one in self.backups)
 
 
-def tell(found: StoreVerification, *, named: bool) -> None:
+def print_report(found: StoreVerification, *, named: bool) -> None:
     """Print the result. `named` adds the address as a heading, for a folder that was found under a prefix."""
     if named:
         show(f"{found.address}:")
@@ -57,10 +57,10 @@ def tell(found: StoreVerification, *, named: bool) -> None:
     if found.wal.files:
         whole_files = found.wal.files - len(found.wal.damaged.keys() | found.wal.unopened.keys())
         show(f"{whole_files} of {found.wal.files} WAL files are intact: verified every byte of them.")
-    _tell_unopened(found)
+    _print_unchecked(found)
     for key, why, means in _damaged(found):
         note(f"damaged: {key}: {why} {means[0].upper()}{means[1:]}.")
-    tell_recovery(found.reach)
+    print_recovery(found.reach)
 
 
 def _state(one: BackupVerification) -> str:
@@ -71,7 +71,7 @@ def _state(one: BackupVerification) -> str:
     return "Suspect: pages failed their checksums during the backup" if one.manifest.body.suspect else "intact"
 
 
-def _tell_unopened(found: StoreVerification) -> None:
+def _print_unchecked(found: StoreVerification) -> None:
     for why, count in Counter(one.unopened for one in found.backups if one.unopened).items():
         note(
             f"not checked: the content of {count} backups is {why}. For each, the first object matches the "
@@ -89,10 +89,10 @@ def _tell_unopened(found: StoreVerification) -> None:
 def _damaged(found: StoreVerification) -> list[tuple[str, str, str]]:
     """Return the key, error and impact of each damaged object, except the backups already in the table."""
     all_of_it = [(one.key, str(one.error), "its backup cannot be restored") for one in found.broken]
-    all_of_it += [(key, _sentence(why), _means(key)) for key, why in sorted(found.small.items())]
+    all_of_it += [(key, _sentence(why), _describe_impact(key)) for key, why in sorted(found.small.items())]
     for key, why in sorted(found.wal.damaged.items()):
         name = _wal_name(key)
-        all_of_it.append((key, _sentence(why), lost_with(name, found.reach)))
+        all_of_it.append((key, _sentence(why), describe_loss(name, found.reach)))
     return all_of_it
 
 
@@ -102,7 +102,7 @@ def _wal_name(key: str) -> WalName:
     return name
 
 
-def _means(key: str) -> str:
+def _describe_impact(key: str) -> str:
     if key == OWNER:
         return (
             "manual restores still work, but nothing is written to this store and no WAL is read until the file "
@@ -117,7 +117,7 @@ def _sentence(why: str) -> str:
     return why if why.endswith(".") else f"{why[0].upper()}{why[1:]}."
 
 
-def found_json(found: StoreVerification) -> dict[str, Any]:
+def report_json(found: StoreVerification) -> dict[str, Any]:
     return {
         "store": found.address,
         "whole": found.well,

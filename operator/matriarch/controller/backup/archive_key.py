@@ -28,7 +28,7 @@ async def ensure(view: ClusterView, env: Env) -> ApiError | None:
     b = view.blueprint
     wanted = b.defaults.wal_archive
     key = b.defaults.backup_keys[wanted.name] if wanted is not None else None
-    if wanted is None or key is None or key.name != encryption_key.made_for(b.name):
+    if wanted is None or key is None or key.name != encryption_key.generated_secret_name(b.name):
         return None
     if await env.kube.get("Secret", b.namespace, key.name) is not None:
         return None
@@ -42,7 +42,7 @@ async def ensure(view: ClusterView, env: Env) -> ApiError | None:
     return None
 
 
-def held_back(plan: Plan, view: ClusterView) -> Plan:
+def postpone_archiving(plan: Plan, view: ClusterView) -> Plan:
     """Return the plan without the ConfigMap update that would start WAL archiving.
 
     This applies while the key is missing, because WAL that cannot be archived would accumulate on the volume.

@@ -24,7 +24,7 @@ from matriarch.controller.cluster.view import ERASING
 from matriarch.controller.env import Env
 from matriarch.decide.backup.auto_archive import AutoArchiveFacts, AutoArchiveState, step, wants_to_begin
 from matriarch.decide.backup.auto_archive import store as goes_to
-from matriarch.decide.jobs import lacking
+from matriarch.decide.jobs import check_dependency
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import names
@@ -35,7 +35,7 @@ PODS_WITHIN = timedelta(minutes=10)
 """How long it waits for Pods to be replaced, when the running Pods lack the credentials for the archive."""
 
 
-def settled(
+def with_effective_archive(
     cluster: DatabaseCluster, defaults: ClusterDefaults, notes: Mapping[str, str] | None = None
 ) -> ClusterDefaults:
     """Return `defaults` with the effective WAL archive, from the status or, failing that, from the Lease.
@@ -63,12 +63,12 @@ def _in_force(cluster: DatabaseCluster, defaults: ClusterDefaults, begun: AutoAr
 
 
 def for_backups(cluster: DatabaseCluster, defaults: ClusterDefaults) -> ClusterDefaults:
-    """Return the same as `settled`, except that `wal_archive` is None until the archive has started."""
-    found = settled(cluster, defaults)
+    """Return the same as `with_effective_archive`, except that `wal_archive` is None until the archive has started."""
+    found = with_effective_archive(cluster, defaults)
     return replace(found, wal_archive=None) if found.wal_archive is not None and found.wal_archive.waits else found
 
 
-async def note(
+async def next_archive_status(
     cluster: DatabaseCluster, defaults: ClusterDefaults, open_: tuple[Object, ...], env: Env
 ) -> Object | None:
     """Return the new value of `status.backup.archive`. `open_` holds the cluster's unfinished Backups."""
@@ -77,7 +77,7 @@ async def note(
         lease = await env.kube.get("Lease", cluster.metadata.namespace, cluster.metadata.name)
         begun = _on_lease((lease or {}).get("metadata", {}).get("annotations") or {})
     wal = _in_force(cluster, replace(defaults, wal_archive=asked), begun).wal_archive
-    look = _look(cluster, wal, open_, env)
+    look = _collect_facts(cluster, wal, open_, env)
     if asked is not None and not asked.waits:
         # Remember the last store that worked, in case the archive is later removed from the spec.
         found = AutoArchiveState(store=wal.name, proven=True) if look.stored and wal is not None else begun
@@ -92,7 +92,7 @@ async def note(
     return _status(found)
 
 
-async def awaited(
+async def wait_for_archive(
     backup: Object, cluster: DatabaseCluster, defaults: ClusterDefaults, open_: tuple[Object, ...], env: Env
 ) -> Verdict | None:
     """Return why this physical Backup must wait for the archive to start, or None if it can begin.
@@ -102,7 +102,7 @@ async def awaited(
     asked, made = wal_archive(cluster.spec), parse_time(backup["metadata"]["creationTimestamp"])
     if asked is None or not asked.waits or cluster.status.wal_archive is not None or not _into(backup, cluster, asked):
         return None
-    begun, look = _noted(cluster), _look(cluster, None, open_, env)
+    begun, look = _noted(cluster), _collect_facts(cluster, None, open_, env)
     if begun is not None and begun.works and not begun.proven:
         late = look.now - (begun.since or look.now) > WITHIN
     else:
@@ -115,7 +115,7 @@ async def awaited(
     return Verdict(Readiness.WORKING, "ArchiveBegins", message)
 
 
-def trouble(cluster: DatabaseCluster) -> str:
+def abandon_reason(cluster: DatabaseCluster) -> str:
     """Return why the automatic archive was abandoned, or an empty string if it was not."""
     begun, asked = _noted(cluster), wal_archive(cluster.spec)
     if begun is None or begun.works or asked is None or not asked.waits:
@@ -123,7 +123,7 @@ def trouble(cluster: DatabaseCluster) -> str:
     return begun.why or "WAL was written faster than it was archived."
 
 
-def _look(
+def _collect_facts(
     cluster: DatabaseCluster, wal: WalArchiveDefaults | None, open_: tuple[Object, ...], env: Env
 ) -> AutoArchiveFacts:
     """Collect the facts for the automatic archive's rules. `wal` is the effective archive."""
@@ -175,11 +175,11 @@ async def _can_begin(cluster: DatabaseCluster, defaults: ClusterDefaults, env: E
     if wal is None:
         return False
     needs = await backup_store.needs(env.kube, cluster.metadata.namespace, _place(cluster, defaults, wal))
-    return all(lacking(need) is None for need in needs) and await _is_read_here(cluster, defaults, wal, env)
+    return all(check_dependency(need) is None for need in needs) and await _is_read_here(cluster, defaults, wal, env)
 
 
 async def _is_read_here(cluster: DatabaseCluster, defaults: ClusterDefaults, wal: WalArchiveDefaults, env: Env) -> bool:
-    return await backup_store.is_read_here(env.kube, cluster.metadata.namespace, _place(cluster, defaults, wal))
+    return await backup_store.can_decrypt(env.kube, cluster.metadata.namespace, _place(cluster, defaults, wal))
 
 
 def _place(cluster: DatabaseCluster, defaults: ClusterDefaults, wal: WalArchiveDefaults) -> StoreLocation:

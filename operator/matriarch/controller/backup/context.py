@@ -57,7 +57,7 @@ class BackupContext:
     @property
     def open(self) -> tuple[Object, ...]:
         """The unfinished Backups, oldest first."""
-        return tuple(b for b in self.backups if not over(b) and not b["metadata"].get("deletionTimestamp"))
+        return tuple(b for b in self.backups if not is_finished(b) and not b["metadata"].get("deletionTimestamp"))
 
     @property
     def own(self) -> tuple[Object, ...]:
@@ -90,7 +90,7 @@ async def gather(namespace: str, name: str, env: Env) -> BackupContext:
     now = env.now()
     found = await env.kube.get("DatabaseCluster", namespace, name)
     cluster = DatabaseCluster.model_validate(found) if found is not None else None
-    ours = tuple(sorted(await backups_of(env.kube, namespace, name), key=order))
+    ours = tuple(sorted(await backups_of(env.kube, namespace, name), key=creation_order))
     restores = await env.kube.list("Restore", namespace)
     schedules = await env.kube.list("BackupSchedule", namespace)
     return BackupContext(
@@ -103,7 +103,7 @@ async def gather(namespace: str, name: str, env: Env) -> BackupContext:
         backups=ours,
         restores=tuple(r for r in restores if r["spec"]["target"]["cluster"] == name),
         schedules=tuple(s for s in schedules if s["spec"]["cluster"] == name),
-        proven=tuple(sorted(records.proven(ours, restores, schedules))),
+        proven=tuple(sorted(records.verified_backup_ids(ours, restores, schedules))),
         read=being_read(ours, restores),
         choosing=next((r["metadata"]["name"] for r in restores if is_choosing(r, now)), ""),
     )
@@ -136,7 +136,7 @@ def being_read(backups: Iterable[Object], restores: Iterable[Object]) -> tuple[s
     by_record = {b["metadata"]["name"]: (b.get("status") or {}).get("id") for b in backups}
     found = set()
     for restore in restores:
-        if over(restore):
+        if is_finished(restore):
             continue
         if chosen := names.parse((restore.get("status") or {}).get("backupName") or ""):
             found.add(chosen.id)
@@ -156,7 +156,9 @@ def _waits_for_backup(restore: Object) -> bool:
 def is_choosing(restore: Object, now: datetime) -> bool:
     """Return whether only the Restore's check can determine its backup, and that check may still be running."""
     known = (restore.get("status") or {}).get("backupName") or restore["spec"]["source"].get("backup")
-    return not over(restore) and not known and not _named(restore) and now - created(restore) < CHOOSES_WITHIN
+    return (
+        not is_finished(restore) and not known and not _named(restore) and now - creation_time(restore) < CHOOSES_WITHIN
+    )
 
 
 def _named(restore: Object) -> str:
@@ -170,7 +172,7 @@ def _named(restore: Object) -> str:
     return "" if wanted == "latest" or names.is_short(wanted) else wanted
 
 
-def cluster_place(around: BackupContext, wanted: str | None) -> StoreLocation | None:
+def cluster_store_location(around: BackupContext, wanted: str | None) -> StoreLocation | None:
     """Return the location of the named store in the cluster's current spec. The default is the first store."""
     cluster, defaults = around.cluster, around.defaults
     if cluster is None or defaults is None or cluster.spec.backup is None:
@@ -195,7 +197,7 @@ def beside_archive(around: BackupContext, place: StoreLocation | None) -> bool:
     a new folder.
     """
     wanted = around.defaults.wal_archive if around.defaults is not None else None
-    archive = cluster_place(around, wanted.name) if wanted is not None else None
+    archive = cluster_store_location(around, wanted.name) if wanted is not None else None
     if place is None or archive is None or not archive.folder:
         return False
     return backup_store.address(archive) == backup_store.address(place)
@@ -203,19 +205,19 @@ def beside_archive(around: BackupContext, place: StoreLocation | None) -> bool:
 
 def is_base(around: BackupContext, backup: Object) -> bool:
     """Return whether the cluster's current WAL archive can be replayed onto this complete Backup."""
-    place = backup_store.place_of(Backup.model_validate(backup))
+    place = backup_store.location_of(Backup.model_validate(backup))
     return backup["spec"].get("method") == "physical" and beside_archive(around, place)
 
 
 async def prepare(env: Env, around: BackupContext, place: StoreLocation) -> None:
     """Create the operator-managed encryption key, and create or expand the claim of a local store."""
     await encryption_key.ensure(env.kube, around.namespace, around.name, place, around.backups)
-    wanted = backup_store.wanted_claim(place, around.namespace, labels(around.name, "store"))
+    wanted = backup_store.desired_claim(place, around.namespace, labels(around.name, "store"))
     if wanted is None:
         return
     there = await env.kube.get(wanted["kind"], around.namespace, wanted["metadata"]["name"])
     if there is not None:
-        await encryption_key.keep(env.kube, there, wanted["metadata"]["labels"])
+        await encryption_key.protect_from_pruning(env.kube, there, wanted["metadata"]["labels"])
         await _grow(env, around, there, wanted)
         return
     try:
@@ -245,19 +247,19 @@ async def _grow(env: Env, around: BackupContext, there: Object, wanted: Object) 
             await env.recorder.record(around.cluster_object, "StoreNotGrown", told, kind="Warning")
 
 
-def over(backup: Object) -> bool:
+def is_finished(backup: Object) -> bool:
     """Return whether a Backup or Restore has finished. A finished one never changes again."""
     phase = (backup.get("status") or {}).get("phase")
     return phase in (Phase.COMPLETE, Phase.FAILED)
 
 
-def created(backup: Object) -> datetime:
+def creation_time(backup: Object) -> datetime:
     """Return the object's creation time."""
     time = parse_time(backup["metadata"]["creationTimestamp"])
     assert time is not None
     return time
 
 
-def order(backup: Object) -> tuple[datetime, str]:
+def creation_order(backup: Object) -> tuple[datetime, str]:
     """Return the sort key that orders Backups and Restores by creation time."""
-    return created(backup), backup["metadata"]["name"]
+    return creation_time(backup), backup["metadata"]["name"]

@@ -14,7 +14,7 @@ from dataclasses import replace
 
 from matriarch.controller.backup.store import StoreLocation, key_id
 from matriarch.decide.backup.encryption import SAVED, KeyDependency
-from matriarch.decide.jobs import Need, Phase
+from matriarch.decide.jobs import JobDependency, Phase
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import ApiError, Conflict, Forbidden, Invalid, WebhookUnavailable
 from matriarch.repository.crypto.keys import Kek
@@ -27,12 +27,12 @@ KEY_ID = "matriarch.dev/key-id"
 log = logging.getLogger(__name__)
 
 
-def made_for(cluster: str) -> str:
+def generated_secret_name(cluster: str) -> str:
     """Return the name of the Secret that holds the cluster's generated key."""
     return f"{cluster}-backup-key"
 
 
-def depends(secret: str, backups: Iterable[Object]) -> str | None:
+def find_dependent_backup(secret: str, backups: Iterable[Object]) -> str | None:
     """Return the name of a Backup that was started with the key in this Secret, if there is one."""
     for backup in backups:
         status = backup.get("status") or {}
@@ -75,12 +75,12 @@ async def ensure(kube: Kube, namespace: str, cluster: str, place: StoreLocation,
 
     A Secret with a user-chosen name must be created by the user.
     """
-    if place.key is None or place.key.name != made_for(cluster) or (place.key.key or KEY) != KEY:
+    if place.key is None or place.key.name != generated_secret_name(cluster) or (place.key.key or KEY) != KEY:
         return
     there = await kube.get("Secret", namespace, place.key.name)
     if there is not None:
-        await keep(kube, there, labels(cluster, "key"))
-    if there is not None or depends(place.key.name, backups):
+        await protect_from_pruning(kube, there, labels(cluster, "key"))
+    if there is not None or find_dependent_backup(place.key.name, backups):
         return
     key = Kek.generate()
     text = base64.b64encode(key.secret)
@@ -104,7 +104,7 @@ async def ensure(kube: Kube, namespace: str, cluster: str, place: StoreLocation,
     log.info("generated encryption key %s for the backups of %s/%s", key.id, namespace, cluster)
 
 
-async def keep(kube: Kube, there: Object, ours: Mapping[str, str]) -> ApiError | None:
+async def protect_from_pruning(kube: Kube, there: Object, ours: Mapping[str, str]) -> ApiError | None:
     """Add the annotations that prevent pruning to an object that an earlier operator version created without them.
 
     `ours` holds the labels that identify the object as the operator's. If a policy or a webhook rejects the patch, the
@@ -121,13 +121,13 @@ async def keep(kube: Kube, there: Object, ours: Mapping[str, str]) -> ApiError |
     return None
 
 
-def say_lost(
-    needs: tuple[Need, ...], place: StoreLocation, cluster: str, backups: Iterable[Object]
-) -> tuple[Need, ...]:
+def report_lost_key(
+    needs: tuple[JobDependency, ...], place: StoreLocation, cluster: str, backups: Iterable[Object]
+) -> tuple[JobDependency, ...]:
     """Report a missing generated key as `KeyLost` if backups depend on it, with a message that explains the risk."""
-    if place.key is None or place.key.name != made_for(cluster):
+    if place.key is None or place.key.name != generated_secret_name(cluster):
         return needs
-    holder = depends(place.key.name, backups)
+    holder = find_dependent_backup(place.key.name, backups)
     if holder is None:
         return needs
     lost = (
@@ -148,7 +148,7 @@ def fingerprint(secret: Object | None, entry: str | None) -> str | None:
     return key_id(secret, entry or KEY)
 
 
-def saved(secret: Object | None) -> bool:
+def is_marked_saved(secret: Object | None) -> bool:
     """Return whether a user has annotated the Secret to confirm that a copy of the key is kept elsewhere."""
     annotations = ((secret or {}).get("metadata") or {}).get("annotations") or {}
     return str(annotations.get(SAVED, "")).lower() in ("true", "yes")

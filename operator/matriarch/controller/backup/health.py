@@ -10,12 +10,12 @@ from typing import Any
 
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.controller.backup import auto_archive, encryption_key, objectives, store_keys, store_maintenance
-from matriarch.controller.backup.context import OF_CLUSTER, BackupContext, cluster_place, prepare
+from matriarch.controller.backup.context import OF_CLUSTER, BackupContext, cluster_store_location, prepare
 from matriarch.controller.backup.job import SCHEDULE_LABEL
 from matriarch.controller.backup.status import is_suspect, parse_time, rfc3339
 from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
-from matriarch.controller.metrics.backup import figures
+from matriarch.controller.metrics.backup import backup_gauges
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.schedule import cron
@@ -27,7 +27,7 @@ from matriarch.kube.client import Object
 from matriarch.kube.errors import NotFound
 
 MANAGER = "matriarch-backup"
-LOOK_EVERY = 60.0
+CHECK_INTERVAL = 60.0
 """Seconds between two health checks. Polling is needed because no event signals an overdue backup."""
 TYPES = (
     "BackupHealthy",
@@ -51,7 +51,7 @@ def wake(env: Env, cluster: Object) -> None:
     if ours is None or ours.get("observedGeneration") != metadata.get("generation"):
         env.queue.add(key)
     else:
-        env.queue.add_after(key, LOOK_EVERY)
+        env.queue.add_after(key, CHECK_INTERVAL)
 
 
 async def report(env: Env, around: BackupContext) -> None:
@@ -60,13 +60,13 @@ async def report(env: Env, around: BackupContext) -> None:
     if cluster is None or around.cluster is None or cluster["metadata"].get("deletionTimestamp"):
         METRICS.clusters.pop((around.namespace, around.name), None)
         return
-    if (place := cluster_place(around, None)) is not None:
+    if (place := cluster_store_location(around, None)) is not None:
         await prepare(env, around, place)
-    keys = await store_keys.look(env, around)
+    keys = await store_keys.read_store_keys(env, around)
     healthy = _healthy(around)
-    aims = objectives.look(around)
-    tended = await store_maintenance.tend(env, around)
-    gone = await store_keys.missed(env, around, keys, tended.stores)
+    aims = objectives.evaluate_objectives(around)
+    tended = await store_maintenance.maintain_stores(env, around)
+    gone = await store_keys.missing_key_condition(env, around, keys, tended.stores)
     wanted = [
         healthy,
         *keys.conditions,
@@ -77,16 +77,16 @@ async def report(env: Env, around: BackupContext) -> None:
     ]
     status: dict[str, Any] = {"backup": _summary(around, keys)}
     if around.defaults is not None and (
-        begun := await auto_archive.note(around.cluster, around.defaults, around.open, env)
+        begun := await auto_archive.next_archive_status(around.cluster, around.defaults, around.open, env)
     ):
         status["backup"]["archive"] = begun
     if aims.status is not None:
         status["objectives"] = aims.status
     if tended.stores:
-        status["backup"]["stores"] = store_keys.noted(tended.stores, keys)
+        status["backup"]["stores"] = store_keys.with_key_ids(tended.stores, keys)
     there = cluster.get("status") or {}
     METRICS.clusters[around.namespace, around.name] = {
-        **figures(
+        **backup_gauges(
             there,
             status["backup"],
             around.backups,
@@ -122,7 +122,7 @@ def _healthy(around: BackupContext) -> Condition:
     failure = (failed or {}).get("status") or {}
     status, reason, message = backup_health(
         HealthFacts(
-            configured=cluster_place(around, None) is not None,
+            configured=cluster_store_location(around, None) is not None,
             now=around.now,
             last_success=_finished(complete),
             last_failure=_finished(failed),
@@ -141,7 +141,7 @@ def _healthy(around: BackupContext) -> Condition:
 
 
 def _archives(around: BackupContext) -> bool | None:
-    place = cluster_place(around, None)
+    place = cluster_store_location(around, None)
     if around.defaults is None or place is None or place.store.local is not None:
         return None
     settings = around.cluster.spec.backup if around.cluster is not None else None
@@ -173,7 +173,7 @@ def _restoring(around: BackupContext) -> list[Condition]:
 def _summary(around: BackupContext, keys: store_keys.Keys) -> dict[str, Any]:
     complete, failed = _newest(around, Phase.COMPLETE), _newest(around, Phase.FAILED)
     status = (complete or {}).get("status") or {}
-    place = cluster_place(around, None)
+    place = cluster_store_location(around, None)
     success, failure = _finished(complete), _finished(failed)
     found = {
         "lastBackup": complete["metadata"]["name"] if complete else None,
@@ -197,7 +197,7 @@ def _newest(around: BackupContext, phase: Phase, *, suspect: bool = False) -> Ob
         if (b.get("status") or {}).get("phase") == phase
         and _finished(b)
         and is_suspect(b) == suspect
-        and run_once.again(b) is None
+        and run_once.detect_recreation(b) is None
     ]
     return max(ended, key=lambda b: (str(_finished(b)), b["metadata"]["name"]), default=None)
 
@@ -233,7 +233,7 @@ def _succeeded(schedule: Object, around: BackupContext) -> datetime | None:
     A manual backup also counts if it used the same method and the same store.
     """
     name, method = schedule["metadata"]["name"], schedule["spec"].get("method") or "logical"
-    place = cluster_place(around, schedule["spec"].get("store"))
+    place = cluster_store_location(around, schedule["spec"].get("store"))
     store = place.store.name if place is not None else None
     times = [parse_time((schedule.get("status") or {}).get("lastSuccess"))]
     for backup in around.backups:

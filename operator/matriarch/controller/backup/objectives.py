@@ -10,7 +10,7 @@ from matriarch.api.cluster.objectives import seconds
 from matriarch.controller.backup.context import BackupContext, is_base
 from matriarch.controller.backup.status import is_suspect, parse_time, rfc3339
 from matriarch.controller.schedule.drill_status import latest
-from matriarch.decide.backup.objectives import Compliance, DrillMeasurement, ObjectiveFacts, comply, exposure
+from matriarch.decide.backup.objectives import Compliance, DrillMeasurement, ObjectiveFacts, check_objectives, exposure
 from matriarch.decide.conditions import Condition
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore import wal_gaps
@@ -26,7 +26,7 @@ class ObjectivesStatus:
     figures: dict[str, float]
 
 
-def look(around: BackupContext) -> ObjectivesStatus:
+def evaluate_objectives(around: BackupContext) -> ObjectivesStatus:
     """Evaluate the objectives. Pure. A cluster without objectives gets only the RPO exposure metric."""
     asked = around.cluster.spec.objectives if around.cluster is not None else None
     rpo = seconds(asked.rpo) if asked is not None and asked.rpo else None
@@ -36,7 +36,7 @@ def look(around: BackupContext) -> ObjectivesStatus:
     figures = {} if lost is None else {"matriarch_rpo_exposure_seconds": lost}
     if rpo is None and rto is None:
         return ObjectivesStatus((), None, figures)
-    found = comply(facts)
+    found = check_objectives(facts)
     figures["matriarch_objectives_missed"] = float(found.status == "False")
     if rpo is not None:
         figures["matriarch_objective_rpo_seconds"] = float(rpo)

@@ -13,7 +13,14 @@ from typing import Any
 from matriarch.api.backup.spec import Backup
 from matriarch.controller.backup import encryption_key, health, source_members
 from matriarch.controller.backup import store as backup_store
-from matriarch.controller.backup.context import OF_CLUSTER, BackupContext, cluster_place, created, gather, prepare
+from matriarch.controller.backup.context import (
+    OF_CLUSTER,
+    BackupContext,
+    cluster_store_location,
+    creation_time,
+    gather,
+    prepare,
+)
 from matriarch.controller.backup.job import RESTORE, SCHEDULE_LABEL, backup_job
 from matriarch.controller.backup.status import backup_status, parse_time, rfc3339
 from matriarch.controller.backup.store import StoreLocation
@@ -24,7 +31,7 @@ from matriarch.controller.jobs.status import ABSENT, JobStatus
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.decide.backup.plan import BackupFacts, BackupPlan, ClusterFacts, OtherBackup, plan_backup, refused
-from matriarch.decide.jobs import Need, Phase
+from matriarch.decide.jobs import JobDependency, Phase
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, WebhookUnavailable
@@ -37,7 +44,7 @@ async def reconcile_backup(key: Key, env: Env) -> float | None:
     """Queue the reconcile that handles this Backup together with the other Backups of its cluster."""
     backup = await env.kube.get("Backup", key.namespace, key.name)
     if backup is not None:
-        await run_once.mark(env, backup)  # also marks Backups that an earlier operator version finished
+        await run_once.mark_started(env, backup)  # also marks Backups that an earlier operator version finished
         env.enqueue(OF_CLUSTER, key.namespace, backup["spec"]["cluster"])
     return None
 
@@ -52,7 +59,7 @@ async def reconcile_cluster_backups(key: Key, env: Env) -> float | None:
         backup = next((b for b in around.open if b["metadata"]["uid"] == uid), None)
         if backup is not None:
             try:
-                again.append(await _one(backup, around, env))
+                again.append(await _reconcile_one(backup, around, env))
             except ApiError as e:  # one failing Backup must not block the others; it is retried later
                 failed = failed or e
             around = await gather(key.namespace, key.name, env)  # the next Backup must see this one's new status
@@ -62,16 +69,16 @@ async def reconcile_cluster_backups(key: Key, env: Env) -> float | None:
     return min((seconds for seconds in again if seconds is not None), default=None)
 
 
-async def _one(backup: Object, around: BackupContext, env: Env) -> float | None:
+async def _reconcile_one(backup: Object, around: BackupContext, env: Env) -> float | None:
     """Reconcile one Backup, and return the seconds until it needs another reconcile."""
-    backup = await run_once.mark(env, backup)
+    backup = await run_once.mark_started(env, backup)
     metadata, status = backup["metadata"], backup.get("status") or {}
     place = await _place(backup, around, env)
     begun_already = bool(status.get("backupName"))
-    needs: tuple[Need, ...] = ()
+    needs: tuple[JobDependency, ...] = ()
     if place is not None and not begun_already:
         needs = await backup_store.needs(env.kube, around.namespace, place)
-        needs = encryption_key.say_lost(needs, place, around.name, around.backups)
+        needs = encryption_key.report_lost_key(needs, place, around.name, around.backups)
     made = int(status.get("attempt") or 0)
     name = job_name(around.name, "backup", metadata["uid"], made)
     looked = ABSENT
@@ -88,7 +95,7 @@ async def _one(backup: Object, around: BackupContext, env: Env) -> float | None:
     begun = _begin(backup, around, place) if plan.begin and place is not None else {}
     written = backup_status(backup, plan, now=around.now, job=name, begun=begun, report=looked.report)
     await _write(env, backup, written, exclusive=plan.begin)
-    await _tell(env, backup, plan)
+    await _record_events(env, backup, plan)
     if plan.finished:
         _wake(env, backup)
     return plan.requeue.total_seconds() if plan.requeue is not None else None
@@ -120,7 +127,7 @@ async def _why_it_waits(looked: JobStatus, place: StoreLocation | None, env: Env
     """
     if looked.job is None or not looked.job.waiting or place is None:
         return looked
-    lacks = await backup_store.unmet(env.kube, namespace, place, deleting=False)
+    lacks = await backup_store.missing_prerequisite(env.kube, namespace, place, deleting=False)
     return replace(looked, job=replace(looked.job, waiting=lacks or looked.job.waiting))
 
 
@@ -128,7 +135,7 @@ def _facts(
     backup: Object,
     around: BackupContext,
     place: StoreLocation | None,
-    needs: tuple[Need, ...],
+    needs: tuple[JobDependency, ...],
     looked: JobStatus,
     member: str | Verdict | None,
 ) -> BackupFacts:
@@ -136,7 +143,7 @@ def _facts(
     return BackupFacts(
         name=metadata["name"],
         cluster_name=around.name,
-        created=created(backup),
+        created=creation_time(backup),
         now=around.now,
         lacks_since=parse_time(status.get("lacksSince")),
         phase=Phase(status["phase"]) if status.get("phase") else None,
@@ -150,7 +157,7 @@ def _facts(
         job=looked.job,
         result=looked.result,
         physical=backup["spec"].get("method") == "physical",
-        again=run_once.again(backup),
+        again=run_once.detect_recreation(backup),
     )
 
 
@@ -166,14 +173,14 @@ def _cluster_facts(
         deleting=around.cluster.metadata.deletion_timestamp is not None,
         # The backup's folder is named after the system identifier, so a backup cannot start without one.
         ready_instances=(status.ready_instances or 0) if status.system_identifier else 0,
-        refusal=None if place is not None else _no_place(backup, around),
+        refusal=None if place is not None else _missing_store(backup, around),
         restoring=restoring["metadata"]["name"] if restoring else None,
         safety_backup=(restoring.get("status") or {}).get("safetyBackup") if restoring else None,
         no_member=member if isinstance(member, Verdict) else None,
     )
 
 
-def _no_place(backup: Object, around: BackupContext) -> Verdict:
+def _missing_store(backup: Object, around: BackupContext) -> Verdict:
     stores = around.cluster.spec.backup.stores if around.cluster and around.cluster.spec.backup else []
     wanted = backup["spec"].get("store")
     if not stores:
@@ -193,7 +200,7 @@ def _other(backup: Object) -> OtherBackup:
     ready: Mapping[str, Any] = next((c for c in status.get("conditions") or () if c.get("type") == "Ready"), {})
     return OtherBackup(
         name=backup["metadata"]["name"],
-        created=created(backup),
+        created=creation_time(backup),
         started=bool(status.get("backupName")),
         obstructed=bool(ready) and ready.get("reason") not in ("Queued", "ArchiveBegins"),
     )
@@ -209,7 +216,7 @@ async def _place(backup: Object, around: BackupContext, env: Env) -> StoreLocati
             key=parsed.status.key_secret,
             cluster=around.name,
         )
-    place = cluster_place(around, parsed.spec.store)
+    place = cluster_store_location(around, parsed.spec.store)
     if place is not None:
         await prepare(env, around, place)
     return place
@@ -249,7 +256,7 @@ async def _write(env: Env, backup: Object, status: Mapping[str, Any], *, exclusi
     await env.kube.apply_status({"kind": "Backup", "metadata": metadata, "status": dict(status)}, manager=MANAGER)
 
 
-async def _tell(env: Env, backup: Object, plan: BackupPlan) -> None:
+async def _record_events(env: Env, backup: Object, plan: BackupPlan) -> None:
     """Record an Event when the backup starts, completes, fails or is blocked."""
     if plan.begin:
         await env.recorder.record(backup, "BackupStarted", "The backup has started.", kind="Normal")

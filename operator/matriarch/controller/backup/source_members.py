@@ -5,7 +5,7 @@ from __future__ import annotations
 from matriarch.api.cluster.status import InstanceStatus
 from matriarch.controller.backup import auto_archive
 from matriarch.controller.backup import store as backup_store
-from matriarch.controller.backup.context import BackupContext, cluster_place
+from matriarch.controller.backup.context import BackupContext, cluster_store_location
 from matriarch.controller.env import Env
 from matriarch.decide.backup.backup_source import SourceCandidate, choose
 from matriarch.decide.verdict import Verdict
@@ -30,11 +30,11 @@ async def choose_for(backup: Object, around: BackupContext, env: Env) -> str | V
     chosen = choose(found, number=number, primary=backup["spec"].get("target") == "primary", attempt=attempt)
     if isinstance(chosen, Verdict):
         return chosen
-    return await auto_archive.awaited(backup, cluster, defaults, around.open, env) or chosen
+    return await auto_archive.wait_for_archive(backup, cluster, defaults, around.open, env) or chosen
 
 
 async def _store_claim(backup: Object, around: BackupContext, env: Env) -> Object | None:
-    place = cluster_place(around, backup["spec"].get("store"))
+    place = cluster_store_location(around, backup["spec"].get("store"))
     name = backup_store.claim(place) if place is not None else None
     return await env.kube.get("PersistentVolumeClaim", around.namespace, name) if name is not None else None
 

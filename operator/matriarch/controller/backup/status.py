@@ -8,7 +8,7 @@ from typing import Any
 
 from matriarch.api.backup.spec import WARNING_LENGTH, WARNINGS, BackupStatus
 from matriarch.decide.backup.plan import BackupPlan
-from matriarch.decide.conditions import Condition, conditions, standing
+from matriarch.decide.conditions import Condition, conditions, readiness_conditions
 from matriarch.decide.jobs import Phase
 from matriarch.decide.verdict import Verdict
 from matriarch.jobs import result
@@ -36,7 +36,7 @@ def one_shot_conditions(
     Besides Ready, Reconciling and Stalled, a finished one gets Complete or Failed, so that `kubectl wait
     --for=condition=Complete` works.
     """
-    wanted = standing(verdict)
+    wanted = readiness_conditions(verdict)
     if phase is Phase.COMPLETE:
         wanted.append(Condition("Complete", "True", verdict.reason, verdict.message))
         if verdict.reason == "Suspect":
@@ -77,7 +77,7 @@ def backup_status(
     if plan.finished:
         status["finishedAt"] = rfc3339(now)
     if plan.phase is Phase.COMPLETE and report is not None and report.backup is not None:
-        status |= reported(report.backup)
+        status |= result_fields(report.backup)
         if report.warnings:
             status["warnings"] = [warning[:WARNING_LENGTH] for warning in report.warnings[:WARNINGS]]
     if plan.phase is Phase.FAILED:
@@ -99,7 +99,7 @@ def restored_size(status: BackupStatus) -> int:
     return whole or status.size_bytes or 0
 
 
-def reported(backup: result.BackupResult) -> dict[str, Any]:
+def result_fields(backup: result.BackupResult) -> dict[str, Any]:
     """Convert the engine's result for a complete backup into status fields."""
     found = {
         "id": backup.id,

@@ -15,7 +15,7 @@ from matriarch.api.backup.stores import BackupStore, EncryptionKeyRef, LocalStor
 from matriarch.api.cluster.defaults import S3_REGION
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.errors import MatriarchError
-from matriarch.decide.jobs import Need, lacking
+from matriarch.decide.jobs import JobDependency, check_dependency
 from matriarch.kube.client import Kube, Object
 from matriarch.repository import spec as repository_spec
 from matriarch.repository.crypto.keys import Kek, PublicKey
@@ -51,7 +51,7 @@ def folder(namespace: str, cluster: str, system_identifier: str) -> str:
     return f"{namespace}/{cluster}-{system_identifier}"
 
 
-def place_of(backup: Backup) -> StoreLocation | None:
+def location_of(backup: Backup) -> StoreLocation | None:
     """Return the location of a complete Backup, using the store settings recorded in its status."""
     status = backup.status
     if status.store is None:
@@ -166,12 +166,14 @@ def claim(place: StoreLocation) -> str | None:
     return claim_name(place) if place.store.local is not None else None
 
 
-async def needs(kube: Kube, namespace: str, place: StoreLocation, *, deleting: bool = False) -> tuple[Need, ...]:
+async def needs(
+    kube: Kube, namespace: str, place: StoreLocation, *, deleting: bool = False
+) -> tuple[JobDependency, ...]:
     """Return the Secrets and the claim that a Job needs in order to start, each with its current state.
 
     `deleting` selects the credentials for a Job that deletes.
     """
-    found: list[Need] = []
+    found: list[JobDependency] = []
     name = place.store.name
     for files in store_files(place, deleting=deleting):
         there = await kube.get("Secret", namespace, files.secret)
@@ -186,7 +188,7 @@ async def needs(kube: Kube, namespace: str, place: StoreLocation, *, deleting: b
         wanted = claim_name(place)
         there = await kube.get("PersistentVolumeClaim", namespace, wanted)
         found.append(
-            Need(
+            JobDependency(
                 kind="PersistentVolumeClaim",
                 name=wanted,
                 holds=f"the backups of store {name}",
@@ -201,7 +203,7 @@ async def needs(kube: Kube, namespace: str, place: StoreLocation, *, deleting: b
     return tuple(found)
 
 
-async def is_read_here(kube: Kube, namespace: str, place: StoreLocation) -> bool:
+async def can_decrypt(kube: Kube, namespace: str, place: StoreLocation) -> bool:
     """Return whether the location's key can decrypt what it encrypts, which is false only for a public key.
 
     A missing or invalid key does not count as a public key.
@@ -215,12 +217,12 @@ async def is_read_here(kube: Kube, namespace: str, place: StoreLocation) -> bool
         return True
 
 
-async def unmet(kube: Kube, namespace: str, place: StoreLocation, *, deleting: bool = True) -> str:
+async def missing_prerequisite(kube: Kube, namespace: str, place: StoreLocation, *, deleting: bool = True) -> str:
     """Return a sentence that names a Job's missing prerequisite, or an empty string if none is missing.
 
     The Pod's own status only reports that its container is being created.
     """
-    found = (lacking(need) for need in await needs(kube, namespace, place, deleting=deleting))
+    found = (check_dependency(need) for need in await needs(kube, namespace, place, deleting=deleting))
     return next((verdict.message for verdict in found if verdict is not None), "")
 
 
@@ -232,7 +234,7 @@ def key_id(secret: Object | None, entry: str) -> str | None:
         return None
 
 
-def wanted_claim(place: StoreLocation, namespace: str, labels: dict[str, str]) -> Object | None:
+def desired_claim(place: StoreLocation, namespace: str, labels: dict[str, str]) -> Object | None:
     """Return the manifest of a local store's claim, if the operator creates it.
 
     The claim has no owner reference, because backups outlive the cluster.
@@ -265,18 +267,18 @@ def _is_a_clusters(secret: Object | None) -> bool:
     return bool(labels.get(names.CLUSTER_LABEL) or labels.get(names.BACKUP_OF_LABEL))
 
 
-def _secret(name: str, holds: str, keys: tuple[str, ...], there: Object | None) -> Need:
+def _secret(name: str, holds: str, keys: tuple[str, ...], there: Object | None) -> JobDependency:
     entries = None if there is None else frozenset(key for key, value in (there.get("data") or {}).items() if value)
-    return Need(kind="Secret", name=name, holds=holds, keys=keys, found=entries)
+    return JobDependency(kind="Secret", name=name, holds=holds, keys=keys, found=entries)
 
 
-def _with_key_problem(need: Need, entry: str, secret: Object | None) -> Need:
+def _with_key_problem(need: JobDependency, entry: str, secret: Object | None) -> JobDependency:
     if need.found is None or entry not in need.found:
         return need
     try:
         Kek.parse(_value(secret, entry), origin=f"Key {entry} of Secret {need.name}")
     except (MatriarchError, binascii.Error) as error:
-        return Need(
+        return JobDependency(
             kind=need.kind, name=need.name, holds=need.holds, keys=need.keys, found=need.found, problem=str(error)
         )
     return need

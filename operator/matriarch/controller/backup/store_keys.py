@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from matriarch.controller.backup import encryption_key
-from matriarch.controller.backup.context import BackupContext, cluster_place
+from matriarch.controller.backup.context import BackupContext, cluster_store_location
 from matriarch.controller.env import Env
 from matriarch.decide.backup import encryption
-from matriarch.decide.backup.encryption import StoreKey, protection
+from matriarch.decide.backup.encryption import StoreKey, encryption_conditions
 from matriarch.decide.conditions import Condition
 from matriarch.kube.client import Object
 
@@ -23,44 +23,48 @@ class Keys:
     conditions: tuple[Condition, ...]
 
 
-async def look(env: Env, around: BackupContext) -> Keys:
+async def read_store_keys(env: Env, around: BackupContext) -> Keys:
     """Return the key ids of the cluster's stores and the related conditions.
 
     The operator's key is generated as soon as any store refers to it, so that the user can save a copy before the first
     backup.
     """
     stores = around.cluster.spec.backup.stores if around.cluster and around.cluster.spec.backup else ()
-    places = [place for store in stores if (place := cluster_place(around, store.name)) is not None]
+    places = [place for store in stores if (place := cluster_store_location(around, store.name)) is not None]
     secrets: dict[str, Object | None] = {}
     for place in places:
         if place.key is not None and place.key.name not in secrets:
             await encryption_key.ensure(env.kube, around.namespace, around.name, place, around.backups)
             secrets[place.key.name] = await env.kube.get("Secret", around.namespace, place.key.name)
-    ids, made = {}, encryption_key.made_for(around.name)
+    ids, made = {}, encryption_key.generated_secret_name(around.name)
     for place in places:
         if place.key is not None and (found := encryption_key.fingerprint(secrets[place.key.name], place.key.key)):
             ids[place.store.name] = found
     of_stores = [StoreKey(place.store.name, place.key.name if place.key is not None else None) for place in places]
-    return Keys(ids, tuple(protection(of_stores, made=made, saved=encryption_key.saved(secrets.get(made)))))
+    return Keys(
+        ids, tuple(encryption_conditions(of_stores, made=made, saved=encryption_key.is_marked_saved(secrets.get(made))))
+    )
 
 
-async def missed(env: Env, around: BackupContext, keys: Keys, stores: Iterable[Mapping[str, Any]]) -> Condition | None:
+async def missing_key_condition(
+    env: Env, around: BackupContext, keys: Keys, stores: Iterable[Mapping[str, Any]]
+) -> Condition | None:
     """Return the condition that reports whether backups need a missing key.
 
     `stores` holds the entries for `status.backup.stores`, as the maintenance Jobs reported them.
     """
     needed = encryption_key.needs(around.backups)
-    gone = encryption.keys_present(needed, await encryption_key.present(env.kube, around.namespace, needed))
+    gone = encryption.check_key_secrets(needed, await encryption_key.present(env.kube, around.namespace, needed))
     others = Counter[str]()
     for store in stores:
         others.update({other["keyId"]: other["backups"] for other in store.get("otherKeys") or ()})
     if gone is not None or not others:
         return gone
     there = await encryption_key.ids(env.kube, around.namespace, around.backups)
-    return encryption.keys_open(others, there | set(keys.ids.values()))
+    return encryption.check_key_ids(others, there | set(keys.ids.values()))
 
 
-def noted(stores: Iterable[Mapping[str, Any]], keys: Keys) -> list[dict[str, Any]]:
+def with_key_ids(stores: Iterable[Mapping[str, Any]], keys: Keys) -> list[dict[str, Any]]:
     """Return the entries for `status.backup.stores`, each with the id of the store's current key."""
     plain = ({k: v for k, v in entry.items() if k != "keyId"} for entry in stores)
     return [entry | ({"keyId": keys.ids[entry["name"]]} if entry["name"] in keys.ids else {}) for entry in plain]

@@ -1,4 +1,4 @@
-"""Run the maintenance Jobs (task `tend`), which check a cluster's stores and delete expired WAL.
+"""Run the maintenance Jobs (task `maintain_stores`), which check a cluster's stores and delete expired WAL.
 
 A store is checked after each backup and once a day. Its known contents are recorded outside the store, in the cluster's
 status (`store_status.py`), so that a store that was emptied or rolled back is detected. The decisions are in
@@ -17,7 +17,7 @@ from matriarch.api.backup.stores import BackupStore
 from matriarch.api.cluster.status import StoreStatus
 from matriarch.controller.backup import store as backup_store
 from matriarch.controller.backup import store_status
-from matriarch.controller.backup.context import BackupContext, beside_archive, cluster_place
+from matriarch.controller.backup.context import BackupContext, beside_archive, cluster_store_location
 from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.backup.store_status import ACCEPT
@@ -43,7 +43,7 @@ class MaintenanceState:
     conditions: tuple[Condition, ...] = ()
 
 
-async def tend(env: Env, around: BackupContext) -> MaintenanceState:
+async def maintain_stores(env: Env, around: BackupContext) -> MaintenanceState:
     """Read the maintenance Job of each store, and start the Jobs that are due."""
     cluster = around.cluster
     if cluster is None or cluster.spec.backup is None or cluster.metadata.deletion_timestamp is not None:
@@ -51,18 +51,18 @@ async def tend(env: Env, around: BackupContext) -> MaintenanceState:
     known = {entry.name: entry for entry in (cluster.status.backup.stores if cluster.status.backup else None) or ()}
     found = []
     for store in cluster.spec.backup.stores:
-        place = cluster_place(around, store.name)
+        place = cluster_store_location(around, store.name)
         if place is None or not place.folder:
             continue
         remembered = known.get(store.name)
         entry = remembered.model_dump(by_alias=True, exclude_none=True) if remembered is not None else {}
-        entry = await _one(env, around, store, place, entry)
+        entry = await _maintain_store(env, around, store, place, entry)
         if entry.get("run"):
             found.append(entry)
     return MaintenanceState(tuple(found), tuple(store_status.conditions(around, found)))
 
 
-async def _one(
+async def _maintain_store(
     env: Env, around: BackupContext, store: BackupStore, place: StoreLocation, entry: dict[str, Any]
 ) -> dict[str, Any]:
     where = backup_store.address(place)
@@ -74,8 +74,10 @@ async def _one(
             env, around.namespace, _name(around, store.name, entry["run"]), _uid(around), around.now
         )
         await clean_up(env, looked)
-        entry = store_status.heard(entry, looked, around.now)
-        if not entry.get("finishedAt") and (lacks := await backup_store.unmet(env.kube, around.namespace, place)):
+        entry = store_status.with_job_result(entry, looked, around.now)
+        if not entry.get("finishedAt") and (
+            lacks := await backup_store.missing_prerequisite(env.kube, around.namespace, place)
+        ):
             entry["error"] = lacks[:1024]
     here = [b for b in _complete(around) if _where(b) == where]
     if due(_facts(around, store, entry, here)):
@@ -174,7 +176,7 @@ async def _start(
     return entry
 
 
-def remembered(around: BackupContext, place: StoreLocation) -> repository_spec.ExpectedStore:
+def recorded_contents(around: BackupContext, place: StoreLocation) -> repository_spec.ExpectedStore:
     """Return the store's expected contents, for another kind of Job that deletes from it."""
     entry, where = _entry(around, place), backup_store.address(place)
     here = [b for b in _complete(around) if _where(b) == where]

@@ -21,7 +21,7 @@ ACCEPT = "matriarch.dev/accept-store"
 """The cluster annotation with which a user acknowledges a store's data loss. Its value is `<store>@<lostSince>`."""
 
 
-def heard(entry: dict[str, Any], looked: JobStatus, now: datetime) -> dict[str, Any]:
+def with_job_result(entry: dict[str, Any], looked: JobStatus, now: datetime) -> dict[str, Any]:
     """Return the store's status entry, updated with the state of its maintenance Job."""
     found = looked.job
     if found is None:
@@ -120,12 +120,12 @@ def conditions(around: BackupContext, stores: list[dict[str, Any]]) -> list[Cond
             )
         )
         found.append(Condition("WalExpiry", status, reason, message[:4096]))
-        if (gaps := _holes(wal)) is not None:
+        if (gaps := _archive_gaps(wal)) is not None:
             found.append(wal_gaps.condition(gaps))
     return found
 
 
-def _holes(wal: Mapping[str, Any]) -> list[WalGap] | str | None:
+def _archive_gaps(wal: Mapping[str, Any]) -> list[WalGap] | str | None:
     """Return the gaps in the archive, the reason why they are unknown, or None before the first check."""
     if wal.get("gaps") is None:
         return wal.get("gapsUnknown")

@@ -19,7 +19,7 @@ from matriarch.controller.cluster import certificates as cluster_certificates
 from matriarch.controller.cluster import ownership, passwords, quota
 from matriarch.controller.cluster.claims import delete_claim
 from matriarch.controller.cluster.desired import credentials
-from matriarch.controller.cluster.drift import leads_nowhere
+from matriarch.controller.cluster.drift import has_stale_pooler_entries
 from matriarch.controller.cluster.view import ERASING, ClusterView
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.queue import Key
@@ -64,7 +64,7 @@ from matriarch.resources.pod import pod
 log = logging.getLogger(__name__)
 
 
-async def step(action: Action, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
+async def execute_action(action: Action, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
     namespace = view.blueprint.namespace
     if not isinstance(action, Announce | Apply):
         log.info("%s/%s: %s", namespace, view.blueprint.name, action)
@@ -81,14 +81,14 @@ async def step(action: Action, view: ClusterView, env: Env, memory: SavedState) 
             uid = there["metadata"]["uid"] if there is not None else None
             await env.kube.delete(kind, namespace, name, uid=uid)
         case Certify(certificates):
-            await cluster_certificates.carry_out(certificates, view, env)
+            await cluster_certificates.apply_certificate_plan(certificates, view, env)
         case MakePassword(secret, told):
-            password = passwords.kept(view, secret) or new_password()
+            password = passwords.saved_password(view, secret) or new_password()
             await _apply(credentials(view, secret, password), Ref("Secret", secret), view, env)
             if told is not None:
-                return await step(told, view, env, memory)
+                return await execute_action(told, view, env, memory)
         case KeepPasswords():
-            await passwords.keep(view, env)
+            await passwords.save_passwords(view, env)
         case CreateLease(bootstrap, follow, restore):
             begun = following.initial(bootstrap) if follow else lease_changes.initial(bootstrap, restore)
             await _create_lease(begun, view, env)
@@ -102,7 +102,7 @@ async def step(action: Action, view: ClusterView, env: Env, memory: SavedState) 
         case MoveBootstrap(instance):
             await _swap(lambda state: replace(state, bootstrap=instance), view, env)
         case SetLeaving(instances):
-            await _swap(lambda state: lease_changes.leaving_set(state, instances), view, env)
+            await _swap(lambda state: lease_changes.set_leaving(state, instances), view, env)
         case ForgetErasure():
             await _mark_lease(view, env, None)
         case FinishErasure():
@@ -124,7 +124,7 @@ async def step(action: Action, view: ClusterView, env: Env, memory: SavedState) 
             if replaced:
                 if not _could_begin(instance, view):
                     return memory  # the new Pod could not start, and the cause is already reported
-                await _would_be_taken(instance, view, env)
+                await _dry_run_pod(instance, view, env)
                 if upgrade:
                     await env.upgrades.recall(env.kube, env.settings.watch_namespace)
                 if not await _begins(view, env, upgrade=upgrade):
@@ -180,7 +180,7 @@ async def _begins(view: ClusterView, env: Env, *, upgrade: bool) -> bool:
     return True
 
 
-async def _would_be_taken(instance: str, view: ClusterView, env: Env) -> None:
+async def _dry_run_pod(instance: str, view: ClusterView, env: Env) -> None:
     """Check with a dry run that the API server would admit the new Pod, before the old one is deleted.
 
     Otherwise a missing priority class or a namespace policy would leave the cluster one instance short. Raises
@@ -208,7 +208,7 @@ async def _apply(obj: Object, ref: Ref, view: ClusterView, env: Env) -> None:
     write = env.kube.apply if ref in view.existing else env.kube.apply_new
     view.existing[ref] = await write(obj, manager=MANAGER)
     # Apply leaves keys that another field manager co-owns, as after the Secret was restored from a copy.
-    if leads_nowhere(obj, view.existing[ref]):
+    if has_stale_pooler_entries(obj, view.existing[ref]):
         stale = {k: None for k in view.existing[ref]["data"] if k.startswith("pooler") and k not in obj["data"]}
         view.existing[ref] = await env.kube.patch(ref.kind, view.blueprint.namespace, ref.name, {"data": stale})
     env.rewritten.applied(obj, view.existing[ref], view.now)

@@ -20,7 +20,7 @@ from matriarch.resources.pooler import hosts as pooler_hosts
 _PARTS = ("tls.crt", "tls.key", "ca.crt", "heartbeat.key", "next.crt", "next.key", "previous.crt", *passwords.ENTRIES)
 
 
-async def carry_out(plan: CertificatePlan, view: ClusterView, env: Env) -> None:
+async def apply_certificate_plan(plan: CertificatePlan, view: ClusterView, env: Env) -> None:
     """Update the CA, then write the leaf certificates in the plan. Updates `view.existing`.
 
     The leaves are written concurrently, so a rejected one does not block the others and an unresponsive webhook costs
@@ -45,13 +45,13 @@ def authority_after(step: Step, view: ClusterView, now: datetime) -> dict[str, s
     match step:
         case Step.MAKE:
             data = _from_leaves(view)
-            made = pki.make_authority(b.name, b.namespace, now)
+            made = pki.create_ca(b.name, b.namespace, now)
             data |= {"tls.crt": made.certificate, "tls.key": made.key}
             data.setdefault("heartbeat.key", pki.new_heartbeat_key())
         case Step.COMPLETE:
             data["heartbeat.key"] = _from_leaves(view).get("heartbeat.key") or pki.new_heartbeat_key()
         case Step.PREPARE:
-            made = pki.make_authority(b.name, b.namespace, now)
+            made = pki.create_ca(b.name, b.namespace, now)
             data |= {"next.crt": made.certificate, "next.key": made.key}
         case Step.SWITCH:
             data["previous.crt"] = data["tls.crt"]
@@ -134,7 +134,7 @@ def certificates_of(view: ClusterView, now: datetime) -> tuple[CertificateAuthor
         current = pki.describe(pki.text(secret, "tls.crt"))
         authority = CertificateAuthority(
             current=current,
-            usable=pki.belongs(pki.Pair(pki.text(secret, "tls.crt"), pki.text(secret, "tls.key"))),
+            usable=pki.key_matches(pki.Pair(pki.text(secret, "tls.crt"), pki.text(secret, "tls.key"))),
             next=pki.describe(pki.text(secret, "next.crt")),
             previous=pki.describe(pki.text(secret, "previous.crt")),
             heartbeat=bool(heartbeat),

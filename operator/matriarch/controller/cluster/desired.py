@@ -23,7 +23,7 @@ from matriarch.resources.rbac import access
 from matriarch.resources.services import services, slices
 
 
-def wanted_of(view: ClusterView, instances: tuple[Instance, ...], *, valid: bool) -> dict[Ref, Object]:
+def desired_objects(view: ClusterView, instances: tuple[Instance, ...], *, valid: bool) -> dict[Ref, Object]:
     """Return all objects that are written by server-side apply, in write order. Certificates are planned separately.
 
     `valid` is whether the spec is valid. Only then can its parameters be compared with the published ones.
@@ -137,7 +137,7 @@ def _is_raising(pending: Mapping[str, tuple[str, str]], generation: int, publish
     )
 
 
-def surplus_of(view: ClusterView) -> list[Ref]:
+def surplus_objects(view: ClusterView) -> list[Ref]:
     b = view.blueprint
     found = []
     optional = {

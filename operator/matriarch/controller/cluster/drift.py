@@ -9,14 +9,14 @@ from matriarch.kube.client import Object
 from matriarch.resources import names
 
 
-def leads_nowhere(wanted: Object, found: Object | None) -> bool:
+def has_stale_pooler_entries(wanted: Object, found: Object | None) -> bool:
     """Return whether a credentials Secret still has entries for a pooler that has been removed."""
     if wanted["kind"] != "Secret" or found is None:
         return False
     return any(key.startswith("pooler") and key not in wanted["data"] for key in found.get("data") or {})
 
 
-def gives_more(wanted: Object, found: Object | None) -> bool:
+def has_stale_annotations(wanted: Object, found: Object | None) -> bool:
     """Return whether a ServiceAccount still has annotations that were removed from the spec.
 
     Such annotations would let the account keep a role.

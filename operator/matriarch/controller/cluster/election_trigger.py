@@ -12,7 +12,7 @@ import logging
 
 from matriarch.common.errors import MatriarchError
 from matriarch.controller.cluster import facts
-from matriarch.controller.cluster.view import door_of
+from matriarch.controller.cluster.view import agent_credentials
 from matriarch.controller.env import Env
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
@@ -45,7 +45,9 @@ async def ask_for_election(key: Key, env: Env) -> float | None:
     others = {n: p for n, p in pods.items() if n != lease.holder.instance and p.running and p.ip and not p.terminating}
     if why is None or not others:
         return None
-    door = door_of(key.namespace, key.name, await env.kube.get("Secret", key.namespace, names.authority(key.name)))
+    door = agent_credentials(
+        key.namespace, key.name, await env.kube.get("Secret", key.namespace, names.authority(key.name))
+    )
     if door is None:
         return None
     reason = f"{lease.holder.instance}: {why}"

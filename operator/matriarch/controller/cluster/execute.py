@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from itertools import groupby
 
-from matriarch.controller.cluster.actions import step
+from matriarch.controller.cluster.actions import execute_action
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.decide.cluster.actions import (
@@ -53,7 +53,7 @@ async def execute(plan: Plan, view: ClusterView, env: Env) -> tuple[SavedState, 
             continue
         for action in group:
             try:
-                memory = await step(action, view, env, memory)
+                memory = await execute_action(action, view, env, memory)
             except (Forbidden, Invalid, WebhookUnavailable) as e:
                 if not (isinstance(action, DeletePod) and action.replaced):
                     raise
@@ -89,7 +89,9 @@ async def _side_by_side(
 
     for _, group in groupby(sorted(actions, key=rank), key=rank):
         together = [a for a in group if not _lacks_volume(a, view)]
-        results = await asyncio.gather(*(step(a, view, env, SavedState()) for a in together), return_exceptions=True)
+        results = await asyncio.gather(
+            *(execute_action(a, view, env, SavedState()) for a in together), return_exceptions=True
+        )
         for action, result in zip(together, results, strict=True):
             if isinstance(result, Forbidden | Invalid | WebhookUnavailable) and not _is_needed(action, view):
                 if isinstance(action, GrowClaim) and not isinstance(result, WebhookUnavailable):

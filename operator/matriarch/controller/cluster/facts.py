@@ -67,8 +67,8 @@ def pod(obj: Object, agent: Agent | None = None) -> Pod:
         # ready, or if only the agent reports readiness.
         ready_changed=None
         if serves or others_unready
-        else instant((conditions.get("Ready") or {}).get("lastTransitionTime")),
-        created=instant(metadata.get("creationTimestamp")),
+        else parse_timestamp((conditions.get("Ready") or {}).get("lastTransitionTime")),
+        created=parse_timestamp(metadata.get("creationTimestamp")),
         node=obj["spec"].get("nodeName") or "",
         ip=status.get("podIP") or "",
         waiting=_waiting(state, conditions.get("PodScheduled") or {}),
@@ -85,8 +85,8 @@ def locked_out(pod: Object, account: Object | None, answer: Object | None, now: 
     """
     if answer is not None and answer.get("api_away") is False:
         return False
-    made = instant(account["metadata"].get("creationTimestamp")) if account is not None else None
-    began = instant(pod["metadata"].get("creationTimestamp"))
+    made = parse_timestamp(account["metadata"].get("creationTimestamp")) if account is not None else None
+    began = parse_timestamp(pod["metadata"].get("creationTimestamp"))
     return made is not None and began is not None and began < made and now - made < TOKEN_RENEWED
 
 
@@ -176,7 +176,7 @@ def agent(answer: Object) -> Agent:
         streaming=bool(answer.get("streaming")),
         to_replay=int(answer.get("lag_bytes") or 0),
         outdated=str(answer.get("outdated") or ""),
-        starved_since=instant(answer.get("starved_since")),
+        starved_since=parse_timestamp(answer.get("starved_since")),
         lsn=parse_lsn(answer.get("lsn") or "0/0"),
         replayed_lsn=parse_lsn(answer.get("replayed_lsn") or "0/0"),
         lag_seconds=float(answer.get("lag_seconds") or 0.0),
@@ -229,7 +229,7 @@ def _site(told: Object | None) -> Site | None:
     return Site(
         streaming=bool(told.get("streaming")),
         replays=bool(told.get("replays")),
-        last_commit=instant(told.get("last_commit")),
+        last_commit=parse_timestamp(told.get("last_commit")),
         problem=str(told.get("problem") or ""),
         promotion=_PROMOTIONS.get(str(told.get("promotion") or "")),
         message=str(told.get("message") or ""),
@@ -243,13 +243,13 @@ def _known_lease(text: Any) -> LeaseState | None:
         return None
 
 
-def memory(status: Object) -> SavedState:
+def parse_saved_state(status: Object) -> SavedState:
     """Return the state that the previous reconcile saved in the status."""
     handled, last = status.get("handled") or {}, status.get("switchover") or {}
     rollout = status.get("rollout") or {}
     said = {c.get("type"): c for c in status.get("conditions") or ()}
     ready, available = said.get("Ready") or {}, said.get("Available") or {}
-    started = instant(last.get("startedAt"))
+    started = parse_timestamp(last.get("startedAt"))
     switchover = None
     if last.get("to") and started is not None:
         switchover = Switchover(
@@ -258,7 +258,7 @@ def memory(status: Object) -> SavedState:
             started=started,
             why=last.get("why") or "",
             message=last.get("message") or "",
-            finished=instant(last.get("finishedAt")),
+            finished=parse_timestamp(last.get("finishedAt")),
         )
     return SavedState(
         primary_handled=handled.get("primary"),
@@ -267,17 +267,17 @@ def memory(status: Object) -> SavedState:
         switchover=switchover,
         system_identifier=status.get("systemIdentifier") or "",
         holder=(status.get("leadership") or {}).get("holder"),
-        failed_over=instant(status.get("lastFailoverAt")),
-        not_ready_since=instant(ready.get("lastTransitionTime")) if ready.get("status") == "False" else None,
-        down_since=instant(available.get("lastTransitionTime")) if available.get("status") == "False" else None,
+        failed_over=parse_timestamp(status.get("lastFailoverAt")),
+        not_ready_since=parse_timestamp(ready.get("lastTransitionTime")) if ready.get("status") == "False" else None,
+        down_since=parse_timestamp(available.get("lastTransitionTime")) if available.get("status") == "False" else None,
         # Older operator versions did not write this field. Treat the generation that they observed as rolled out.
         current_generation=rollout.get("currentGeneration", status.get("observedGeneration")),
-        updating_since=instant(rollout.get("beganAt")),
+        updating_since=parse_timestamp(rollout.get("beganAt")),
         placed=frozenset(i["name"] for i in status.get("instanceStatuses") or () if i.get("node")),
     )
 
 
-def instant(text: str | None) -> datetime | None:
+def parse_timestamp(text: str | None) -> datetime | None:
     """Parse an RFC 3339 time as Kubernetes writes it."""
     return datetime.fromisoformat(text) if text else None
 

@@ -19,13 +19,20 @@ from matriarch.controller.backup import auto_archive
 from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.controller.cluster import ownership, passwords
 from matriarch.controller.cluster.certificates import certificates_of
-from matriarch.controller.cluster.desired import credential_secrets, password_of, surplus_of, wanted_of
-from matriarch.controller.cluster.drift import comparable, gives_more, is_there, leads_nowhere
-from matriarch.controller.cluster.spec import against_source, against_volumes, findings, larger_volumes, parse, wish_of
+from matriarch.controller.cluster.desired import credential_secrets, desired_objects, password_of, surplus_objects
+from matriarch.controller.cluster.drift import comparable, has_stale_annotations, has_stale_pooler_entries, is_there
+from matriarch.controller.cluster.spec import (
+    desired_cluster,
+    findings,
+    larger_volumes,
+    parse,
+    source_conflicts,
+    volume_conflicts,
+)
 from matriarch.controller.cluster.view import ERASING, ClusterView
 from matriarch.controller.env import Env
 from matriarch.controller.queue import Key
-from matriarch.controller.restore.holds import hold
+from matriarch.controller.restore.holds import check_restore_hold
 from matriarch.decide.cluster.certificates import plan_certificates
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, Ref
 from matriarch.decide.ha.lease_codec import from_manifest
@@ -126,7 +133,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     refused = [] if accepted else refusals(cluster)
     if cluster.status.system_identifier is not None:  # the cluster predates the rule, and bootstrap is immutable
         refused = [r for r in refused if not r.startswith("spec.bootstrap.")]
-    defaults = auto_archive.settled(cluster, fill(key.name, cluster.spec), _notes(lease))
+    defaults = auto_archive.with_effective_archive(cluster, fill(key.name, cluster.spec), _notes(lease))
     image = cluster.spec.image or env.settings.postgres_images.get(defaults.version, "")
     if not image:
         known = ", ".join(sorted(env.settings.postgres_images))
@@ -135,30 +142,32 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         refused += [f.message for f in findings(defaults, own_image=cluster.spec.image is not None)]
     own = env.settings.postgres_images.get(defaults.version, image)
     blueprint = Blueprint(cluster, defaults, image, env.settings.slice_family, own)
-    refused += against_source(blueprint)
+    refused += source_conflicts(blueprint)
     facts = ClusterSnapshot(
-        wish=wish_of(blueprint), instances=(), memory=cluster_facts.memory(resource.get("status") or {})
+        wish=desired_cluster(blueprint),
+        instances=(),
+        memory=cluster_facts.parse_saved_state(resource.get("status") or {}),
     )
     view = ClusterView(resource, now, blueprint, facts, {}, existing)
-    problem = _take_in(lease, view)
-    taken = await ownership.look(view, env)
-    restore_problem = await hold(view, env)
+    problem = _store_lease(lease, view)
+    taken = await ownership.find_name_conflicts(view, env)
+    restore_problem = await check_restore_hold(view, env)
     view.closed_by, closed_for = closed_by
     env.upgrades.seen(key, facts.memory.updating_since)
     blueprint = view.blueprint
-    view.answers = await _ask(view, env)
+    view.answers = await _query_agents(view, env)
     instances = _instances(view, taken)
     pods = (obj for ref, obj in view.existing.items() if ref.kind == "Pod")
     env.trials.seen(pods, {i.name for i in instances if i.pod is not None and i.pod.ready})
     if is_behind(view.lease.state if view.lease is not None else None, instances):
         # Usually the Lease just changed while the agents were being queried.
         lease = await env.kube.get("Lease", key.namespace, key.name)
-        problem = _take_in(lease, view)
-    refused += against_volumes(blueprint, instances)
+        problem = _store_lease(lease, view)
+    refused += volume_conflicts(blueprint, instances)
     if larger := larger_volumes(blueprint, instances):
         facts = replace(facts, wish=replace(facts.wish, advice=(*facts.wish.advice, larger)))
     without = tuple(s for s in credential_secrets(blueprint) if not password_of(existing.get(Ref("Secret", s))))
-    wanted = wanted_of(view, instances, valid=not refused)
+    wanted = desired_objects(view, instances, valid=not refused)
     authority, leaves = certificates_of(view, now)
     view.wanted = wanted
     view.facts = replace(
@@ -172,10 +181,10 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
             ref
             for ref, obj in wanted.items()
             if not (is_there(comparable(obj), existing.get(ref)) or env.rewritten.expected(obj, existing.get(ref), now))
-            or leads_nowhere(obj, existing.get(ref))
-            or gives_more(obj, existing.get(ref))
+            or has_stale_pooler_entries(obj, existing.get(ref))
+            or has_stale_annotations(obj, existing.get(ref))
         ),
-        surplus=tuple(surplus_of(view)),
+        surplus=tuple(surplus_objects(view)),
         taken=taken,
         unlabelled=ownership.unlabelled(view),
         unowned=ownership.unowned(view),
@@ -191,8 +200,8 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         policy_noted=lease is None
         or _notes(lease).items() >= lease_notes(view.blueprint, lease["metadata"]["uid"]).items(),
         passwords=without,
-        kept_passwords=tuple(s for s in without if passwords.kept(view, s)),
-        passwords_changed=bool(passwords.due(view, taken)),
+        kept_passwords=tuple(s for s in without if passwords.saved_password(view, s)),
+        passwords_changed=bool(passwords.pending_changes(view, taken)),
     )
     return view
 
@@ -201,7 +210,7 @@ def _notes(lease: Object | None) -> Mapping[str, str]:
     return (lease["metadata"].get("annotations") or {}) if lease is not None else {}
 
 
-def _take_in(lease: Object | None, view: ClusterView) -> str:
+def _store_lease(lease: Object | None, view: ClusterView) -> str:
     """Store the Lease in the view. Return why its state cannot be parsed, or an empty string if it can."""
     view.lease, view.lease_object = None, lease
     if lease is None:
@@ -213,7 +222,7 @@ def _take_in(lease: Object | None, view: ClusterView) -> str:
     return ""
 
 
-async def _ask(view: ClusterView, env: Env) -> dict[str, Mapping[str, Any]]:
+async def _query_agents(view: ClusterView, env: Env) -> dict[str, Mapping[str, Any]]:
     """Query the agents of all running Pods, and return their responses by instance name."""
     door = view.door
     if door is None:

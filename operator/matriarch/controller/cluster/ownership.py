@@ -55,7 +55,7 @@ def names_of(view: ClusterView) -> list[Ref]:
     ]
 
 
-async def look(view: ClusterView, env: Env) -> tuple[Ref, ...]:
+async def find_name_conflicts(view: ClusterView, env: Env) -> tuple[Ref, ...]:
     """Add the cluster's unlabelled objects to the view, and return the references that foreign objects occupy."""
     b = view.blueprint
     unseen = [ref for ref in names_of(view) if ref not in view.existing]

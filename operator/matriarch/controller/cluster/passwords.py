@@ -19,12 +19,12 @@ from matriarch.resources import names
 ENTRIES = ("app.password", "superuser.password")
 
 
-def kept(view: ClusterView, secret: str) -> str:
+def saved_password(view: ClusterView, secret: str) -> str:
     """Return the last password seen in this Secret, or an empty string if none is known."""
     return pki.text(view.authority, _entries(view)[secret])
 
 
-def due(view: ClusterView, taken: Collection[Ref]) -> dict[str, str | None]:
+def pending_changes(view: ClusterView, taken: Collection[Ref]) -> dict[str, str | None]:
     """Return the pending changes to the saved passwords, by entry name. None removes an entry.
 
     A saved password stays if its Secret is deleted or loses its password. It is removed if the spec no longer needs the
@@ -37,17 +37,17 @@ def due(view: ClusterView, taken: Collection[Ref]) -> dict[str, str | None]:
     for secret, entry in _entries(view).items():
         over = secret not in wanted or Ref("Secret", secret) in taken
         password = "" if over else password_of(view.existing.get(Ref("Secret", secret)))
-        if password != kept(view, secret) and (password or over):
+        if password != saved_password(view, secret) and (password or over):
             found[entry] = base64.b64encode(password.encode()).decode() if password else None
     return found
 
 
-async def keep(view: ClusterView, env: Env) -> None:
+async def save_passwords(view: ClusterView, env: Env) -> None:
     """Write the pending password changes to the CA Secret."""
     if view.authority is None:
         return
     ref = Ref("Secret", names.authority(view.blueprint.name))
-    merge = {"metadata": {"uid": view.authority["metadata"]["uid"]}, "data": due(view, view.facts.taken)}
+    merge = {"metadata": {"uid": view.authority["metadata"]["uid"]}, "data": pending_changes(view, view.facts.taken)}
     view.existing[ref] = await env.kube.patch(ref.kind, view.blueprint.namespace, ref.name, merge)
 
 

@@ -12,14 +12,14 @@ from decimal import Decimal
 from matriarch.api.quantities import quantity
 from matriarch.kube.client import Object
 
-_SAID = re.compile(r"exceeded quota: [^,]+, requested: (\S+), used: (\S+), limited: (\S+?)\.?(?:\s|$)")
+_QUOTA_ERROR = re.compile(r"exceeded quota: [^,]+, requested: (\S+), used: (\S+), limited: (\S+?)\.?(?:\s|$)")
 
 
 def fits_instead(refusal: str, pod: Object) -> bool:
     """Return whether the rejected Pod would fit the quota in place of `pod`. False for any other kind of error."""
     if "exceeded quota" not in refusal:
         return False
-    said = _SAID.search(refusal)
+    said = _QUOTA_ERROR.search(refusal)
     if said is None:  # unknown message format: there is no evidence that the Pod would not fit
         return True
     try:

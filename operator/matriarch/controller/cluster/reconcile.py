@@ -40,7 +40,7 @@ async def reconcile_cluster(key: Key, env: Env) -> float | None:
         env.enqueue(OF_CLUSTER, key.namespace, key.name)  # removes the cluster's backup metrics
         env.upgrades.seen(key, None)
         return await sweep(key, env)
-    closed_by = await client_access.settle(key.namespace, key.name, env)
+    closed_by = await client_access.update_client_access(key.namespace, key.name, env)
     try:
         view = await gather(resource, env, closed_by=closed_by)
     except Unreadable as e:
@@ -50,8 +50,12 @@ async def reconcile_cluster(key: Key, env: Env) -> float | None:
     plan = decide(view.facts, view.now)
     try:
         if (without := await archive_key.ensure(view, env)) is not None:
-            plan = archive_key.held_back(plan, view)
-        unkept = await encryption_key.keep(env.kube, view.authority, labels(key.name)) if view.authority else None
+            plan = archive_key.postpone_archiving(plan, view)
+        unkept = (
+            await encryption_key.protect_from_pruning(env.kube, view.authority, labels(key.name))
+            if view.authority
+            else None
+        )
         memory, refused = await execute(plan, view, env)
         refused = refused or without or unkept
     except Conflict:

@@ -49,7 +49,7 @@ def _noted(annotation: str | None) -> str | None:
     return annotation if annotation is None else annotation[:256]
 
 
-def wish_of(b: Blueprint) -> DesiredCluster:
+def desired_cluster(b: Blueprint) -> DesiredCluster:
     d, spec, annotations = b.defaults, b.cluster.spec, b.cluster.metadata.annotations
     restore_name, _, restore = annotations.get(names.FILLED_BY, "").partition("/")
     return DesiredCluster(
@@ -69,17 +69,17 @@ def wish_of(b: Blueprint) -> DesiredCluster:
         health_interval=d.health_interval_milliseconds / 1000,
         advice=tuple(filter(None, _advice(b))),
         cpu_limit=str(((spec.resources.limits if spec.resources else None) or {}).get("cpu", "")),
-        poolers=tuple(names.pooler_door(b.name, door) for door in d.pooler.doors) if d.pooler is not None else (),
+        poolers=tuple(names.pooler_service(b.name, door) for door in d.pooler.doors) if d.pooler is not None else (),
         replica=d.replica is not None and d.replica.enabled,
         source=d.replica.source if d.replica is not None else "",
         archives=d.wal_archive is not None and not d.wal_archive.waits,
-        archive_trouble=auto_archive.trouble(b.cluster),
+        archive_trouble=auto_archive.abandon_reason(b.cluster),
         restore_name=restore_name,
         restore=restore,
     )
 
 
-def against_source(b: Blueprint) -> list[str]:
+def source_conflicts(b: Blueprint) -> list[str]:
     """Return an error for each store in which a replica cluster would write into its source's folder.
 
     A replica cluster has its source's system identifier. If its name and namespace also match, so does its folder.
@@ -125,7 +125,7 @@ def _advice(b: Blueprint) -> list[str]:
         )
     if (archive := b.defaults.wal_archive) is not None and not archive.waits:
         found.append(backup_store.lock_advice(archive.store, archive.window_days, "the recovery window"))
-        found.append(_apart(b, archive.name))
+        found.append(_split_store_advice(b, archive.name))
     if (d := b.defaults.pooler) is not None:
         most = d.instances * d.max_connections
         limit = b.defaults.parameters.get("max_connections", str(SHARED_DEFAULTS["max_connections"]))
@@ -139,7 +139,7 @@ def _advice(b: Blueprint) -> list[str]:
     return found
 
 
-def _apart(b: Blueprint, archive: str) -> str:
+def _split_store_advice(b: Blueprint, archive: str) -> str:
     """Return a warning if WAL and backups go to different stores although the spec does not ask for that.
 
     This happens when another store is inserted at the front of the list after archiving began.
@@ -172,7 +172,7 @@ def larger_volumes(b: Blueprint, instances: tuple[Instance, ...]) -> str:
     )
 
 
-def against_volumes(b: Blueprint, instances: tuple[Instance, ...]) -> list[str]:
+def volume_conflicts(b: Blueprint, instances: tuple[Instance, ...]) -> list[str]:
     """Return the errors of a spec that conflicts with the existing volumes.
 
     The CRD schema only validates updates of one resource, so it misses a resource that is recreated over old volumes.

@@ -21,7 +21,7 @@ from matriarch.decide.cluster.assessment import describe
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, SavedState
 from matriarch.decide.cluster.lag import lag_bytes, lag_seconds
 from matriarch.decide.cluster.volume_growth import size_text
-from matriarch.decide.conditions import Condition, conditions, of_cluster
+from matriarch.decide.conditions import Condition, cluster_conditions, conditions
 from matriarch.decide.replica_cluster import status as replica_cluster_status
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
@@ -57,9 +57,9 @@ async def report(view: ClusterView, plan: Plan, memory: SavedState, env: Env, *,
     before = _mine(resource.get("status") or {})
     wanted = status_of(view, failed or plan.verdict, memory)
     interval = timedelta(milliseconds=view.blueprint.defaults.sync_interval_milliseconds)
-    reported = cluster_facts.instant(before.get("reportedAt"))
+    reported = cluster_facts.parse_timestamp(before.get("reportedAt"))
     fresh = reported is not None and view.now - reported < interval
-    if _still(before) == _still(wanted) and (fresh or _moving(before) == _moving(wanted)):
+    if _without_volatile(before) == _without_volatile(wanted) and (fresh or _moving(before) == _moving(wanted)):
         return False
     await write(resource, wanted, env)
     return True
@@ -140,7 +140,7 @@ def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object
 
 
 def _conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) -> list[Condition]:
-    mine = of_cluster(facts, verdict, now)
+    mine = cluster_conditions(facts, verdict, now)
     if (wal := archive_health.condition(facts)) is not None:
         mine.append(wal)
     return [*mine, *replica_cluster_status.conditions(facts)] if facts.follows else mine
@@ -324,7 +324,7 @@ def _mine(status: Object) -> Object:
     return found
 
 
-def _still(status: Object) -> Object:
+def _without_volatile(status: Object) -> Object:
     """Return the status without its volatile values and with its keyed lists sorted, for comparison."""
     found = {k: v for k, v in status.items() if k not in ("reportedAt", "walArchive")}
     instances = [{k: v for k, v in i.items() if k not in _VOLATILE} for i in status.get("instanceStatuses") or ()]

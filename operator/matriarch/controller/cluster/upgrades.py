@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
-from matriarch.controller.cluster.facts import instant, is_ready
+from matriarch.controller.cluster.facts import is_ready, parse_timestamp
 from matriarch.controller.queue import Key
 from matriarch.controller.settings import Settings
 from matriarch.kube.client import Kube, Object
@@ -95,7 +95,7 @@ class Upgrades:
             return
         for found in await kube.list("DatabaseCluster", namespace or None):
             metadata, rollout = found["metadata"], (found.get("status") or {}).get("rollout") or {}
-            if since := instant(rollout.get("beganAt")):
+            if since := parse_timestamp(rollout.get("beganAt")):
                 self._since.setdefault(Key("DatabaseCluster", metadata["namespace"], metadata["name"]), since)
         self._recalled = True
 

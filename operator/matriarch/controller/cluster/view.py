@@ -49,10 +49,10 @@ class ClusterView:
     @property
     def door(self) -> AgentCredentials | None:
         """The credentials for calling the agents, or None if the cluster has no CA yet."""
-        return door_of(self.blueprint.namespace, self.blueprint.name, self.authority)
+        return agent_credentials(self.blueprint.namespace, self.blueprint.name, self.authority)
 
 
-def door_of(namespace: str, cluster: str, authority: Object | None) -> AgentCredentials | None:
+def agent_credentials(namespace: str, cluster: str, authority: Object | None) -> AgentCredentials | None:
     """Return the credentials for calling a cluster's agents, or None if its CA Secret has no key pair."""
     certificate, key = pki.text(authority, "tls.crt"), pki.text(authority, "tls.key")
     if not certificate or not key:

@@ -17,7 +17,7 @@ An object with a different name is a deliberate copy, and is run.
 """
 
 
-def again(found: Object) -> Verdict | None:
+def detect_recreation(found: Object) -> Verdict | None:
     """Return a `Recreated` verdict if the work already began for an earlier object of the same name."""
     metadata = found["metadata"]
     before, _, earlier = _begun(found).partition("/")
@@ -31,7 +31,7 @@ def again(found: Object) -> Verdict | None:
     return Verdict(Readiness.STALLED, "Recreated", message)
 
 
-async def mark(env: Env, found: Object) -> Object:
+async def mark_started(env: Env, found: Object) -> Object:
     """Annotate the object to record that its work begins, and return the updated object."""
     metadata = found["metadata"]
     if _begun(found).partition("/")[0] == metadata["name"]:

@@ -17,7 +17,7 @@ log = logging.getLogger(__name__)
 STUCK_AFTER = timedelta(seconds=60)
 """A Pod that still exists this long after its grace period is on a lost node, and will never terminate."""
 
-UNBORN_AFTER = timedelta(seconds=30)
+NO_POD_AFTER = timedelta(seconds=30)
 """How long a Job may have no Pod before that is reported. Kubernetes normally creates one within about a second."""
 
 _EVERY_START = {"ContainerCreating", "PodInitializing"}
@@ -85,7 +85,7 @@ def job_status(job: Object, pods: Iterable[Object], now: datetime) -> JobStatus:
     pending = _pending(newest_first[0], now) if newest_first and state is JobState.ACTIVE else timedelta(0)
     podless = _started(job) if not newest_first and state is JobState.ACTIVE else None
     if podless is not None:
-        waiting = _unborn(job, now - podless)
+        waiting = _no_pod_message(job, now - podless)
     last = next((end for pod in newest_first if (end := _end(pod))), {})
     facts = JobFacts(
         name=job["metadata"]["name"],
@@ -114,13 +114,13 @@ def _started(job: Object) -> datetime | None:
     return datetime.fromisoformat(at) if at else None
 
 
-def _unborn(job: Object, since: timedelta) -> str:
+def _no_pod_message(job: Object, since: timedelta) -> str:
     """Return a message for a Job that has had no Pod for a while, perhaps because a quota or a policy rejects it.
 
     A Pod that a node drain evicts leaves no trace, but is replaced within a few seconds.
     """
     name = job["metadata"]["name"]
-    if since < UNBORN_AFTER:
+    if since < NO_POD_AFTER:
         return ""
     return f"Job {name} has no Pod; run `kubectl describe job {name}` for the cause."
 

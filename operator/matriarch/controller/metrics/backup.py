@@ -12,7 +12,7 @@ from matriarch.controller.backup.status import parse_time
 _NOT_ASKED_FOR = ("", "NotConfigured", "NoBackup")
 
 
-def figures(
+def backup_gauges(
     status: Mapping[str, Any],
     summary: Mapping[str, Any],
     backups: Iterable[Mapping[str, Any]],

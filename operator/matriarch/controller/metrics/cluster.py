@@ -18,7 +18,7 @@ class ClusterMetrics(NamedTuple):
     """The gauges by metric name."""
 
 
-def figures(resource: Mapping[str, Any]) -> ClusterMetrics:
+def cluster_gauges(resource: Mapping[str, Any]) -> ClusterMetrics:
     """Return the metrics of a DatabaseCluster. Unknown values are omitted."""
     spec, status = resource.get("spec") or {}, resource.get("status") or {}
     conditions = tuple((c["type"], c["status"], c["reason"]) for c in status.get("conditions") or ())

@@ -13,7 +13,7 @@ from typing import Any
 
 from matriarch.api.restore import Restore
 from matriarch.common.errors import MatriarchError
-from matriarch.controller.backup.context import over
+from matriarch.controller.backup.context import is_finished
 from matriarch.controller.env import Env
 from matriarch.decide.restore.facts import Workload
 from matriarch.kube.client import Object
@@ -34,7 +34,7 @@ def selector(restore: Restore) -> Mapping[str, str] | None:
     return chosen.match_labels if chosen is not None else None
 
 
-async def look(env: Env, namespace: str, labels: Mapping[str, str], *, ends: bool) -> tuple[Workload, ...]:
+async def read_workloads(env: Env, namespace: str, labels: Mapping[str, str], *, ends: bool) -> tuple[Workload, ...]:
     """Return the selected workloads, except those that belong to a cluster, such as its poolers.
 
     With `ends`, terminating Pods are counted too, which a Deployment's status omits. Raises Forbidden.
@@ -97,7 +97,7 @@ async def stop(env: Env, namespace: str, workload: Workload, uid: str) -> None:
     await env.kube.patch(workload.kind, namespace, workload.name, {"metadata": marks, "spec": {"replicas": 0}})
 
 
-async def start_again(env: Env, namespace: str | None, *, done: str = "") -> None:
+async def restart_workloads(env: Env, namespace: str | None, *, done: str = "") -> None:
     """Restart the workloads whose Restore has finished, has been deleted, or has the uid `done`.
 
     A `namespace` of None means all namespaces. A workload that fails to start does not block the others, and the last
@@ -106,7 +106,7 @@ async def start_again(env: Env, namespace: str | None, *, done: str = "") -> Non
     stopped = await _stopped(env, namespace)
     if not stopped:
         return
-    going_on, failure = await at_work(env, namespace) - {done}, None
+    going_on, failure = await running_restores(env, namespace) - {done}, None
     for kind, obj in stopped:
         if obj["metadata"]["labels"][STOPPED_BY] not in going_on:
             try:
@@ -139,11 +139,11 @@ async def _start(env: Env, kind: str, obj: Object) -> None:
     await env.kube.patch(kind, metadata["namespace"], metadata["name"], change)
 
 
-async def at_work(env: Env, namespace: str | None) -> frozenset[str]:
+async def running_restores(env: Env, namespace: str | None) -> frozenset[str]:
     """Return the uids of the in-place Restores that are neither finished nor being deleted."""
     restores = await env.kube.list("Restore", namespace)
     return frozenset(
         r["metadata"]["uid"]
         for r in restores
-        if not over(r) and not r["metadata"].get("deletionTimestamp") and (r.get("spec") or {}).get("inPlace")
+        if not is_finished(r) and not r["metadata"].get("deletionTimestamp") and (r.get("spec") or {}).get("inPlace")
     )

@@ -11,12 +11,12 @@ import json
 import logging
 
 from matriarch.common.errors import MatriarchError
-from matriarch.controller.backup.context import over
+from matriarch.controller.backup.context import is_finished
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import delete_stuck_pods
 from matriarch.controller.jobs.status import is_stuck
 from matriarch.controller.restore import application
-from matriarch.decide.restore.application import keeps_out
+from matriarch.decide.restore.application import refuses_clients
 from matriarch.decide.restore.facts import Step, StepState
 from matriarch.kube.client import Object
 from matriarch.resources import names
@@ -26,7 +26,7 @@ from matriarch.resources.job import labels
 log = logging.getLogger(__name__)
 
 
-async def settle(namespace: str, cluster: str, env: Env) -> tuple[str, str]:
+async def update_client_access(namespace: str, cluster: str, env: Env) -> tuple[str, str]:
     """Determine which in-place Restore blocks client connections, and update the agents' ConfigMap if that changed.
 
     Return the Restore's uid and a readable name for whatever replaces the data. Both are empty if clients are allowed.
@@ -40,7 +40,7 @@ async def settle(namespace: str, cluster: str, env: Env) -> tuple[str, str]:
         uid, name = before, f"Pod {pod} of a deleted Restore"
     if document and uid != before:
         assert found is not None
-        await _tell(namespace, found, document, uid, env)
+        await _update_config(namespace, found, document, uid, env)
         if before:
             await _start_application(namespace, env)
     return uid, name
@@ -59,11 +59,11 @@ async def _wanted(namespace: str, cluster: str, env: Env) -> tuple[str, str]:
     for found in await env.kube.list("Restore", namespace):
         spec, metadata = found.get("spec") or {}, found["metadata"]
         here = (spec.get("target") or {}).get("cluster") == cluster and spec.get("inPlace")
-        if not here or over(found) or metadata.get("deletionTimestamp"):
+        if not here or is_finished(found) or metadata.get("deletionTimestamp"):
             continue
         steps = {s.get("name"): s.get("state") for s in (found.get("status") or {}).get("steps") or ()}
         known = {Step(n): StepState(s) for n, s in steps.items() if n in set(Step) and s in set(StepState)}
-        if keeps_out(known):
+        if refuses_clients(known):
             return str(metadata["uid"]), f"Restore {metadata['name']}"
     return "", ""
 
@@ -84,7 +84,7 @@ async def _still_writes(namespace: str, cluster: str, env: Env) -> str:
     return str(left[0]["metadata"]["name"]) if left else ""
 
 
-async def _tell(namespace: str, config: Object, document: Object, uid: str, env: Env) -> None:
+async def _update_config(namespace: str, config: Object, document: Object, uid: str, env: Env) -> None:
     document = {k: v for k, v in document.items() if k != "closed_by"} | ({"closed_by": uid} if uid else {})
     document["generation"] = int(document.get("generation") or 0) + 1
     change = {
@@ -100,6 +100,6 @@ async def _start_application(namespace: str, env: Env) -> None:
     An error is only logged, because it must not block the cluster's reconcile. The next resync tries again.
     """
     try:
-        await application.start_again(env, namespace)
+        await application.restart_workloads(env, namespace)
     except MatriarchError as e:
         log.warning("%s: cannot restart the application: %s", namespace, e)

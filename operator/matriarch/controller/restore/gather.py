@@ -6,7 +6,7 @@ from datetime import datetime
 
 from matriarch.api.restore import Restore
 from matriarch.controller.backup import store
-from matriarch.controller.backup.context import BackupContext, order, over
+from matriarch.controller.backup.context import BackupContext, creation_order, is_finished
 from matriarch.controller.backup.status import is_suspect, parse_time
 from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
@@ -15,7 +15,7 @@ from matriarch.controller.restore import in_place, physical
 from matriarch.controller.restore import source as restore_source
 from matriarch.controller.restore.new_cluster import RESTORED_BY
 from matriarch.controller.restore.source import RestoreSourceState
-from matriarch.decide.jobs import Need, Phase
+from matriarch.decide.jobs import JobDependency, Phase
 from matriarch.decide.restore.facts import (
     NO_JOB,
     STEPS,
@@ -51,7 +51,7 @@ async def facts(
     status, namespace = restore.status, around.namespace
     step = current_step(restore, mode)
     checking = step is Step.CHECK
-    needs: tuple[Need, ...] = ()
+    needs: tuple[JobDependency, ...] = ()
     if checking and source.place is not None:
         needs = await store.needs(env.kube, namespace, source.place)
     safety_name = safety_backup_name(restore)
@@ -61,13 +61,17 @@ async def facts(
     assert made is not None
     verdict = source.verdict
     if checking and mode in (Mode.RECOVER, Mode.REPLACE):
-        verdict = physical.wrong_moment(restore) or verdict
+        verdict = physical.check_recovery_target(restore) or verdict
     skips = _skips_safety(restore)
     if checking and mode.in_place:
         verdict = verdict or _not_in_place(around, safety=not skips)
     if checking:
-        verdict = run_once.again(found) or verdict or await restore_source.expiring(source, namespace, env)
-    seen = await in_place.look(env, restore, around, mode, step)
+        verdict = (
+            run_once.detect_recreation(found)
+            or verdict
+            or await restore_source.wait_for_retention(source, namespace, env)
+        )
+    seen = await in_place.read_in_place_state(env, restore, around, mode, step)
     rival, gives_way = _rival(found, around)
     busy, work = _busy(around, safety_name), NO_JOB
     if job_of_step is not None:
@@ -195,10 +199,12 @@ def _rival(restore: Object, around: BackupContext) -> tuple[str | None, bool]:
     """
     ahead = [
         other
-        for other in sorted(around.restores, key=order)
+        for other in sorted(around.restores, key=creation_order)
         if other["metadata"]["uid"] != restore["metadata"]["uid"]
-        and not over(other)
-        and (order(other) < order(restore) or (other.get("status") or {}).get("phase") == Phase.RUNNING)
+        and not is_finished(other)
+        and (
+            creation_order(other) < creation_order(restore) or (other.get("status") or {}).get("phase") == Phase.RUNNING
+        )
     ]
     stays = [other for other in ahead if not _lacks_backup(other)]
     found = next(iter(stays or ahead), None)
@@ -206,7 +212,11 @@ def _rival(restore: Object, around: BackupContext) -> tuple[str | None, bool]:
 
 
 def _later(restore: Object, around: BackupContext) -> str | None:
-    later = (str(r["metadata"]["name"]) for r in around.restores if not over(r) and order(r) > order(restore))
+    later = (
+        str(r["metadata"]["name"])
+        for r in around.restores
+        if not is_finished(r) and creation_order(r) > creation_order(restore)
+    )
     return next(later, None)
 
 

@@ -9,7 +9,7 @@ from matriarch.controller.env import Env
 from matriarch.resources import names
 
 
-async def hold(view: ClusterView, env: Env) -> str:
+async def check_restore_hold(view: ClusterView, env: Env) -> str:
     """Return why the cluster's Restore will never deliver the data, or an empty string while it still can.
 
     While a new cluster waits for a Restore to fill its first volume, this also sets the view's deletion policy to

@@ -25,19 +25,21 @@ class InPlaceState:
     refused: str | None = None
 
 
-async def look(env: Env, restore: Restore, around: BackupContext, mode: Mode, step: Step | None) -> InPlaceState:
+async def read_in_place_state(
+    env: Env, restore: Restore, around: BackupContext, mode: Mode, step: Step | None
+) -> InPlaceState:
     """Read the state that the current step needs. A physical Restore into a new cluster needs only the Lease."""
     namespace, in_place = around.namespace, restore.spec.in_place
     if mode is Mode.RECOVER:
-        return InPlaceState(hold=await physical.look_hold(env, namespace, around.name))
+        return InPlaceState(hold=await physical.read_hold(env, namespace, around.name))
     if in_place is None:
         return InPlaceState()
-    hold = await physical.look_hold(env, namespace, around.name)
+    hold = await physical.read_hold(env, namespace, around.name)
     pods = physical.Pods()
     unaware: tuple[str, ...] = ()
     if hold is not None and step in (Step.CHECK, Step.VERIFY, Step.CLOSE, Step.OPEN, Step.STOP):
         ask = step is not Step.STOP or hold.restore != restore.metadata.uid
-        pods = await physical.look_pods(env, around, hold.instance, ask=ask)
+        pods = await physical.read_pods(env, around, hold.instance, ask=ask)
         # Wait for unresponsive agents only before the instances are stopped, and not with `skipSafetyBackup`, where the
         # cluster may be broken.
         unaware = (*pods.old, *pods.silent) if step is Step.STOP and not in_place.skip_safety_backup else pods.old
@@ -46,7 +48,7 @@ async def look(env: Env, restore: Restore, around: BackupContext, mode: Mode, st
         return InPlaceState(hold=hold, pods=pods, unaware=unaware)
     selects = ",".join(f"{k}={v}" for k, v in sorted(chosen.items()))
     try:
-        workloads = await application.look(env, namespace, chosen, ends=step is Step.STOP_APPLICATION)
+        workloads = await application.read_workloads(env, namespace, chosen, ends=step is Step.STOP_APPLICATION)
     except Forbidden as e:  # the operator still has the RBAC permissions of an older version
         return InPlaceState(hold=hold, pods=pods, unaware=unaware, refused=str(e))
     return InPlaceState(hold=hold, pods=pods, unaware=unaware, selects=selects, workloads=workloads)

@@ -24,7 +24,7 @@ _OWN = ("primary", "replica")
 """Spec fields that describe the source cluster's current roles instead of its configuration. They are not copied."""
 
 
-def wanted_cluster(
+def new_cluster_manifest(
     restore: Restore, source: DatabaseCluster | None, checked: CheckedBackup, *, physical: bool = False
 ) -> Object:
     """Return the manifest of the new DatabaseCluster.
@@ -46,7 +46,7 @@ def wanted_cluster(
     _fit(spec, restore.spec.target.cluster)
     notes = {RESTORED_BY: restore.metadata.uid, RESTORED_FROM: restore.status.backup_name or ""}
     if physical:
-        _has_room(spec, checked)
+        _check_volume_size(spec, checked)
         notes[names.FILLED_BY] = f"{restore.metadata.name}/{restore.metadata.uid}"
     return {
         "kind": "DatabaseCluster",
@@ -59,7 +59,7 @@ def wanted_cluster(
     }
 
 
-def _has_room(spec: dict[str, Any], checked: CheckedBackup) -> None:
+def _check_volume_size(spec: dict[str, Any], checked: CheckedBackup) -> None:
     size, files = str(spec["storage"]["size"]), checked.size_bytes or 0
     if quantity(size) < files:
         raise Refused(
@@ -101,7 +101,7 @@ def _is_acceptable(field: str, name: str) -> bool:
         return False
 
 
-def unnamed(restore: Restore, checked: CheckedBackup) -> str:
+def bootstrap_warning(restore: Restore, checked: CheckedBackup) -> str:
     """Return a warning if the source cluster is gone and the new Secret may name the wrong database or owner.
 
     Return an empty string if the backup or `overrides` provide both names.

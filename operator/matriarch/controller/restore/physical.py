@@ -14,7 +14,7 @@ from matriarch.api.restore import CheckedBackup, Restore
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.backup.status import parse_time
-from matriarch.controller.cluster.view import door_of
+from matriarch.controller.cluster.view import agent_credentials
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template
 from matriarch.controller.restore import verification
@@ -31,10 +31,10 @@ from matriarch.repository import spec as repository_spec
 from matriarch.resources import names
 from matriarch.resources.job import MEMBER_PATH, JobTemplate
 
-ANSWER = 3.0  # seconds to wait for an agent's status, which includes its free space
+STATUS_TIMEOUT = 3.0  # seconds to wait for an agent's status, which includes its free space
 
 
-def moment(restore: Restore) -> job_spec.RecoveryTarget:
+def recovery_target_of(restore: Restore) -> job_spec.RecoveryTarget:
     """Return the recovery target, which determines how much WAL is replayed."""
     wanted = restore.spec.recovery_target
     if wanted is None:
@@ -50,9 +50,9 @@ def moment(restore: Restore) -> job_spec.RecoveryTarget:
     return job_spec.RecoveryTarget(kind="name", value=wanted.name or "")
 
 
-def wrong_moment(restore: Restore) -> Verdict | None:
+def check_recovery_target(restore: Restore) -> Verdict | None:
     """Return why the recovery target is invalid, for errors that the schema cannot detect, such as June 31."""
-    wanted = moment(restore)
+    wanted = recovery_target_of(restore)
     try:
         if wanted.kind != "backup":
             Target(wanted.kind, wanted.value)
@@ -76,7 +76,7 @@ def _guesses(restore: Restore) -> bool:
     return source.schedule is not None or (source.store is not None and not source.store.backup_id)
 
 
-async def look_hold(env: Env, namespace: str, cluster: str) -> HoldFacts | None:
+async def read_hold(env: Env, namespace: str, cluster: str) -> HoldFacts | None:
     """Read the restore hold from the cluster's Lease, and check that the instance that starts first has a claim."""
     found = await env.kube.get("Lease", namespace, cluster)
     if found is None:
@@ -109,7 +109,7 @@ async def _has_volume(env: Env, namespace: str, instance: str) -> bool:
     return claim is not None and "deletionTimestamp" not in claim["metadata"]
 
 
-async def lift(env: Env, around: BackupContext, restore: Restore) -> None:
+async def lift_hold(env: Env, around: BackupContext, restore: Restore) -> None:
     """Lift the hold with one compare-and-swap of the Lease, which lets the instances start.
 
     For a new cluster, the same write records the spec's deletion policy. Raises Conflict if the Lease changed
@@ -122,7 +122,7 @@ async def lift(env: Env, around: BackupContext, restore: Restore) -> None:
     filling = read.state.filling
     if filling is None or filling.done or filling.restore != restore.metadata.uid:
         return
-    state = lease_changes.filled(read.state, restore.metadata.uid)
+    state = lease_changes.mark_restored(read.state, restore.metadata.uid)
     notes = {names.DELETION_POLICY: around.defaults.deletion_policy} if read.state.epoch == 0 else {}
     await _swap(env, found, read.state, state, notes)
 
@@ -167,7 +167,7 @@ class Pods:
     doors: Mapping[str, ClientAccess] = field(default_factory=dict)
 
 
-async def look_pods(env: Env, around: BackupContext, instance: str, *, ask: bool) -> Pods:
+async def read_pods(env: Env, around: BackupContext, instance: str, *, ask: bool) -> Pods:
     """Read the cluster's instance Pods and, with `ask`, query their agents."""
     found = await env.kube.list("Pod", around.namespace, names.selector(around.name))
     pods = {p["metadata"]["name"]: p for p in found if names.INSTANCE_LABEL in (p["metadata"].get("labels") or {})}
@@ -185,22 +185,22 @@ async def look_pods(env: Env, around: BackupContext, instance: str, *, ask: bool
         old=tuple(sorted(n for n, a in answers.items() if a is not None and "closed_by" not in a)),
         silent=tuple(sorted(n for n, a in answers.items() if a is None)),
         room=int(disk["free_bytes"]) if disk.get("total_bytes") else None,
-        doors={n: _door(a) for n, a in answers.items() if a is not None and "closed_by" in a},
+        doors={n: _agent_credentials(a) for n, a in answers.items() if a is not None and "closed_by" in a},
     )
 
 
-def _door(answer: Mapping[str, Any]) -> ClientAccess:
+def _agent_credentials(answer: Mapping[str, Any]) -> ClientAccess:
     told = str(answer.get("told_closed_by") or "")
     return ClientAccess(told=told, closed_by=str(answer["closed_by"]), lets_in=bool(answer.get("lets_in")))
 
 
 async def _ask(env: Env, around: BackupContext, pod: Object) -> Mapping[str, Any] | None:
     authority = await env.kube.get("Secret", around.namespace, names.authority(around.name))
-    door, ip = door_of(around.namespace, around.name, authority), (pod.get("status") or {}).get("podIP")
+    door, ip = agent_credentials(around.namespace, around.name, authority), (pod.get("status") or {}).get("podIP")
     if door is None or not ip:
         return None
     try:
-        return await env.agents.status(door, pod["metadata"]["name"], ip, limit=ANSWER)
+        return await env.agents.status(door, pod["metadata"]["name"], ip, limit=STATUS_TIMEOUT)
     except MatriarchError:
         return None
 
@@ -214,7 +214,7 @@ def check_job(
         backup=source.backup,
         method="physical",
         allow_unencrypted=source.place.key is None,
-        moment=moment(restore),
+        moment=recovery_target_of(restore),
         manifest_sha256=source.manifest_sha256,
         written=_written(restore),
     )
@@ -242,7 +242,7 @@ async def recover_job(
         backup=status.backup_name or source.backup,
         restore_id=restore.metadata.uid,
         volume=MEMBER_PATH,
-        moment=moment(restore),
+        moment=recovery_target_of(restore),
         manifest_sha256=checked.manifest_sha256 or source.manifest_sha256,
         allow_unencrypted=source.place.key is None,
         replaces=restore.spec.in_place is not None,
@@ -292,7 +292,7 @@ def _image(restore: Restore, source: RestoreSourceState) -> str | None:
     return source.cluster.spec.image if source.cluster is not None else None
 
 
-def reached(restore: Restore, report: result.RecoverResult) -> dict[str, object]:
+def recovery_fields(restore: Restore, report: result.RecoverResult) -> dict[str, object]:
     """Convert the recovery Job's result into status fields."""
     found = {
         "lsn": report.lsn,
@@ -306,7 +306,7 @@ def reached(restore: Restore, report: result.RecoverResult) -> dict[str, object]
     }
     status: dict[str, object] = {"recovered": {k: v for k, v in found.items() if v is not None}}
     created = datetime.fromisoformat(restore.metadata.creation_timestamp or "")
-    kind = moment(restore).kind
+    kind = recovery_target_of(restore).kind
     if kind in ("time", "lsn", "xid", "name"):
         status["rpoSeconds"] = 0
     elif kind == "latest":

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from matriarch.api.restore import CheckedBackup, Restore
-from matriarch.controller.backup.context import OF_CLUSTER, BackupContext, gather, over
+from matriarch.controller.backup.context import OF_CLUSTER, BackupContext, gather, is_finished
 from matriarch.controller.backup.job import RESTORE
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.jobs import run_once
@@ -19,7 +19,7 @@ from matriarch.controller.reconcile import reconciles
 from matriarch.controller.restore import application, credentials, recovery_target, verification
 from matriarch.controller.restore import gather as restore_gather
 from matriarch.controller.restore import physical as restore_physical
-from matriarch.controller.restore.new_cluster import wanted_cluster
+from matriarch.controller.restore.new_cluster import new_cluster_manifest
 from matriarch.controller.restore.source import RestoreSourceState, begun_physical, source_of
 from matriarch.controller.restore.status import restore_status
 from matriarch.decide.jobs import Phase
@@ -38,15 +38,15 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
     """Reconcile one Restore, and return the seconds until its next reconcile."""
     found = await env.kube.get("Restore", key.namespace, key.name)
     if found is None or found["metadata"].get("deletionTimestamp"):
-        await _let_go(key, env)
+        await _release_deleted(key, env)
         return None
     target = found["spec"]["target"]["cluster"]
-    found = await run_once.mark(env, found)
-    if over(found):
+    found = await run_once.mark_started(env, found)
+    if is_finished(found):
         await _end_job(env, found)  # in case the previous controller exited before it cleaned up
         await credentials.revoke(env, found, target)
         if found["spec"].get("inPlace"):
-            await application.start_again(env, key.namespace)
+            await application.restart_workloads(env, key.namespace)
         return None
     restore = Restore.model_validate(found)
     around = await gather(key.namespace, target, env)
@@ -61,7 +61,7 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
         found, restore, mode, around, source, name if step in _JOB_STEPS else None, looked, env
     )
     if step is Step.VERIFY and mode in (Mode.RECOVER, Mode.REPLACE) and looked.job is None and not facts.work.noted:
-        restore, unsettled = await recovery_target.settle(env, restore, source)
+        restore, unsettled = await recovery_target.resolve_source_wal(env, restore, source)
         facts = replace(facts, unsettled=unsettled)
     plan = plan_restore(facts)
     status = restore_status(
@@ -77,14 +77,14 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
     if restore.status.source_wal is not None:
         status["sourceWal"] = restore.status.source_wal.model_dump(by_alias=True)
     await _write(env, found, status)
-    await _tell(env, found, plan, step)
+    await _record_events(env, found, plan, step)
     try:
         await _act(env, found, restore, mode, around, source, plan, name)
     except REFUSALS as e:
         plan = plan_restore(replace(facts, refused=str(e)))
         status = restore_status(found, plan, mode, now=around.now, job=name, safety=facts.safety_name, report=None)
         await _write(env, found, status)
-        await _tell(env, found, plan, step)
+        await _record_events(env, found, plan, step)
     await clean_up(env, looked, delete=plan.finished and plan.phase is Phase.FAILED and looked.active)
     if plan.finished:
         await credentials.revoke(env, found, target)
@@ -92,7 +92,7 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
         env.enqueue(OF_CLUSTER, key.namespace, target)
         env.enqueue("DatabaseCluster", key.namespace, target)
     if plan.finished and mode.in_place:  # last, so that a workload that fails to start blocks nothing else
-        await application.start_again(env, key.namespace, done=restore.metadata.uid)
+        await application.restart_workloads(env, key.namespace, done=restore.metadata.uid)
     return plan.requeue.total_seconds() if plan.requeue is not None else None
 
 
@@ -105,9 +105,9 @@ async def _end_job(env: Env, restore: Object) -> None:
     await clean_up(env, looked, delete=looked.active)
 
 
-async def _let_go(key: Key, env: Env) -> None:
+async def _release_deleted(key: Key, env: Env) -> None:
     """Restart whatever a deleted Restore had stopped. Its target is unknown, so queue all clusters in the namespace."""
-    await application.start_again(env, key.namespace)
+    await application.restart_workloads(env, key.namespace)
     for cluster in await env.kube.list("DatabaseCluster", key.namespace):
         env.enqueue("DatabaseCluster", key.namespace, cluster["metadata"]["name"])
 
@@ -134,7 +134,9 @@ async def _act(
     namespace = around.namespace
     if plan.create_cluster:
         checked = restore.status.checked or CheckedBackup()
-        await create_if_absent(env, wanted_cluster(restore, source.cluster, checked, physical=mode is Mode.RECOVER))
+        await create_if_absent(
+            env, new_cluster_manifest(restore, source.cluster, checked, physical=mode is Mode.RECOVER)
+        )
     elif plan.create_safety:
         await create_if_absent(env, _safety_backup(restore, around, mode))
     elif plan.make_job is not None and source.place is not None:
@@ -154,9 +156,9 @@ async def _act(
     elif plan.suspend:
         await restore_physical.suspend(env, around, restore, plan.suspend)
     elif plan.lift:
-        await restore_physical.lift(env, around, restore)
+        await restore_physical.lift_hold(env, around, restore)
     elif plan.start:
-        await application.start_again(env, namespace, done=restore.metadata.uid)
+        await application.restart_workloads(env, namespace, done=restore.metadata.uid)
     for workload in plan.scale:
         await application.stop(env, namespace, workload, restore.metadata.uid)
 
@@ -224,7 +226,7 @@ async def _write(env: Env, restore: Object, status: Mapping[str, Any]) -> None:
     await env.kube.apply_status({"kind": "Restore", "metadata": metadata, "status": dict(status)}, manager=MANAGER)
 
 
-async def _tell(env: Env, restore: Object, plan: RestorePlan, step: Step | None) -> None:
+async def _record_events(env: Env, restore: Object, plan: RestorePlan, step: Step | None) -> None:
     if plan.phase is Phase.FAILED:
         await env.recorder.record(restore, plan.verdict.reason, plan.verdict.message, kind="Warning")
     elif plan.phase is Phase.COMPLETE:

@@ -14,7 +14,7 @@ from typing import Any
 from matriarch.api.restore import Restore, SourceWal
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.backup.context import beside_archive, gather
-from matriarch.controller.cluster.view import door_of
+from matriarch.controller.cluster.view import agent_credentials
 from matriarch.controller.env import Env
 from matriarch.controller.restore.source import RestoreSourceState
 from matriarch.decide.ha import lease_codec
@@ -23,7 +23,7 @@ from matriarch.decide.verdict import Verdict
 from matriarch.resources import names
 
 
-async def settle(env: Env, restore: Restore, source: RestoreSourceState) -> tuple[Restore, Verdict | None]:
+async def resolve_source_wal(env: Env, restore: Restore, source: RestoreSourceState) -> tuple[Restore, Verdict | None]:
     """Return the Restore with `status.sourceWal` set, or a reason to wait. The position is fetched only once."""
     if restore.status.source_wal is not None:
         return restore, None
@@ -68,7 +68,7 @@ def _made(restore: Restore) -> datetime:
 async def _end_segment(env: Env, namespace: str, cluster: str) -> dict[str, Any]:
     lease = await env.kube.get("Lease", namespace, cluster)
     authority = await env.kube.get("Secret", namespace, names.authority(cluster))
-    door = door_of(namespace, cluster, authority)
+    door = agent_credentials(namespace, cluster, authority)
     try:
         holder = lease_codec.from_manifest(lease).state.holder if lease is not None else None
     except ValueError:

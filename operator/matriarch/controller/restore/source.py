@@ -14,7 +14,7 @@ from matriarch.api.restore import RecoveryTarget, Restore
 from matriarch.controller.backup import auto_archive
 from matriarch.controller.backup.job import SCHEDULE_LABEL
 from matriarch.controller.backup.status import is_suspect, parse_time, restored_size
-from matriarch.controller.backup.store import StoreLocation, address, place_of, with_archive
+from matriarch.controller.backup.store import StoreLocation, address, location_of, with_archive
 from matriarch.controller.env import Env
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.facts import Step, StepState
@@ -186,7 +186,7 @@ def begun_physical(restore: Restore) -> bool | None:
     return Step.PREPARE in steps or Step.STOP in steps
 
 
-async def expiring(source: RestoreSourceState, namespace: str, env: Env) -> Verdict | None:
+async def wait_for_retention(source: RestoreSourceState, namespace: str, env: Env) -> Verdict | None:
     """Return a verdict that makes the Restore wait while a running retention Job might delete its backup.
 
     The Job received its list of backups to keep before this Restore existed. A schedule's newest good backup is never
@@ -272,7 +272,7 @@ def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *,
     if is_suspect(backup):
         message = f"Pages of Backup {name} failed their checksum. Create a new Restore from another Backup."
         return Verdict(Readiness.STALLED, "Suspect", message)
-    place, archive = place_of(Backup.model_validate(backup)), _archive(cluster)
+    place, archive = location_of(Backup.model_validate(backup)), _archive(cluster)
     to_latest = wanted is not None and wanted.to == "latest"  # other targets may predate the archive's move
     if to_latest and place is not None and archive is not None and _differ(archive, place):
         message = (

@@ -8,10 +8,10 @@ from datetime import datetime
 from typing import Any
 
 from matriarch.api.restore import CheckedBackup, Restore
-from matriarch.controller.backup.context import created
+from matriarch.controller.backup.context import creation_time
 from matriarch.controller.backup.status import JOBS_OWN, one_shot_conditions, parse_time, rfc3339
-from matriarch.controller.restore.new_cluster import unnamed
-from matriarch.controller.restore.physical import reached
+from matriarch.controller.restore.new_cluster import bootstrap_warning
+from matriarch.controller.restore.physical import recovery_fields
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.facts import STEPS, Mode, RestorePlan, Step, StepState
 from matriarch.decide.verdict import Verdict
@@ -59,10 +59,10 @@ def restore_status(
     if plan.finished:
         status["finishedAt"] = rfc3339(now)
     if plan.phase is Phase.COMPLETE:
-        status["rtoSeconds"] = round((now - created(restore)).total_seconds())
+        status["rtoSeconds"] = round((now - creation_time(restore)).total_seconds())
         taken = parse_time((status.get("checked") or {}).get("takenAt"))
         if taken is not None and "rpoSeconds" not in status:  # without a recovery target, the RPO is the backup's age
-            status["rpoSeconds"] = max(0, round((created(restore) - taken).total_seconds()))
+            status["rpoSeconds"] = max(0, round((creation_time(restore) - taken).total_seconds()))
     if plan.phase is Phase.FAILED:
         status["error"] = {"reason": plan.verdict.reason, "message": plan.verdict.message[:4096]}
     return status
@@ -121,7 +121,7 @@ def _with_warning(plan: RestorePlan, steps: list[dict[str, Any]]) -> Verdict:
 
 
 def _unnamed(restore: Object, status: Mapping[str, Any]) -> str:
-    return unnamed(Restore.model_validate(restore), CheckedBackup.model_validate(status.get("checked") or {}))
+    return bootstrap_warning(Restore.model_validate(restore), CheckedBackup.model_validate(status.get("checked") or {}))
 
 
 def _taken(backup: result.BackupResult) -> str:
@@ -138,7 +138,7 @@ def _applications(found: Iterable[result.DatabaseResult]) -> result.DatabaseResu
 
 def _reported(restore: Object, report: result.Result) -> Mapping[str, Any]:
     if report.task == "recover" and report.recover is not None:
-        return reached(Restore.model_validate(restore), report.recover)
+        return recovery_fields(Restore.model_validate(restore), report.recover)
     if report.task == "verify" and report.backup is not None:
         backup = report.backup
         likely = _applications(backup.databases)

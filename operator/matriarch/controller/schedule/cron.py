@@ -33,12 +33,12 @@ MACROS = {
 def read(line: str, zone: str | None, now: datetime) -> tuple[Fires, str | None]:
     """Return the times of `line` around `now`, or NEVER and the reason why it is invalid. The default zone is UTC."""
     try:
-        return fires(line, zone or "UTC", now), None
+        return run_times(line, zone or "UTC", now), None
     except Refused as error:
         return NEVER, str(error)
 
 
-def fires(line: str, zone: str, now: datetime) -> Fires:
+def run_times(line: str, zone: str, now: datetime) -> Fires:
     """Return the last and next times of `line` around `now`, all in UTC. Both are None if no date matches.
 
     Raises Refused with an explanation if the expression or the time zone is invalid.
@@ -61,10 +61,10 @@ def fires(line: str, zone: str, now: datetime) -> Fires:
 
 def days_of(count: int, line: str, zone: str, now: datetime) -> int:
     """Estimate how many days `count` runs span, from the next few runs. Return 0 if no date matches."""
-    begin = end = fires(line, zone, now).last or now
+    begin = end = run_times(line, zone, now).last or now
     looked = min(count, 8)
     for _ in range(looked):
-        following = fires(line, zone, end).next
+        following = run_times(line, zone, end).next
         if following is None:
             break
         end = following
@@ -150,13 +150,13 @@ def timing(schedule: BackupSchedule, line: str) -> str:
     return f"{' '.join(line.split())} {schedule.spec.time_zone or 'UTC'}"
 
 
-def timed(schedule: BackupSchedule, now: datetime) -> datetime | None:
+def changed_at(schedule: BackupSchedule, now: datetime) -> datetime | None:
     """Return when a change of the backup cron expression was last observed, or None if it never changed."""
     status = schedule.status
     return _since(timing(schedule, schedule.spec.cron), status.timing, status.since, now)
 
 
-def drill_timed(schedule: BackupSchedule, now: datetime) -> datetime | None:
+def drill_changed_at(schedule: BackupSchedule, now: datetime) -> datetime | None:
     """Return since when the current drill cron expression has applied, or None if it has not been recorded yet."""
     status, drill = schedule.status.drill, schedule.spec.drill
     if status is None or drill is None:
@@ -168,7 +168,7 @@ def _since(present: str, remembered: str | None, since: str | None, now: datetim
     return parse_time(since) if remembered in (None, present) else now
 
 
-def resumed(schedule: BackupSchedule, now: datetime) -> datetime | None:
+def resumed_at(schedule: BackupSchedule, now: datetime) -> datetime | None:
     """Return when the last suspension ended, which is when the controller saw that the spec had lifted it."""
     suspended = next((c for c in schedule.status.conditions if c.type == "Suspended"), None)
     if suspended is None:
@@ -181,4 +181,6 @@ def counts_from(schedule: BackupSchedule, now: datetime) -> datetime:
     made = parse_time(schedule.metadata.creation_timestamp)
     assert made is not None
     # Ignore a recorded time in the future, which comes from a clock that has since been corrected.
-    return max([made, *(t for t in (timed(schedule, now), resumed(schedule, now)) if t is not None and t <= now)])
+    return max(
+        [made, *(t for t in (changed_at(schedule, now), resumed_at(schedule, now)) if t is not None and t <= now)]
+    )

@@ -27,7 +27,7 @@ from matriarch.controller.schedule import drill_job as schedule_drill_job
 from matriarch.controller.schedule.drill_status import drill_status, latest
 from matriarch.decide.conditions import Condition
 from matriarch.decide.cron import NEVER
-from matriarch.decide.jobs import Phase, lacking
+from matriarch.decide.jobs import Phase, check_dependency
 from matriarch.decide.restore.drill import ActiveDrill, DrillCandidate, DrillFacts, DrillPlan, LastDrill, plan_drill
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
@@ -51,7 +51,7 @@ class DrillState:
         return self.plan.requeue
 
 
-async def look(
+async def read_drill_state(
     found: Object, schedule: BackupSchedule, around: BackupContext, env: Env, resumed: datetime | None
 ) -> DrillState:
     """Gather the drill facts and compute the plan. Writes nothing."""
@@ -92,7 +92,7 @@ def _facts(
         refusal=refusal,
         fires=fires,
         suspended=bool(spec.suspend),
-        since=cron.drill_timed(schedule, around.now),
+        since=cron.drill_changed_at(schedule, around.now),
         resumed=resumed,
         last_run=parse_time(status.last_run) if status else None,
         request=(schedule.metadata.annotations.get(ANNOTATION) or "")[:256] or None,
@@ -142,21 +142,23 @@ async def _blocked(env: Env, schedule: BackupSchedule, around: BackupContext, ba
     if around.cluster is None:
         message = f"DatabaseCluster {schedule.spec.cluster} does not exist, and a drill needs its image and settings."
         return Verdict(Readiness.STALLED, "MissingCluster", message)
-    place = store.place_of(Backup.model_validate(backup))
+    place = store.location_of(Backup.model_validate(backup))
     if place is None:
         message = f"Backup {backup['metadata']['name']} does not record which store holds it."
         return Verdict(Readiness.STALLED, "UnknownStore", message)
     for need in await store.needs(env.kube, around.namespace, place):
-        if (verdict := lacking(need)) is not None:
+        if (verdict := check_dependency(need)) is not None:
             return verdict
     try:
-        schedule_drill_job.wish(env, schedule, around, backup, place, "", backup)
+        schedule_drill_job.drill_templates(env, schedule, around, backup, place, "", backup)
     except Refused as error:
         return Verdict(Readiness.STALLED, error.reason, str(error))
     return None
 
 
-async def act(env: Env, found: Object, schedule: BackupSchedule, around: BackupContext, seen: DrillState) -> None:
+async def execute_drill_plan(
+    env: Env, found: Object, schedule: BackupSchedule, around: BackupContext, seen: DrillState
+) -> None:
     """Create the drill's Job, and record Events for its start and end. Call this after the status is written."""
     plan, active = seen.plan, schedule.status.drill.active if schedule.status.drill else None
     await clean_up(env, seen.job)
@@ -178,11 +180,11 @@ async def act(env: Env, found: Object, schedule: BackupSchedule, around: BackupC
 async def _make(
     env: Env, found: Object, schedule: BackupSchedule, around: BackupContext, seen: DrillState, name: str
 ) -> None:
-    place = store.place_of(Backup.model_validate(seen.backup)) if seen.backup is not None else None
+    place = store.location_of(Backup.model_validate(seen.backup)) if seen.backup is not None else None
     try:
         if seen.backup is None or place is None:
             raise Refused("The Backup chosen for the drill no longer exists.", reason="MissingBackup")
-        wish, drill = schedule_drill_job.wish(env, schedule, around, seen.backup, place, name, found)
+        wish, drill = schedule_drill_job.drill_templates(env, schedule, around, seen.backup, place, name, found)
         await create_job(env, wish, partial(drill_job, drill=drill))
     except REFUSALS as e:  # reported, and retried for a while
         await env.recorder.record(found, "JobRefused", f"Cannot create the drill's Job: {e}", kind="Warning")

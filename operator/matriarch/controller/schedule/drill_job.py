@@ -37,7 +37,7 @@ def name_of(schedule: BackupSchedule, backup: str, begun: str) -> str:
     return job_name(schedule.spec.cluster, "drill", digest, 1)
 
 
-def wish(
+def drill_templates(
     env: Env,
     schedule: BackupSchedule,
     around: BackupContext,

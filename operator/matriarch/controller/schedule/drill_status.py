@@ -12,7 +12,7 @@ from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.schedule import cron, drill_job
 from matriarch.decide.backup.objectives import ARCHIVE_DELAY
 from matriarch.decide.restore.drill import DrillPlan, FinishedDrill, LastDrill
-from matriarch.decide.restore.retention_hold import doubted, frozen_by, tells
+from matriarch.decide.restore.retention_hold import blocking_drill, hold_message, is_conclusive
 from matriarch.jobs import result
 from matriarch.jobs.drill_spec import DrillResult
 from matriarch.kube.client import Object
@@ -44,7 +44,7 @@ def drill_status(
 
 def _kept(records: list[dict[str, Any]]) -> list[dict[str, Any]]:
     passed = next((n for n, r in enumerate(records) if r.get("result") == "Passed"), None)
-    telling = next((n for n, r in enumerate(records) if tells(_last(r))), None)
+    telling = next((n for n, r in enumerate(records) if is_conclusive(_last(r))), None)
     stay = {n for n in (passed, telling) if n is not None}
     others = [n for n in range(len(records)) if n not in stay][: KEPT - len(stay)]
     return [records[n] for n in sorted([*stay, *others])]
@@ -60,16 +60,16 @@ def _last(record: Mapping[str, Any]) -> LastDrill:
     )
 
 
-def doubt(schedule: BackupSchedule, status: Mapping[str, Any]) -> str:
+def retention_hold_reason(schedule: BackupSchedule, status: Mapping[str, Any]) -> str:
     """Return why a failed drill puts retention on hold, or an empty string if retention may delete.
 
     The hold ends when the user removes the spec field or the annotation that requested the drill.
     """
-    found = doubted(map(_last, status.get("drills") or ()))
+    found = blocking_drill(map(_last, status.get("drills") or ()))
     if found is None:
         return ""
     asked = schedule.spec.drill is not None or (not found.planned and ANNOTATION in schedule.metadata.annotations)
-    return frozen_by(found, schedule.metadata.name) if asked else ""
+    return hold_message(found, schedule.metadata.name) if asked else ""
 
 
 def _present(found: Object, plan: DrillPlan, around: BackupContext, backup: Object | None) -> dict[str, Any]:
@@ -147,7 +147,7 @@ def latest(status: Mapping[str, Any], *, asked: bool) -> Mapping[str, Any] | Non
     return last if asked or last is None or "scheduledFor" not in last else None
 
 
-def figures(status: Mapping[str, Any], *, asked: bool, overdue: bool) -> dict[str, float]:
+def drill_gauges(status: Mapping[str, Any], *, asked: bool, overdue: bool) -> dict[str, float]:
     """Return the drill gauges of one schedule by metric name. Unknown values are omitted."""
     last, drills = latest(status, asked=asked), status.get("drills") or ()
     found: dict[str, float] = {}

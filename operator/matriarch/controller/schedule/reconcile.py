@@ -11,7 +11,14 @@ from matriarch.api.backup.schedule import BackupSchedule, BackupScheduleSpec
 from matriarch.api.cluster import defaults
 from matriarch.common.errors import Refused
 from matriarch.controller.backup import store
-from matriarch.controller.backup.context import OF_CLUSTER, BackupContext, cluster_place, created, gather, is_pinned
+from matriarch.controller.backup.context import (
+    OF_CLUSTER,
+    BackupContext,
+    cluster_store_location,
+    creation_time,
+    gather,
+    is_pinned,
+)
 from matriarch.controller.backup.job import SCHEDULE_LABEL, SCHEDULED_FOR
 from matriarch.controller.backup.status import is_suspect, parse_time, rfc3339
 from matriarch.controller.env import MANAGER, Env
@@ -26,7 +33,7 @@ from matriarch.controller.schedule.drill import DrillState
 from matriarch.controller.schedule.retention import RetentionState
 from matriarch.decide.backup.chain import MAX_INCREMENTS
 from matriarch.decide.backup.schedule import Run, RunPhase, ScheduleFacts, SchedulePlan, plan_schedule, run_name
-from matriarch.decide.conditions import Condition, conditions, standing
+from matriarch.decide.conditions import Condition, conditions, readiness_conditions
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.retention_hold import DRILL_FAILED
 from matriarch.decide.verdict import Readiness
@@ -47,9 +54,9 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
         return None
     schedule = BackupSchedule.model_validate(found)
     around = await gather(key.namespace, schedule.spec.cluster, env)
-    drill = await schedule_drill.look(found, schedule, around, env, cron.resumed(schedule, around.now))
-    doubt = drill_status.doubt(schedule, drill.status)
-    retention = await schedule_retention.look(schedule, around, env, doubt)
+    drill = await schedule_drill.read_drill_state(found, schedule, around, env, cron.resumed_at(schedule, around.now))
+    doubt = drill_status.retention_hold_reason(schedule, drill.status)
+    retention = await schedule_retention.read_retention_state(schedule, around, env, doubt)
     facts = _facts(found, schedule, around, retention)
     plan = plan_schedule(facts)
     await clean_up(env, retention.job, delete=retention.outdated)
@@ -64,10 +71,10 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
         plan = replace(plan, retention_after=None)
         retention = replace(retention, status={**retention.status, "frozen": refused[:1024]})
     await _report(env, found, schedule, around, plan, retention, drill, doubt)
-    await schedule_drill.act(env, found, schedule, around, drill)
+    await schedule_drill.execute_drill_plan(env, found, schedule, around, drill)
     METRICS.forget_schedule(key.namespace, key.name)  # the schedule may have pointed at another cluster
     METRICS.schedules[key.namespace, schedule.spec.cluster, key.name] = {
-        **drill_status.figures(drill.status, asked=schedule.spec.drill is not None, overdue=drill.plan.overdue),
+        **drill_status.drill_gauges(drill.status, asked=schedule.spec.drill is not None, overdue=drill.plan.overdue),
         "matriarch_backup_schedule_stalled": float(plan.verdict.standing is Readiness.STALLED),
     }
     if plan.create is not None or plan.prune or (plan.last_success and not plan.active):
@@ -93,9 +100,9 @@ def _facts(found: Object, schedule: BackupSchedule, around: BackupContext, reten
         now=around.now,
         refusal=refusal,
         fires=fires,
-        since=cron.timed(schedule, around.now),
+        since=cron.changed_at(schedule, around.now),
         suspended=bool(spec.suspend),
-        resumed=cron.resumed(schedule, around.now),
+        resumed=cron.resumed_at(schedule, around.now),
         last_run=parse_time(status.last_run),
         runs=tuple(
             replace(
@@ -172,7 +179,7 @@ def _scheduled(backup: Object) -> datetime:
         found = parse_time((backup["metadata"].get("annotations") or {}).get(SCHEDULED_FOR))
     except ValueError:
         found = None
-    return found if found is not None and found.tzinfo is not None else created(backup)
+    return found if found is not None and found.tzinfo is not None else creation_time(backup)
 
 
 async def _create(env: Env, owner: Object, schedule: BackupSchedule, scheduled: datetime) -> None:
@@ -220,7 +227,7 @@ async def _report(
     doubt: str,
 ) -> None:
     generation, previous = found["metadata"].get("generation", 0), found.get("status") or {}
-    wanted = [*standing(plan.verdict), *drill.conditions]
+    wanted = [*readiness_conditions(plan.verdict), *drill.conditions]
     suspended = bool(schedule.spec.suspend)
     was_suspended = any(c.get("type") == "Suspended" for c in previous.get("conditions") or ())
     if suspended or was_suspended:
@@ -228,7 +235,7 @@ async def _report(
         wanted.append(
             Condition("Suspended", "True" if suspended else "False", "BySpec" if suspended else "Resumed", message)
         )
-    if (place := cluster_place(around, schedule.spec.store)) is not None:
+    if (place := cluster_store_location(around, schedule.spec.store)) is not None:
         locks = place.store.s3 is not None and place.store.s3.object_lock is not None
         days = _kept_days(schedule.spec, around.now) if locks else 0
         if said := store.lock_advice(place.store, days, "retention"):
@@ -241,7 +248,7 @@ async def _report(
     retained = {"after": plan.retention_after} if plan.retention_after else dict(retention.status)
     if doubt:
         retained |= {"frozen": doubt[:1024], "frozenReason": DRILL_FAILED}
-    since = cron.timed(schedule, around.now)
+    since = cron.changed_at(schedule, around.now)
     status = {
         "observedGeneration": generation,
         "phase": "Stalled" if plan.verdict.standing is Readiness.STALLED else "Suspended" if suspended else "Active",

@@ -43,7 +43,7 @@ class RetentionState:
     """The Job has not started and must be deleted."""
 
 
-async def look(schedule: BackupSchedule, around: BackupContext, env: Env, doubt: str) -> RetentionState:
+async def read_retention_state(schedule: BackupSchedule, around: BackupContext, env: Env, doubt: str) -> RetentionState:
     """Read the state of the latest retention Job.
 
     `doubt` is the reason why a failed drill puts retention on hold. It is not included in the returned status.
@@ -100,7 +100,7 @@ def _is_outdated(job: Object, schedule: BackupSchedule, around: BackupContext, a
 async def _waits(looked: JobStatus, after: str, around: BackupContext, env: Env) -> str:
     """Return a sentence that explains why the Job does not start."""
     place = _place_after(after, around)
-    lacks = await store.unmet(env.kube, around.namespace, place) if place is not None else ""
+    lacks = await store.missing_prerequisite(env.kube, around.namespace, place) if place is not None else ""
     return lacks or (looked.job.waiting if looked.job is not None else "")
 
 
@@ -150,7 +150,7 @@ def _rules(
         verified=around.proven,
         pinned=(*_pinned(around), *_in_use(schedule, around), *around.read),
         window_days=store_maintenance.window_of(around, place),
-        expected=store_maintenance.remembered(around, place),
+        expected=store_maintenance.recorded_contents(around, place),
         # A bucket has its own clock. A local store would depend on the clock of whichever node runs the Job.
         asked=rfc3339(around.now) if place.store.local is not None else None,
     )

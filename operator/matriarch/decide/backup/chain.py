@@ -105,7 +105,7 @@ def _unfit(candidate: ParentCandidate, source: SourceServer) -> str | None:
     return None
 
 
-def needed(parent: ParentCandidate, source: SourceServer) -> tuple[WalRange, ...]:
+def required_wal_ranges(parent: ParentCandidate, source: SourceServer) -> tuple[WalRange, ...]:
     """Return the WAL ranges from the parent's start to this backup's start, across timelines, oldest first."""
     bounds = {s.timeline: s for s in source.line}
     found: list[WalRange] = []
@@ -120,7 +120,7 @@ def needed(parent: ParentCandidate, source: SourceServer) -> tuple[WalRange, ...
         timeline, end = own.parent, own.lsn
 
 
-def covering(wanted: Iterable[WalRange], summaries: Iterable[WalRange]) -> tuple[WalRange, ...] | WalRange:
+def covering_summaries(wanted: Iterable[WalRange], summaries: Iterable[WalRange]) -> tuple[WalRange, ...] | WalRange:
     """Return the WAL summaries that together cover `wanted`, or the first range that none of them covers."""
     known = sorted(summaries)
     used: list[WalRange] = []
@@ -138,7 +138,7 @@ def covering(wanted: Iterable[WalRange], summaries: Iterable[WalRange]) -> tuple
     return tuple(dict.fromkeys(used))
 
 
-def parted(before: Mapping[WalRange, str], now: Mapping[WalRange, str]) -> WalRange | None:
+def find_divergence(before: Mapping[WalRange, str], now: Mapping[WalRange, str]) -> WalRange | None:
     """Return a range in which two listings of one timeline's WAL summaries prove that the WAL differed, or None.
 
     Both arguments map each summary's range to its digest. Every summary ends at a checkpoint. It also begins at one,
@@ -172,7 +172,7 @@ def chain_of(backup: str, parents: Mapping[str, str | None]) -> tuple[str, ...] 
     return tuple(found)
 
 
-def sound(own: Mapping[str, bool], parents: Mapping[str, str | None]) -> frozenset[str]:
+def restorable_backups(own: Mapping[str, bool], parents: Mapping[str, str | None]) -> frozenset[str]:
     """Return the backups that are good themselves (`own`) and whose whole chain is good."""
     found = set()
     for backup in own:

@@ -24,7 +24,7 @@ class StoreKey:
     secret: str | None
 
 
-def protection(keys: Iterable[StoreKey], *, made: str, saved: bool) -> list[Condition]:
+def encryption_conditions(keys: Iterable[StoreKey], *, made: str, saved: bool) -> list[Condition]:
     """Return the BackupsEncrypted and BackupKeySaved conditions.
 
     `made` is the Secret that the operator generates. BackupKeySaved covers only that one, because users are responsible
@@ -84,7 +84,7 @@ class KeyDependency:
     secret: str
 
 
-def keys_present(needed: Iterable[KeyDependency], present: Set[str]) -> Condition | None:
+def check_key_secrets(needed: Iterable[KeyDependency], present: Set[str]) -> Condition | None:
     """Return a condition if a Backup's key Secret is missing, otherwise None.
 
     `present` names the Secrets that exist and hold a key.
@@ -107,7 +107,7 @@ def keys_present(needed: Iterable[KeyDependency], present: Set[str]) -> Conditio
     return Condition(TYPE, "False", "KeyGone", message)
 
 
-def keys_open(needed: Mapping[str, int], present: Set[str]) -> Condition | None:
+def check_key_ids(needed: Mapping[str, int], present: Set[str]) -> Condition | None:
     """Return a condition if some backups cannot be decrypted with any available key, otherwise None.
 
     `needed` maps each key ID to the number of backups that only this key decrypts. `present` holds the IDs of the keys

@@ -70,7 +70,7 @@ def exposure(facts: ObjectiveFacts) -> float | None:
     return max((facts.now - facts.covered_until).total_seconds(), 0.0)
 
 
-def comply(facts: ObjectiveFacts) -> Compliance:
+def check_objectives(facts: ObjectiveFacts) -> Compliance:
     """Check the objectives. Messages contain no values that change with time, which avoids needless status writes."""
     lost, drill = exposure(facts), _best(facts)
     status, reason, message = _verdict(facts, lost, drill)

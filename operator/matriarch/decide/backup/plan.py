@@ -11,18 +11,18 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
 from matriarch.decide.jobs import (
-    LOOK_AGAIN,
     MAX_JOBS,
+    REQUEUE_DELAY,
+    JobDependency,
     JobFacts,
     JobState,
-    Need,
     Phase,
     Result,
-    another,
-    given_up,
-    lacking,
-    never_begins,
-    too_little,
+    check_dependency,
+    give_up_message,
+    out_of_memory_message,
+    retry_message,
+    start_timed_out,
     why_failed,
 )
 from matriarch.decide.verdict import Readiness, Verdict
@@ -87,7 +87,7 @@ class BackupFacts:
     job_seen: bool
     """Whether Job number `jobs_made` has been seen at least once."""
     cluster: ClusterFacts | None
-    needs: tuple[Need, ...]
+    needs: tuple[JobDependency, ...]
     others: tuple[OtherBackup, ...]
     job: JobFacts | None
     """Job number `jobs_made`, if it exists."""
@@ -138,7 +138,7 @@ def _waiting(facts: BackupFacts) -> BackupPlan:
         late = age > QUEUE_WITHIN if since is None else facts.now - since > START_WITHIN
         if obstacle.standing is Readiness.STALLED or late:
             return _failed(facts, obstacle.reason, obstacle.message)
-        return BackupPlan(phase=Phase.PENDING, verdict=obstacle, lacks_since=since, requeue=LOOK_AGAIN)
+        return BackupPlan(phase=Phase.PENDING, verdict=obstacle, lacks_since=since, requeue=REQUEUE_DELAY)
     ahead = _ahead(facts)
     if ahead is not None:
         if age > QUEUE_WITHIN:
@@ -148,7 +148,7 @@ def _waiting(facts: BackupFacts) -> BackupPlan:
                 f"{ahead}. Gave up after {_hours(QUEUE_WITHIN)}; create a new Backup when that one is done.",
             )
         verdict = Verdict(Readiness.WORKING, "Queued", f"{ahead}; a cluster runs only one backup at a time.")
-        return BackupPlan(phase=Phase.PENDING, verdict=verdict, requeue=LOOK_AGAIN)
+        return BackupPlan(phase=Phase.PENDING, verdict=verdict, requeue=REQUEUE_DELAY)
     return BackupPlan(
         phase=Phase.RUNNING,
         verdict=Verdict(Readiness.WORKING, "Starting", "The backup Job is being created."),
@@ -174,7 +174,7 @@ def _running(facts: BackupFacts) -> BackupPlan:
             phase=Phase.RUNNING, verdict=verdict, make_job=True, jobs_made=made, requeue=timedelta(seconds=5)
         )
     active = job if job is not None and job.state is JobState.ACTIVE else None
-    idle = active is not None and never_begins(active, facts.heard, facts.now, physical=facts.physical)
+    idle = active is not None and start_timed_out(active, facts.heard, facts.now, physical=facts.physical)
     if active is not None and facts.cluster is None and (idle or facts.result is not None):
         # The ServiceAccount was deleted with the cluster, so no further Pod can be created and the Job would wait for
         # its deadline.
@@ -184,7 +184,7 @@ def _running(facts: BackupFacts) -> BackupPlan:
         return _never_began(facts, active)
     if active is not None:
         verdict = _at_work(active, facts.result)
-        return BackupPlan(phase=Phase.RUNNING, verdict=verdict, jobs_made=made, job_seen=True, requeue=LOOK_AGAIN)
+        return BackupPlan(phase=Phase.RUNNING, verdict=verdict, jobs_made=made, job_seen=True, requeue=REQUEUE_DELAY)
     if job is not None and job.state is JobState.FAILED:
         return _failed(facts, *why_failed(job, facts.result, "backup"))
     # The Job disappeared, or succeeded but its result is lost. Running the same task again returns the result or
@@ -225,16 +225,16 @@ def _held_up(facts: BackupFacts, verdict: Verdict) -> BackupPlan:
     if facts.now - since > START_WITHIN:
         return _failed(facts, verdict.reason, verdict.message)
     return BackupPlan(
-        phase=Phase.RUNNING, verdict=verdict, jobs_made=facts.jobs_made, lacks_since=since, requeue=LOOK_AGAIN
+        phase=Phase.RUNNING, verdict=verdict, jobs_made=facts.jobs_made, lacks_since=since, requeue=REQUEUE_DELAY
     )
 
 
 def _never_began(facts: BackupFacts, job: JobFacts) -> BackupPlan:
     if facts.jobs_made >= MAX_JOBS:
-        return replace(_failed(facts, "NeverStarted", given_up(job, physical=facts.physical)), drop_job=True)
+        return replace(_failed(facts, "NeverStarted", give_up_message(job, physical=facts.physical)), drop_job=True)
     return BackupPlan(
         phase=Phase.RUNNING,
-        verdict=Verdict(Readiness.WORKING, "Retrying", another(job, physical=facts.physical)),
+        verdict=Verdict(Readiness.WORKING, "Retrying", retry_message(job, physical=facts.physical)),
         drop_job=True,
         jobs_made=facts.jobs_made,
         job_seen=True,
@@ -263,7 +263,7 @@ def _obstacle(facts: BackupFacts) -> Verdict | None:
     if cluster.refusal is not None:
         return cluster.refusal
     for need in facts.needs:
-        if (verdict := lacking(need)) is not None:
+        if (verdict := check_dependency(need)) is not None:
             return verdict
     if cluster.restoring is not None and cluster.safety_backup != facts.name:
         return Verdict(
@@ -297,7 +297,9 @@ def _at_work(job: JobFacts, result: Result | None) -> Verdict:
     if job.waiting:
         return Verdict(Readiness.WORKING, "PodWaiting", job.waiting)
     if job.out_of_memory:
-        return Verdict(Readiness.WORKING, "Retrying", f"Retrying after a failed attempt. {too_little('backup')}")
+        return Verdict(
+            Readiness.WORKING, "Retrying", f"Retrying after a failed attempt. {out_of_memory_message('backup')}"
+        )
     if result is not None:
         return Verdict(
             Readiness.WORKING, "Retrying", f"Retrying after a failed attempt: {result.message or result.reason}"

@@ -13,20 +13,20 @@ from datetime import datetime, timedelta
 
 from matriarch.decide.backup.store_maintenance import LONGEST_PAUSE, STARVED
 
-AWAY: timedelta = STARVED + 2 * LONGEST_PAUSE
+GONE_AFTER: timedelta = STARVED + 2 * LONGEST_PAUSE
 """A cluster that has not visited the folder for this long is gone, because a live cluster's Jobs run more often.
 
 This must be less than FROZEN_LONG, or a cluster that was merely recreated would raise an alert.
 """
 
 
-def shared(own: str, seen: Mapping[str, datetime], now: datetime) -> str | None:
+def check_shared_folder(own: str, seen: Mapping[str, datetime], now: datetime) -> str | None:
     """Return a sentence that explains why nothing may be deleted, or None if no other cluster uses the folder.
 
     `seen` maps each cluster's UID to its last visit. `own` is empty for a manual run, which acts for the cluster that
     visited last.
     """
-    alive = {uid: at for uid, at in seen.items() if now - at < AWAY}
+    alive = {uid: at for uid, at in seen.items() if now - at < GONE_AFTER}
     own = own or max(alive, key=lambda uid: (alive[uid], uid), default="")
     last, other = max(((at, uid) for uid, at in alive.items() if uid != own), default=(now, ""))
     if not other:
@@ -34,5 +34,5 @@ def shared(own: str, seen: Mapping[str, datetime], now: datetime) -> str | None:
     return (
         f"Another DatabaseCluster (UID {other}) keeps its backups in this folder too, so nothing is deleted: "
         "give one of the two its own prefix. If that cluster is gone, deletion resumes automatically after "
-        f"{last + AWAY:%Y-%m-%d %H:%M} UTC."
+        f"{last + GONE_AFTER:%Y-%m-%d %H:%M} UTC."
     )

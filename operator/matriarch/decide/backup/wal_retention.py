@@ -22,7 +22,7 @@ WAIT = timedelta(hours=1)
 
 It is longer than a running backup's marker stays fresh, and leaves time to withdraw the mark.
 """
-AHEAD = timedelta(hours=1)
+MAX_CLOCK_SKEW = timedelta(hours=1)
 """A timestamp this far in the future cannot be explained by clock inaccuracy."""
 
 
@@ -162,7 +162,7 @@ def next_step(plan: WalPlan, mark: Mark | None, archive: Archive) -> ExpiryActio
     """Return the one step for this run. Any doubt withdraws the mark, so that the waiting period starts again."""
     if plan.frozen is not None or not plan.gone:
         return ExpiryAction(Step.NOTHING if mark is None else Step.UNMARK)
-    if mark is None or mark.made - archive.now > AHEAD:
+    if mark is None or mark.made - archive.now > MAX_CLOCK_SKEW:
         return ExpiryAction(Step.MARK, until=archive.now + WAIT)
     marked = _up_to(plan, mark.before, archive)
     if not marked:
@@ -205,8 +205,10 @@ def _frozen(archive: Archive) -> str | None:
             return f"{b.id} has WAL segments of {b.segment_size} bytes, unlike the archive; no WAL is deleted."
         if b.start <= 0 or b.timeline < 1:
             return f"{b.id} has no valid start position; no WAL is deleted."
-        if b.finished - archive.now > AHEAD:
+        if b.finished - archive.now > MAX_CLOCK_SKEW:
             return f"{b.id} is dated in the future; correct the clocks. No WAL is deleted."
-    if (late := max(archive.files, key=lambda f: f.stored, default=None)) and late.stored - archive.now > AHEAD:
+    if (
+        late := max(archive.files, key=lambda f: f.stored, default=None)
+    ) and late.stored - archive.now > MAX_CLOCK_SKEW:
         return f"{late.name} is dated in the future; correct the clocks. No WAL is deleted."
     return None

@@ -14,7 +14,7 @@ from matriarch.decide.verdict import Readiness, Verdict
 
 LOST_AFTER = timedelta(minutes=3)
 """If the connection gate waits this long for an unresponsive instance, that instance is not merely restarting."""
-HOPELESS_AFTER = timedelta(minutes=10)
+STALLED_AFTER = timedelta(minutes=10)
 """A cluster without a quorum for this long is reported as needing manual intervention. It still keeps trying."""
 
 STARTING_FOR = timedelta(minutes=1)
@@ -64,7 +64,7 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
         return Verdict(Readiness.WORKING, "Scaling", message)
     if left:
         return Verdict(Readiness.WORKING, "Scaling", f"Removing {', '.join(left)}.{_held(facts, lease, left)}")
-    behind = [i for i in facts.instances if i.name in wish.instances and not fine(i)]
+    behind = [i for i in facts.instances if i.name in wish.instances and not is_instance_ready(i)]
     if behind:
         said = "; ".join(f"{i.name}: {describe(i)}" for i in behind)
         return Verdict(Readiness.WORKING, "InstancesNotReady", said)
@@ -75,7 +75,7 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
     if facts.follows:  # the write pooler of a replica cluster admits no clients before a promotion
         said = f"{facts.holder} follows {wish.source}, {_replicas(facts)}."
         return Verdict(Readiness.READY, "AllInstancesReady", said)
-    if short := poolers_short(facts):
+    if short := describe_unready_poolers(facts):
         return Verdict(Readiness.WORKING, "PoolerNotReady", short)
     return Verdict(Readiness.READY, "AllInstancesReady", f"{facts.holder} is primary, {_replicas(facts)}.")
 
@@ -110,7 +110,7 @@ def writes_stopped(facts: ClusterSnapshot) -> Verdict | None:
             Readiness.WORKING, "VolumeGrowing", f"The volume of {holder.name} is full and is being expanded.{said}"
         )
     message = (
-        f"The volume of {holder.name} is full{room(holder)} and no replica has enough free space to take "
+        f"The volume of {holder.name} is full{free_space_note(holder)} and no replica has enough free space to take "
         "over, so writes are stopped; reads continue. Raise spec.storage.size. To free up space instead, "
         "begin a session with SET default_transaction_read_only = off and DROP or TRUNCATE what is not "
         "needed."
@@ -126,13 +126,13 @@ def not_committing(facts: ClusterSnapshot) -> Verdict | None:
     return Verdict(Readiness.WORKING, "NotCommitting", f"{holder.name} cannot commit writes: {holder.agent.stuck}.")
 
 
-def room(i: Instance) -> str:
+def free_space_note(i: Instance) -> str:
     if i.agent is None or i.agent.free_bytes is None or i.agent.total_bytes is None:
         return ""
     return f" ({i.agent.free_bytes >> 20} of {i.agent.total_bytes >> 20} MiB are free)"
 
 
-def poolers_short(facts: ClusterSnapshot) -> str:
+def describe_unready_poolers(facts: ClusterSnapshot) -> str:
     """Return a message about poolers that lack ready Pods, or an empty string if none does."""
     said = []
     for name in facts.wish.poolers:
@@ -151,7 +151,7 @@ def _replicas(facts: ClusterSnapshot) -> str:
     return "1 replica is ready" if count == 1 else f"{count} replicas are ready"
 
 
-def fine(i: Instance) -> bool:
+def is_instance_ready(i: Instance) -> bool:
     return i.pod is not None and i.pod.ready and not i.pod.terminating and i.agent is not None and i.agent.ready
 
 
@@ -179,7 +179,7 @@ def _time(at: datetime) -> str:
 
 
 def _creating(facts: ClusterSnapshot) -> str:
-    said = [f"{i.name}: {describe(i)}" for i in facts.instances if not fine(i)]
+    said = [f"{i.name}: {describe(i)}" for i in facts.instances if not is_instance_ready(i)]
     return "; ".join(said) or "Waiting for the first primary to accept clients."
 
 
@@ -207,7 +207,7 @@ def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> V
         )
         if holder is not None and holder.pod is not None and holder.pod.running and since < STARTING_FOR:
             return Verdict(Readiness.WORKING, "Starting", f"{facts.holder}: {state}")
-        long = since >= HOPELESS_AFTER
+        long = since >= STALLED_AFTER
         return Verdict(Readiness.STALLED if long else Readiness.WORKING, "QuorumLost", message)
     if len(facts.wish.instances) == 1 or lease.mode == "alone":
         if (last := terminating_pvcs.verdict(facts)) is not None:
@@ -221,7 +221,7 @@ def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> V
             "some of them, so none is elected. Bring its node or volume back, or restore a backup. "
             f"{_by_force(facts)}"
         )
-        hopeless = gone or since >= HOPELESS_AFTER
+        hopeless = gone or since >= STALLED_AFTER
         return Verdict(Readiness.STALLED if hopeless else Readiness.WORKING, "PrimaryMissing", message)
     message = f"{facts.holder} is unavailable ({state}); the replicas are electing a new primary.{_said(facts)}"
     return Verdict(Readiness.WORKING, "FailingOver", message)

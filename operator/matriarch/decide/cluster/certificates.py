@@ -121,7 +121,9 @@ def _must_be_issued(leaf: Leaf, signer: Certificate, former: Certificate | None,
     return not trusted or now - signer.not_before >= PUBLISHED
 
 
-def next_look(authority: CertificateAuthority | None, leaves: Mapping[str, Certificate], now: datetime) -> timedelta:
+def time_until_due(
+    authority: CertificateAuthority | None, leaves: Mapping[str, Certificate], now: datetime
+) -> timedelta:
     """Return how long it takes until something becomes due through time alone."""
     found = [*leaves.values()]
     if authority is not None and authority.current is not None:

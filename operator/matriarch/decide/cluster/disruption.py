@@ -24,27 +24,31 @@ def one_disruption(
     if facts.lease is None:
         return [], memory, None
     if facts.holder is None:  # there has never been a primary, and a corrected spec may be what lets one start
-        return list(rollout.broken(facts, now)), memory, None
+        return list(rollout.replace_broken_pods(facts, now)), memory, None
     if facts.closed_for:  # an in-place Restore may load into the primary for hours, so replace only dead Pods
-        return [a for a in rollout.broken(facts, now) if isinstance(a, DeletePod) and not a.replaced], memory, None
+        return (
+            [a for a in rollout.replace_broken_pods(facts, now) if isinstance(a, DeletePod) and not a.replaced],
+            memory,
+            None,
+        )
     if memory.switchover is not None and memory.switchover.state == "running":
         return [], memory, Verdict(Readiness.WORKING, "SwitchingOver", f"Switching over to {memory.switchover.to}.")
-    if broken := rollout.broken(facts, now, waits=upgrade.waits(facts)):
+    if broken := rollout.replace_broken_pods(facts, now, waits=upgrade.awaits_turn(facts)):
         return list(broken), memory, Verdict(Readiness.WORKING, "RollingUpdate", "Replacing Pods that could not start.")
     if facts.holder not in facts.wish.instances or facts.holder in facts.wish.nonvoting:
         return _hand_over_leaving(facts, memory, now)
-    asked, memory, note = switchover.asked_for(facts, memory, now)
+    asked, memory, note = switchover.handle_request(facts, memory, now)
     if asked or busy:
         return asked, memory, note
-    if upgrade.waits(facts):
+    if upgrade.awaits_turn(facts):
         return [], memory, note
     rolling_steps, rolling = rollout.step(facts, now)
-    steps = upgrade.marked(facts, rolling_steps)
+    steps = upgrade.mark_upgrade_deletions(facts, rolling_steps)
     for step in steps:
         if isinstance(step, BeginSwitchover):
             if switchover.too_soon(memory, now):
-                return [], memory, switchover.paused(memory, rolling, now) if rolling is not None else None
-            memory = switchover.begun(memory, step, now)
+                return [], memory, switchover.note_retry_delay(memory, rolling, now) if rolling is not None else None
+            memory = switchover.record_start(memory, step, now)
     return steps, memory, rolling or note
 
 
@@ -55,7 +59,9 @@ def _hand_over_leaving(
     if (last := terminating_pvcs.verdict(facts)) is not None:
         return [], memory, last
     staying = frozenset(facts.wish.instances)
-    lasting = frozenset(i.name for i in facts.instances if i.name in staying and not terminating_pvcs.doomed(i))
+    lasting = frozenset(
+        i.name for i in facts.instances if i.name in staying and not terminating_pvcs.has_terminating_pvc(i)
+    )
     target = switchover.best_target(facts, among=lasting) or switchover.best_target(facts, among=staying)
     if target is None:
         message = f"The primary {facts.holder} must hand over; waiting for an eligible replica to stream."
@@ -63,9 +69,9 @@ def _hand_over_leaving(
         return list(_restarted_to_hand_over(facts, lasting, now)), memory, verdict
     note = Verdict(Readiness.WORKING, "Scaling", f"{facts.holder} must hand over: switching over to {target}.")
     if switchover.too_soon(memory, now):
-        return [], memory, switchover.paused(memory, note, now)
+        return [], memory, switchover.note_retry_delay(memory, note, now)
     action = BeginSwitchover(facts.holder, target, "scale down")
-    return [action], switchover.begun(memory, action, now), note
+    return [action], switchover.record_start(memory, action, now), note
 
 
 def _restarted_to_hand_over(facts: ClusterSnapshot, lasting: frozenset[str], now: datetime) -> Iterable[Action]:
@@ -79,7 +85,9 @@ def _restarted_to_hand_over(facts: ClusterSnapshot, lasting: frozenset[str], now
     if not alone or holder is None or holder.pod is None or not rollout.outdated(facts, holder):
         return
     ready = [i.pod.ready_changed for i in facts.instances if i.name in lasting and i.pod is not None and i.pod.ready]
-    if any(since is not None and now - since >= _TAKEN for since in ready) and not terminating_pvcs.doomed(holder):
+    if any(since is not None and now - since >= _TAKEN for since in ready) and not terminating_pvcs.has_terminating_pvc(
+        holder
+    ):
         yield DeletePod(
             holder.name, holder.pod.uid, "its outdated agent does not add a voter to hand over to", replaced=True
         )

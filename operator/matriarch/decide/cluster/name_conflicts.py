@@ -28,12 +28,12 @@ WAITING = frozenset(
 """Reasons that a missing object can cause. Other reasons are more urgent, so the conflict is appended to them."""
 
 
-def runs(facts: ClusterSnapshot) -> bool:
+def has_started(facts: ClusterSnapshot) -> bool:
     """Return whether this resource has had a primary or has Pods. Data left by an earlier resource does not count."""
     return bool(facts.memory.system_identifier) or any(i.pod is not None for i in facts.instances)
 
 
-def refused(facts: ClusterSnapshot) -> Plan:
+def refusal_plan(facts: ClusterSnapshot) -> Plan:
     """Return a plan that creates nothing.
 
     The saved state is unchanged. Otherwise, the data of an earlier resource would make this one look like a running
@@ -43,7 +43,7 @@ def refused(facts: ClusterSnapshot) -> Plan:
     return Plan((), verdict, facts.memory, facts.wish.health_interval)
 
 
-def without(facts: ClusterSnapshot) -> ClusterSnapshot:
+def drop_conflicting_objects(facts: ClusterSnapshot) -> ClusterSnapshot:
     """Return the facts of a running cluster without the desired objects whose names are taken.
 
     A foreign Lease in place of the cluster's own is treated as a damaged Lease, because no primary can be elected
@@ -63,7 +63,7 @@ def without(facts: ClusterSnapshot) -> ClusterSnapshot:
     )
 
 
-def spared(plan: Plan, facts: ClusterSnapshot) -> Plan:
+def drop_blocked_actions(plan: Plan, facts: ClusterSnapshot) -> Plan:
     """Return the plan without the actions that the conflicts prevent, and with a message about the conflicts."""
     if not facts.taken:
         return plan
@@ -95,7 +95,7 @@ def _sentence(facts: ClusterSnapshot, outcome: str) -> str:
     several = len(taken) > 1
     listed = ", ".join(taken[:4]) + (f" and {len(taken) - 4} more" if len(taken) > 4 else "")
     ways = [f"delete or rename {'them' if several else 'it'}"]
-    if not runs(facts):
+    if not has_started(facts):
         ways.append("give the cluster another name")
     if (own := next((ref for ref in facts.taken if _may_be_handed_over(ref, facts)), None)) is not None:
         ways.append(f"label {own.kind} {own.name} matriarch.dev/cluster={cluster} to let the cluster adopt it")

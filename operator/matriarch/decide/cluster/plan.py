@@ -45,7 +45,7 @@ from matriarch.decide.cluster.assessment import STARTING_FOR, assess, describe
 from matriarch.decide.cluster.disruption import one_disruption
 from matriarch.decide.cluster.facts import ClusterSnapshot, DesiredCluster, Instance, SavedState
 from matriarch.decide.ha.lease import LeaseState
-from matriarch.decide.ha.lease_recovery import RecoveredLease, is_behind, mend
+from matriarch.decide.ha.lease_recovery import RecoveredLease, is_behind, recover_lease
 from matriarch.decide.replica_cluster import status as replica_cluster_status
 from matriarch.decide.verdict import Readiness, Verdict
 
@@ -70,10 +70,10 @@ def _beside_others(facts: ClusterSnapshot, now: datetime) -> Plan:
     """Plan around foreign objects that have names this cluster needs, and leave those objects untouched."""
     if not facts.taken:
         return _decide(facts, now)
-    if not name_conflicts.runs(facts):
-        return name_conflicts.refused(facts)
-    facts = name_conflicts.without(facts)
-    return name_conflicts.spared(_decide(facts, now), facts)
+    if not name_conflicts.has_started(facts):
+        return name_conflicts.refusal_plan(facts)
+    facts = name_conflicts.drop_conflicting_objects(facts)
+    return name_conflicts.drop_blocked_actions(_decide(facts, now), facts)
 
 
 def _decide(facts: ClusterSnapshot, now: datetime) -> Plan:
@@ -90,11 +90,11 @@ def _decide(facts: ClusterSnapshot, now: datetime) -> Plan:
 def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
     if facts.lease_problem or _lease_is_missing(facts) or is_behind(facts.lease, facts.instances):
         return _without_lease(facts, now)
-    memory = switchover.remember(facts, now)
-    news = switchover.news(facts.memory, memory)
+    memory = switchover.update_saved_state(facts, now)
+    news = switchover.change_events(facts.memory, memory)
     if facts.suspended:  # checked before any blocker, because an invalid spec must not stop a running restore
         return _given_up(facts, memory, news) if facts.restore_problem else _suspended(facts, memory, news)
-    forced, memory = takeover_request.asked_for(facts, memory, now)
+    forced, memory = takeover_request.handle_request(facts, memory, now)
     if forced:  # allowed even if the rest is blocked because the primary's volume is gone
         return Plan((*news, *forced), assess(facts, memory, None, now), memory, SOON)
     if blocked := _blocked(facts):
@@ -109,14 +109,16 @@ def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
     if facts.held:
         return _held(facts, memory, actions)
     if facts.lease is not None and facts.lease.replacing:
-        return _restored(facts, facts.lease, memory, [*actions, *rollout.broken(facts, now)])
+        return _restored(facts, facts.lease, memory, [*actions, *rollout.replace_broken_pods(facts, now)])
     actions += _volumes_and_pods(facts)
     leaving = _leaving(facts)
     actions += leaving
     disruption, memory, note = one_disruption(facts, memory, now, busy=any(isinstance(a, DeletePod) for a in leaving))
     actions += disruption
-    verdict = upgrade.told(facts, replica_cluster_status.assess(facts) or assess(facts, memory, note, now))
-    memory = upgrade.remember(facts, memory, verdict)
+    verdict = upgrade.note_pending_upgrade(
+        facts, replica_cluster_status.assess(facts) or assess(facts, memory, note, now)
+    )
+    memory = upgrade.update_saved_state(facts, memory, verdict)
     if verdict.standing is Readiness.READY and not actions:
         return Plan((), verdict, memory, facts.wish.health_interval)
     again = SOON if verdict.standing is Readiness.WORKING else SOON * 2
@@ -235,7 +237,7 @@ def _without_lease(facts: ClusterSnapshot, now: datetime) -> Plan:
         reason, what = "LeaseLost", f"The Lease {cluster} is gone"
     else:
         reason, what = "LeaseRolledBack", f"The Lease {cluster} was restored from an older copy"
-    found = mend(facts.lease, facts.instances)
+    found = recover_lease(facts.lease, facts.instances)
     if isinstance(found, RecoveredLease):
         message = f"{what}; it is being rewritten from the copy on {found.source}."
         actions = (RestoreLease(found.state), Announce(reason, message, warning=True))
@@ -316,7 +318,9 @@ def _children(facts: ClusterSnapshot) -> list[Action]:
             message = f"Secret {secret} had no password; a new one was generated, and clients must read it again."
             told = Announce("PasswordMade", message, warning=True)
         actions.append(MakePassword(secret, told))
-    held = {p.name for p in facts.poolers} if upgrade.waits(facts) else set()  # applying would replace their Pods too
+    held = (
+        {p.name for p in facts.poolers} if upgrade.awaits_turn(facts) else set()
+    )  # applying would replace their Pods too
     actions += [Apply(ref) for ref in facts.missing if ref.kind != "Deployment" or ref.name not in held]
     actions += [Remove(ref) for ref in facts.surplus]
     actions += [Own(instance) for instance in facts.unowned]
@@ -344,7 +348,7 @@ def _volumes_and_pods(facts: ClusterSnapshot) -> list[Action]:
     largest = max((i.claim.requested for i in facts.instances if i.claim is not None), default=0)
     for i in facts.instances:
         if i.pod is not None and i.pod.finished and not i.pod.terminating:
-            if not terminating_pvcs.needed(facts, i):
+            if not terminating_pvcs.must_keep_pod(facts, i):
                 pods.append(DeletePod(i.name, i.pod.uid, "its Pod has terminated and will not restart"))
             continue
         if not _must_run(facts, i):

@@ -67,13 +67,13 @@ def outdated(facts: ClusterSnapshot, i: Instance) -> bool:
     """Return whether the Pod differs from the desired one, is locked out of the API server, or has a deleted PVC."""
     if i.pod is None or i.pod.terminating:
         return False
-    if terminating_pvcs.doomed(i) or _locked_out(facts, i):
+    if terminating_pvcs.has_terminating_pvc(i) or _locked_out(facts, i):
         return True
     restart = facts.wish.restart is not None and i.pod.restart != facts.wish.restart
     return i.pod.hash != i.wanted_hash or restart
 
 
-def broken(facts: ClusterSnapshot, now: datetime, *, waits: bool = False) -> Sequence[Action]:
+def replace_broken_pods(facts: ClusterSnapshot, now: datetime, *, waits: bool = False) -> Sequence[Action]:
     """Return deletions for Pods that serve no clients, so that replacing them costs nothing and may fix them.
 
     This covers Pods whose volume became read-only, replicas that wait in a long back-off after being killed, and
@@ -89,19 +89,22 @@ def broken(facts: ClusterSnapshot, now: datetime, *, waits: bool = False) -> Seq
     container then keeps its old image, rather than getting a new one that may not even exist.
     """
     mine = [i for i in facts.instances if i.name in facts.wish.instances and outdated(facts, i)]
-    mine = [i for i in mine if not terminating_pvcs.needed(facts, i)]
+    mine = [i for i in mine if not terminating_pvcs.must_keep_pod(facts, i)]
     found: list[Action] = [
         DeletePod(i.name, i.pod.uid, "its volume became read-only, and a new Pod remounts it")
         for i in facts.instances
         if i.pod is not None and not i.pod.terminating and i.agent is not None and i.agent.read_only
-        if _unready_for(i, REMOUNTED_AFTER, now) and not terminating_pvcs.needed(facts, i)
+        if _unready_for(i, REMOUNTED_AFTER, now) and not terminating_pvcs.must_keep_pod(facts, i)
     ]
     found += [
         DeletePod(i.name, i.pod.uid, "it was killed, and the restart back-off would take minutes", replaced=True)
         for i in facts.instances
         if i.pod is not None and i.pod.killed and not i.pod.terminating and i.name in facts.wish.instances
         if i.pod.created is not None and now - i.pod.created >= KILLED_AGAIN
-        if facts.serving and i.name != facts.holder and not outdated(facts, i) and not terminating_pvcs.needed(facts, i)
+        if facts.serving
+        and i.name != facts.holder
+        and not outdated(facts, i)
+        and not terminating_pvcs.must_keep_pod(facts, i)
     ]
     doubtful = any(
         i.pod is not None and not i.pod.running and i.name in facts.wish.instances and not outdated(facts, i)
@@ -146,7 +149,7 @@ def step(facts: ClusterSnapshot, now: datetime) -> tuple[Sequence[Action], Verdi
     if not due:
         return (), None
     actions, verdict = _next(facts, mine, due, now)
-    if verdict is not None and (gone := [i.name for i in due if terminating_pvcs.doomed(i)]):
+    if verdict is not None and (gone := [i.name for i in due if terminating_pvcs.has_terminating_pvc(i)]):
         said = f"{verdict.message} This replaces the volumes whose PVCs were deleted: {', '.join(gone)}."
         verdict = replace(verdict, message=said)
     return actions, terminating_pvcs.verdict(facts) or verdict
@@ -177,14 +180,14 @@ def _next(
     replicas = sorted(
         (i for i in due if i.name != facts.holder), key=lambda i: (wanted.get(i.name, DEFAULT_PRIORITY), i.name)
     )
-    kept = [i for i in replicas if terminating_pvcs.needed(facts, i)]
+    kept = [i for i in replicas if terminating_pvcs.must_keep_pod(facts, i)]
     copied: Verdict | None = None
     for i in replicas:
         if i in kept:
             continue
         if not _spare(facts, i, now):
             message = f"Restart pending for {i.name}; waiting until enough other replicas stream."
-            if terminating_pvcs.doomed(i):  # that may never happen, so continue with the other replicas
+            if terminating_pvcs.has_terminating_pvc(i):  # that may never happen, so continue with the other replicas
                 message += " Raise spec.instances until it has a new volume, because re-cloning takes a long time."
                 copied = Verdict(Readiness.WORKING, "RollingUpdate", message)
                 continue
@@ -215,7 +218,7 @@ def _next(
 
 def _alone(facts: ClusterSnapshot, i: Instance) -> tuple[Sequence[Action], Verdict]:
     note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {i.name}, the only instance that can be primary.")
-    if outdated(facts, i) and i.pod is not None and not terminating_pvcs.needed(facts, i):
+    if outdated(facts, i) and i.pod is not None and not terminating_pvcs.must_keep_pod(facts, i):
         return [DeletePod(i.name, i.pod.uid, "update of the only instance", replaced=True)], note
     if i.agent is None or not i.agent.pending:
         return (), note
@@ -232,7 +235,7 @@ def _primary_last(facts: ClusterSnapshot, holder: Instance | None) -> tuple[Sequ
     if target is None:
         message = f"Restart pending for {holder.name}; waiting for a replica that can take over."
         return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
-    if holder.pod is not None and _locked_out(facts, holder) and not terminating_pvcs.doomed(holder):
+    if holder.pod is not None and _locked_out(facts, holder) and not terminating_pvcs.has_terminating_pvc(holder):
         # The primary cannot record a switchover target in the Lease, so an election replaces it.
         note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {holder.name}; a replica will take over.")
         return [DeletePod(holder.name, holder.pod.uid, LOCKED_OUT, replaced=True)], note
@@ -290,7 +293,7 @@ def _spare(facts: ClusterSnapshot, i: Instance, now: datetime) -> bool:
         return lease is not None and (lease.mode != "alone" or (since is not None and now - since >= CATCHES_UP_WITHIN))
     others = facts.streaming_voters - {i.name}
     able = set(facts.wish.instances) - {facts.holder, i.name, *facts.wish.nonvoting}
-    copied = terminating_pvcs.doomed(i) and facts.wish.required
+    copied = terminating_pvcs.has_terminating_pvc(i) and facts.wish.required
     holder = facts.get(facts.holder) if facts.holder is not None else None
     renews = holder is None or not _locked_out(facts, holder)
     changes = i.pod is not None and i.pod.hash != i.wanted_hash

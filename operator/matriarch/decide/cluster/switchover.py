@@ -35,7 +35,7 @@ BY_SPEC = "spec.primary"
 """The cause of a switchover that the spec requested. It is stored in the status and compared: do not reword it."""
 
 
-def remember(facts: ClusterSnapshot, now: datetime) -> SavedState:
+def update_saved_state(facts: ClusterSnapshot, now: datetime) -> SavedState:
     """Return the saved state, updated with the current observations."""
     memory = facts.memory
     lease = facts.lease
@@ -79,7 +79,7 @@ def _progress(facts: ClusterSnapshot, running: Switchover, now: datetime) -> Swi
     return running
 
 
-def news(before: SavedState, after: SavedState) -> list[Action]:
+def change_events(before: SavedState, after: SavedState) -> list[Action]:
     """Return the Events for what has changed since the last reconcile."""
     found: list[Action] = []
     if after.failed_over != before.failed_over:
@@ -91,7 +91,7 @@ def news(before: SavedState, after: SavedState) -> list[Action]:
     return found
 
 
-def begun(memory: SavedState, action: BeginSwitchover, now: datetime) -> SavedState:
+def record_start(memory: SavedState, action: BeginSwitchover, now: datetime) -> SavedState:
     """Record the switchover as running. `execute` corrects this if the primary refuses."""
     return replace(memory, switchover=Switchover(action.to, "running", now, action.why))
 
@@ -102,7 +102,7 @@ def too_soon(memory: SavedState, now: datetime) -> bool:
     return last is not None and last.state == "aborted" and now - (last.finished or last.started) < PAUSE
 
 
-def paused(memory: SavedState, note: Verdict, now: datetime) -> Verdict:
+def note_retry_delay(memory: SavedState, note: Verdict, now: datetime) -> Verdict:
     """Return `note`, extended with the reason for the delay if the last attempt failed recently."""
     last = memory.switchover
     if last is None or not too_soon(memory, now):
@@ -131,7 +131,7 @@ def best_target(facts: ClusterSnapshot, *, among: frozenset[str]) -> str | None:
     )
 
 
-def asked_for(
+def handle_request(
     facts: ClusterSnapshot, memory: SavedState, now: datetime
 ) -> tuple[list[Action], SavedState, Verdict | None]:
     """Handle a switchover that the user requested. The annotation takes precedence over spec.primary."""
@@ -145,10 +145,10 @@ def asked_for(
         return [], memory, Verdict(Readiness.WORKING, "SwitchoverPending", f"spec.primary is {wanted}: {problem}")
     note = Verdict(Readiness.WORKING, "SwitchingOver", f"Switching over to {wanted}, as spec.primary requests.")
     if too_soon(memory, now):
-        return [], memory, paused(memory, note, now)
+        return [], memory, note_retry_delay(memory, note, now)
     assert facts.holder is not None
     action = BeginSwitchover(facts.holder, wanted, BY_SPEC)
-    return [action], begun(memory, action, now), note
+    return [action], record_start(memory, action, now), note
 
 
 def _by_annotation(
@@ -167,7 +167,7 @@ def _by_annotation(
     assert facts.holder is not None
     action = BeginSwitchover(facts.holder, target, "annotation")
     note = Verdict(Readiness.WORKING, "SwitchingOver", f"Switching over to {target}, as the annotation requests.")
-    return [action], begun(memory, action, now), note
+    return [action], record_start(memory, action, now), note
 
 
 def _obstacle(facts: ClusterSnapshot, target: str) -> str | None:

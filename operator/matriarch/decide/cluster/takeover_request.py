@@ -25,7 +25,7 @@ def parse(request: str) -> tuple[str, int]:
     return instance.strip(), int(epoch) if epoch.strip().isdecimal() else 0
 
 
-def asked_for(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> tuple[list[Action], SavedState]:
+def handle_request(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> tuple[list[Action], SavedState]:
     """Return the actions for the annotation.
 
     Each value is handled once, so a refused request never takes effect later.

@@ -23,7 +23,7 @@ def _able(facts: ClusterSnapshot) -> list[Instance]:
     return [i for i in facts.instances if i.name in facts.wish.instances and i.name not in facts.wish.nonvoting]
 
 
-def doomed(i: Instance) -> bool:
+def has_terminating_pvc(i: Instance) -> bool:
     """Return whether the instance's volume will be deleted with its Pod.
 
     If a user removed the finalizer, the PVC is already gone or has been replaced by an empty one, while the Pod still
@@ -49,13 +49,13 @@ def _source_has_it(facts: ClusterSnapshot) -> bool:
     return site is not None and site.streaming
 
 
-def needed(facts: ClusterSnapshot, i: Instance) -> bool:
+def must_keep_pod(facts: ClusterSnapshot, i: Instance) -> bool:
     """Return whether the instance's Pod must be kept, because its terminating PVC may have the only copy of data.
 
     That is the case if no instance that may lead is known to have the data on a volume that stays. It is also the case
     if the volume has data that an in-place Restore replaced, which exists nowhere else.
     """
-    if not doomed(i):
+    if not has_terminating_pvc(i):
         return False
     if i.agent is not None and i.agent.kept_data:
         return True
@@ -64,13 +64,15 @@ def needed(facts: ClusterSnapshot, i: Instance) -> bool:
     if _source_has_it(facts):
         return False
     have = facts.streaming_voters | ({facts.holder} if facts.serving else set())
-    return not any(o.name in have and o.name != i.name and o.claim is not None and not doomed(o) for o in _able(facts))
+    return not any(
+        o.name in have and o.name != i.name and o.claim is not None and not has_terminating_pvc(o) for o in _able(facts)
+    )
 
 
 def verdict(facts: ClusterSnapshot) -> Verdict | None:
     """Return instructions for the user if all instances that may lead have terminating PVCs, otherwise None."""
     able = _able(facts)
-    if not able or not all(doomed(i) for i in able) or _source_has_it(facts):
+    if not able or not all(has_terminating_pvc(i) for i in able) or _source_has_it(facts):
         return None
     several = len(able) > 1
     message = (

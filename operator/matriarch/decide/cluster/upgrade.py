@@ -24,21 +24,21 @@ def by_upgrade(facts: ClusterSnapshot) -> bool:
     restart = facts.wish.restart
     asked = restart is not None and any(i.pod is not None and i.pod.restart != restart for i in facts.instances)
     locked_out = any(i.pod is not None and i.pod.locked_out for i in facts.instances)
-    return not asked and not locked_out and not any(terminating_pvcs.doomed(i) for i in facts.instances)
+    return not asked and not locked_out and not any(terminating_pvcs.has_terminating_pvc(i) for i in facts.instances)
 
 
-def waits(facts: ClusterSnapshot) -> bool:
+def awaits_turn(facts: ClusterSnapshot) -> bool:
     """Return whether the cluster has outdated Pods but must let other clusters upgrade first."""
     return (facts.crowded or bool(facts.tried_by)) and by_upgrade(facts) and any(_outdated(facts))
 
 
-def marked(facts: ClusterSnapshot, steps: Iterable[Action]) -> list[Action]:
+def mark_upgrade_deletions(facts: ClusterSnapshot, steps: Iterable[Action]) -> list[Action]:
     """Mark the rollout's Pod deletions that are due to an upgrade, because each has to wait for the cluster's turn."""
     upgrade = by_upgrade(facts)
     return [replace(s, upgrade=True) if upgrade and isinstance(s, DeletePod) else s for s in steps]
 
 
-def remember(facts: ClusterSnapshot, memory: SavedState, verdict: Verdict) -> SavedState:
+def update_saved_state(facts: ClusterSnapshot, memory: SavedState, verdict: Verdict) -> SavedState:
     """Update the saved state once every Pod is up to date. The cluster's turn ends when it is also ready."""
     if unfinished(facts):
         return memory
@@ -51,9 +51,9 @@ def unfinished(facts: ClusterSnapshot) -> bool:
     return any(_outdated(facts)) or any(i.agent is not None and i.agent.pending for i in facts.instances)
 
 
-def told(facts: ClusterSnapshot, verdict: Verdict) -> Verdict:
+def note_pending_upgrade(facts: ClusterSnapshot, verdict: Verdict) -> Verdict:
     """Return the verdict, with a note if the cluster is waiting for its upgrade."""
-    if verdict.standing is not Readiness.READY or not waits(facts):
+    if verdict.standing is not Readiness.READY or not awaits_turn(facts):
         return verdict
     # Keep the message constant. Hundreds of clusters may be waiting, and each change would be written to all of them.
     message = f"{verdict.message} Its Pods are waiting for their turn to be upgraded to the operator's new version."

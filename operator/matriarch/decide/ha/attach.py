@@ -12,7 +12,7 @@ from typing import Literal
 
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
-from matriarch.decide.replica_cluster.source import unsaved
+from matriarch.decide.replica_cluster.source import check_lost_writes
 from matriarch.postgres.timeline import WalPosition, follows
 
 
@@ -34,7 +34,7 @@ class AttachFacts:
     rewind_failed: bool = False
 
 
-def replaced(
+def with_primary_response(
     facts: AttachFacts, *, confirmed: tuple[Member, ...] | None, streaming: tuple[Member, ...] = ()
 ) -> AttachFacts:
     """Return the facts updated with the primary's response."""
@@ -62,7 +62,7 @@ def verdict(f: AttachFacts) -> AttachDecision:
         case "diverged" if lease.mode == "follow":
             # The designated primary has already moved past the fork under the rules of
             # `decide/replica_cluster/source.py`, and a replica cluster takes no writes.
-            if lost := unsaved(f.position, lease.site, lease.timeline, lease.lineage):
+            if lost := check_lost_writes(f.position, lease.site, lease.timeline, lease.lineage):
                 return AttachDecision("wait", lost)
             return AttachDecision("rewind", "the local WAL has diverged from the source's timeline")
         case "diverged":

@@ -34,7 +34,7 @@ ASYNC_FENCE = 10_000_000_000
 """In mode `async`, a primary that has not renewed the Lease for this long fences itself, even if peers respond."""
 ASYNC_LEASE = 15_000_000_000
 """In mode `async`, an election waits until the Lease has not been renewed for this long. Safety relies on clocks."""
-MOST_BEHIND = 16 * 1024 * 1024
+MAX_ASYNC_LAG = 16 * 1024 * 1024
 """In mode `async`, a replica is not elected if it lags the last renewal's WAL position by more bytes than this.
 
 A failover also loses whatever was written after that renewal.
@@ -176,7 +176,7 @@ def shortfall(lease: LeaseState, position: WalPosition) -> str:
     if not follows(position, wal.timeline, line):
         return f"its WAL ends at {position}, which is not in the history of {wal}"
     behind = wal.lsn - position.lsn
-    return f"it lacks {behind >> 20} MiB of WAL" if behind > MOST_BEHIND else ""
+    return f"it lacks {behind >> 20} MiB of WAL" if behind > MAX_ASYNC_LAG else ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,7 +187,7 @@ class Candidate:
     others_answering: int = 0  # the number of other voters that answered the pre-vote
 
 
-def may_stand(candidate: Candidate) -> VoteResponse:
+def may_start_election(candidate: Candidate) -> VoteResponse:
     """Return whether the candidate may start an election.
 
     It must suspect the primary. Where a single vote would win, the Lease must also confirm the failure as a second
@@ -258,7 +258,7 @@ def next_epoch(lease: LeaseState, promised: int, heard: int) -> int:
     return max(lease.epoch, promised, heard) + 1
 
 
-def best(
+def choose_winner(
     positions: Mapping[Member, WalPosition],
     priorities: Mapping[str, int],
     replayed: Mapping[Member, int] | None = None,
@@ -283,7 +283,7 @@ def to_replay(position: WalPosition, replayed: int) -> int:
     return max(0, position.lsn - replayed) if replayed else 0
 
 
-def door_waits_until(
+def gate_opens_at(
     *, evidence: Evidence, clean: bool, strict: bool, renewal_seen: int, last_grant: int, swapped: int
 ) -> int:
     """Return when the winner may open its connection gate: once the old primary can no longer serve reads (L3).

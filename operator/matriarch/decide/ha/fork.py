@@ -7,8 +7,8 @@ new primary has written that far, the standby receives, flushes and reports WAL,
 cannot replay past the fork, and only notices some seconds later.
 
 Until then, its flush reports would open the connection gate and release commits on the strength of a copy with a gap. A
-standby therefore does not count for commits, or become a voter, until `vouches` returns True. Pure; model/halves.pml
-checks the rules.
+standby therefore does not count for commits, or become a voter, until `confirms_fork` returns True. Pure;
+model/halves.pml checks the rules.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from __future__ import annotations
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
 
-def vouches(*, record: int, fork: int, sent: int, flushed: int, replayed: int) -> bool:
+def confirms_fork(*, record: int, fork: int, sent: int, flushed: int, replayed: int) -> bool:
     """Return whether a standby has all WAL up to `record`, the first record that counts after a promotion at `fork`.
 
     All arguments are LSNs, and `fork` is 0 if there was no promotion. Streams start at segment boundaries, so a stream

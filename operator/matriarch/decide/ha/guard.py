@@ -43,7 +43,7 @@ def guard_of(lease: LeaseState) -> Guard | None:
     return Guard(lease.voters, lease.k, by_lease=lease.mode == "async")
 
 
-def gives_way(lease: LeaseState, since_served: int) -> bool:
+def should_yield(lease: LeaseState, since_served: int) -> bool:
     """Return whether a Lease holder whose PostgreSQL has been down for `since_served` ns should stay silent now.
 
     A silent holder sends neither renewals nor heartbeats. It alternates between active and silent periods of RESTART

@@ -166,11 +166,11 @@ def is_older(state: LeaseState, than: LeaseState) -> bool:
     return state.epoch == than.epoch and 0 < state.revision < than.revision
 
 
-def powers(state: LeaseState) -> tuple[object, ...]:
+def quorum_fields(state: LeaseState) -> tuple[object, ...]:
     """Return the fields that determine which members may acknowledge commits and which may elect."""
     return state.holder, state.mode, state.voters, state.k, state.heir
 
 
-def plain(state: LeaseState) -> LeaseState:
+def without_renewal_fields(state: LeaseState) -> LeaseState:
     """Return the state without the fields that renewals carry. Changes to those never invalidate a compare-and-swap."""
     return replace(state, no_voters=False, wal=None)

@@ -25,7 +25,7 @@ from matriarch.decide.ha.lease import (
     Mode,
     Promotion,
     RestoreHold,
-    plain,
+    without_renewal_fields,
 )
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.timeline import Switch, WalPosition
@@ -61,7 +61,7 @@ def resumed(state: LeaseState, restore: str) -> LeaseState:
     return replace(state, filling=None)
 
 
-def filled(state: LeaseState, restore: str) -> LeaseState:
+def mark_restored(state: LeaseState, restore: str) -> LeaseState:
     """Record that the bootstrap instance's volume holds the restored data, which is authoritative from now on."""
     _require(
         state.filling is not None and state.filling.restore == restore, "another restore is in progress in this cluster"
@@ -147,7 +147,7 @@ def taken_over_alone(state: LeaseState, winner: Member, epoch: int, position: Wa
     return replace(led, mode="alone", voters=(), k=0)
 
 
-def forced_over(state: LeaseState, winner: Member, epoch: int, position: WalPosition, nonce: str) -> LeaseState:
+def force_takeover(state: LeaseState, winner: Member, epoch: int, position: WalPosition, nonce: str) -> LeaseState:
     """Record a forced takeover, in which a user gives up the writes that only the lost primary and lost voters have.
 
     `winner` leads alone and can be any member, including the Lease holder itself if its volume was rolled back
@@ -165,7 +165,7 @@ def forced_over(state: LeaseState, winner: Member, epoch: int, position: WalPosi
     return replace(led, mode="alone", voters=(), k=0, wal=None, opened=False, loss=loss)
 
 
-def heir_takes(state: LeaseState, epoch: int, position: WalPosition, nonce: str) -> LeaseState:
+def complete_switchover(state: LeaseState, epoch: int, position: WalPosition, nonce: str) -> LeaseState:
     """Complete a switchover by giving the Lease to the target.
 
     No promises are needed, because the only member that could acknowledge commits has stopped for good and named the
@@ -214,7 +214,7 @@ def reclaimed(state: LeaseState, promises: Iterable[int], nonce: str) -> LeaseSt
     return replace(state, epoch=epoch, nonce=nonce, heir=None, clean_stop=None, no_voters=False, filling=None)
 
 
-def voters_set(state: LeaseState, mode: Mode, voters: Iterable[Member], k: int) -> LeaseState:
+def set_voters(state: LeaseState, mode: Mode, voters: Iterable[Member], k: int) -> LeaseState:
     """Write the Lease's part of a change of voters. `decide/ha/voters.py` determines the order of the steps."""
     chosen = _sorted(set(voters))
     _require(state.holder not in chosen, "the primary cannot be a voter")
@@ -236,7 +236,7 @@ def newest_switches(line: Iterable[Switch]) -> tuple[Switch, ...]:
     return tuple(sorted(line, key=lambda s: s.timeline))[-LINEAGE:]
 
 
-def opened_set(state: LeaseState) -> LeaseState:
+def mark_opened(state: LeaseState) -> LeaseState:
     """Record that clients were admitted. From then on, a cluster that loses its data is never initialized again."""
     return replace(state, opened=True)
 
@@ -264,14 +264,14 @@ def claimed_again(state: LeaseState, holder: Member, position: WalPosition) -> L
     return replace(state, claimed=claim, promoting=Promotion(claim, position.timeline, position.lsn))
 
 
-def heir_named(state: LeaseState, heir: Member, clean: CleanStop) -> LeaseState:
+def set_switchover_target(state: LeaseState, heir: Member, clean: CleanStop) -> LeaseState:
     """Record that the primary stopped cleanly and hands over to `heir`, the switchover target."""
     _require(heir in state.voters or state.mode == "alone", f"{heir} is not a voter")
     _require(state.filling is None, "a restore is replacing the data")
     return replace(state, heir=heir, clean_stop=clean)
 
 
-def leaving_set(state: LeaseState, leaving: Iterable[str]) -> LeaseState:
+def set_leaving(state: LeaseState, leaving: Iterable[str]) -> LeaseState:
     """Record the instances that the controller wants to remove. The primary first removes them from the voters (I8)."""
     return replace(state, leaving=tuple(sorted(set(leaving))))
 
@@ -282,7 +282,11 @@ def revised(before: LeaseState, after: LeaseState) -> LeaseState:
     Every writer calls this. The revision distinguishes a Lease restored from an older copy from a newer one, even
     within an epoch (L7).
     """
-    return after if plain(before) == plain(after) else replace(after, revision=before.revision + 1)
+    return (
+        after
+        if without_renewal_fields(before) == without_renewal_fields(after)
+        else replace(after, revision=before.revision + 1)
+    )
 
 
 def renewed_with(state: LeaseState, *, no_voters: bool, wal: WalPosition | None = None) -> LeaseState:

@@ -53,7 +53,7 @@ def is_behind(lease: LeaseState | None, instances: Iterable[Instance]) -> bool:
     return known is not None and (lease is None or is_older(lease, known))
 
 
-def mend(lease: LeaseState | None, instances: Sequence[Instance]) -> RecoveredLease | LeaseUnrecoverable:
+def recover_lease(lease: LeaseState | None, instances: Sequence[Instance]) -> RecoveredLease | LeaseUnrecoverable:
     """Return the state to write in place of `lease`, or why there is none. `lease` is None if missing or unreadable."""
     known = newest(instances)
     if known is None or known.holder is None:

@@ -16,7 +16,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import VoterChange
 
 
-def waited_for(
+def synchronized_voters(
     lease: LeaseState, streaming: Collection[Member] = (), present: Sequence[Member] = ()
 ) -> tuple[Member, ...]:
     """Return the k voters to list in `synchronized_standby_slots`.
@@ -32,8 +32,8 @@ def waited_for(
     return _chosen(lease.voters, lease.k, streaming, present)
 
 
-def waited_for_if_elected(lease: LeaseState, me: Member) -> tuple[Member, ...]:
-    """Return the voters that `waited_for` will list right after `me` is elected.
+def synchronized_if_elected(lease: LeaseState, me: Member) -> tuple[Member, ...]:
+    """Return the voters that `synchronized_voters` will list right after `me` is elected.
 
     A voter runs with this list in advance, as with `names_if_elected`. PostgreSQL applies it only on a primary, and the
     election then needs no configuration reload.
@@ -43,14 +43,14 @@ def waited_for_if_elected(lease: LeaseState, me: Member) -> tuple[Member, ...]:
     return _chosen(successors(lease, me), lease.k, (), ())
 
 
-def waited_for_after(
+def synchronized_after(
     change: VoterChange, streaming: Collection[Member] = (), present: Sequence[Member] = ()
 ) -> tuple[Member, ...]:
     """Return the voters to list once `change` is in effect."""
     return _chosen(change.voters, change.k, streaming, present) if change.mode == "quorum" else ()
 
 
-def ends_consumers(change: VoterChange, used: Collection[Member], number: int) -> bool:
+def must_disconnect_consumers(change: VoterChange, used: Collection[Member], number: int) -> bool:
     """Return whether consumers must be disconnected because k of the new voters may lack what they were already sent.
 
     `used` holds every member that was listed since the consumers were last disconnected, and `number` is the length of

@@ -29,7 +29,7 @@ UNHEARD = 3_000_000_000
 
 The API server, which provides the peers' addresses, may just have come back with a Lease from before an election (L7).
 """
-AGAIN = 100_000_000
+RETRY_DELAY = 100_000_000
 """The retry delay while a peer knows a newer Lease. The update usually arrives within this time."""
 CLAIMED_AGAIN = 10_000_000
 """The retry delay while this agent's own compare-and-swap is in flight. Its completion also wakes the agent."""
@@ -38,7 +38,7 @@ PROMOTION_FIRST = 700_000_000
 
 A start syncs all existing files to disk, which would delay clients on a shared disk or a busy machine.
 """
-HEIR_GRACE = 1_000_000_000
+SWITCHOVER_GRACE = 1_000_000_000
 """The equivalent of ELECTION_GRACE for a switchover, whose target needs no promises."""
 
 
@@ -128,18 +128,20 @@ def next_step(f: RoleFacts) -> Step:
     step = _by_the_lease(f)
     if step.kind in ("clone", "clone-source") and not f.lease_fresh:
         return Step(
-            "wait", "the Lease was not read yet, and the copy on the volume is not enough to start a clone", AGAIN
+            "wait", "the Lease was not read yet, and the copy on the volume is not enough to start a clone", RETRY_DELAY
         )
     replaced = f.lease is not None and f.system_identifier in f.lease.replaced  # no newer Lease can undo this
     if step.kind in ("depose", "halt") and not f.lease_fresh and _may_lead(f) and not replaced:
         # The agent restarted while PostgreSQL kept running, and the copy may predate this primary's election. If the
         # primary really was deposed, fencing stops it.
         return Step(
-            "wait", "the Lease was not read yet, and the copy on the volume is not enough to stop a primary", AGAIN
+            "wait",
+            "the Lease was not read yet, and the copy on the volume is not enough to stop a primary",
+            RETRY_DELAY,
         )
     if f.lease is not None and f.epoch_heard > f.lease.epoch and step.kind in _LASTING:
         why = f"a peer knows epoch {f.epoch_heard}, but the Lease is at {f.lease.epoch}: it is stale or was restored"
-        return Step("wait", why, AGAIN)
+        return Step("wait", why, RETRY_DELAY)
     return step
 
 
@@ -248,7 +250,7 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
                 "the API server is unavailable, and enough voters follow this instance to rule out another primary",
             )
         known = f.fenced >= lease.epoch or max(f.promise_heard, f.promised) > lease.epoch
-        grace = HEIR_GRACE if lease.heir is not None else ELECTION_GRACE if known else LISTEN
+        grace = SWITCHOVER_GRACE if lease.heir is not None else ELECTION_GRACE if known else LISTEN
         waited = f.now - f.quiet_since
         if f.server != "primary" and lease.mode != "alone" and waited < grace:
             return Step("wait", "an election may be under way", grace - waited)
@@ -261,7 +263,7 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
             and deaf
             and (left := max(f.quiet_since, f.told_since) + UNHEARD - f.now) > 0
         ):
-            return Step("wait", "too few peers have answered to rule out an election", min(left, AGAIN))
+            return Step("wait", "too few peers have answered to rule out an election", min(left, RETRY_DELAY))
         if f.server != "primary" and f.gives_way:
             return Step("wait", "PostgreSQL has failed to start for too long; another instance may be elected now")
         return Step("reclaim", "the Lease names this incarnation")
@@ -324,7 +326,7 @@ def _as_member(f: RoleFacts, lease: LeaseState) -> Step:
     if f.server == "stopped":
         left = f.epoch_seen + PROMOTION_FIRST - f.now
         if left > 0 and f.data == "primary" and lease.promoting is not None and _can_spare(f, lease):
-            return Step("wait", f"{holder.instance} must finish its promotion first", min(left, AGAIN // 2))
+            return Step("wait", f"{holder.instance} must finish its promotion first", min(left, RETRY_DELAY // 2))
         return Step("start-standby", f"{holder.instance} is the primary of epoch {lease.epoch}")
     if f.server == "starting":
         return Step("follow", "recovery has not reached a consistent state yet")

@@ -28,7 +28,7 @@ class VolumeFacts:
     reaches: bool
 
 
-def matters(lease: LeaseState) -> bool:
+def check_applies(lease: LeaseState) -> bool:
     """Return whether the check applies, because another member may have more WAL.
 
     A promotion that a crash interrupted has its own rules.
@@ -36,10 +36,10 @@ def matters(lease: LeaseState) -> bool:
     return lease.mode == "quorum" and lease.promoting is None
 
 
-def why(f: VolumeFacts) -> str:
+def stale_reason(f: VolumeFacts) -> str:
     """Return why this Lease holder must not lead, or an empty string if it may."""
     lease = f.lease
-    if not matters(lease):
+    if not check_applies(lease):
         return ""
     if f.timeline < lease.timeline:
         return _said(f"it is on timeline {f.timeline}, but was on {lease.timeline}")

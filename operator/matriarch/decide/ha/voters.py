@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from matriarch.decide.ha.election import MOST_BEHIND
+from matriarch.decide.ha.election import MAX_ASYNC_LAG
 from matriarch.decide.ha.lease import LeaseState, Mode
 from matriarch.decide.ha.lease_changes import successors
 from matriarch.decide.ha.member import Member
@@ -143,9 +143,9 @@ def _next_of_async(
     assert lease.holder is not None
     if wish.number == 0 and not wish.asynchronous:
         return VoterChange("to-alone", "alone", (), 0, "the spec needs no voters")
-    near = {s.member for s in streams if s.streaming and s.lag_bytes <= MOST_BEHIND}
+    near = {s.member for s in streams if s.streaming and s.lag_bytes <= MAX_ASYNC_LAG}
     # Joining requires half the limit, so that a replica near the limit does not flap.
-    caught_up = (s.member for s in streams if s.streaming and s.lag_bytes <= MOST_BEHIND // 2)
+    caught_up = (s.member for s in streams if s.streaming and s.lag_bytes <= MAX_ASYNC_LAG // 2)
     fresh = sorted(m for m in caught_up if m.instance in wanted and m not in lease.voters)
     removable = next(_removable(lease, wanted, {s.member for s in streams if s.streaming}, away), None)
     if removable is None:

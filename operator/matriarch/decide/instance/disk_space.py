@@ -54,7 +54,7 @@ def enough_above(total: int) -> int:
     return 2 * full_below(total)
 
 
-def seen(before: Space, total: int, free: int, ballast_bytes: int) -> Space:
+def update_space(before: Space, total: int, free: int, ballast_bytes: int) -> Space:
     """Return the state of the volume after a poll.
 
     Space freed by deleting the ballast is reserved for starting PostgreSQL. Stopped writes resume only when there is
@@ -70,7 +70,7 @@ def seen(before: Space, total: int, free: int, ballast_bytes: int) -> Space:
     return Space(total, free, ballast_bytes, state, stopped)
 
 
-def sheds(former: int, total: int) -> bool:
+def should_drop_old_wal(former: int, total: int) -> bool:
     """Return whether `former` WAL segments of old timelines take up too much space.
 
     Each change of primary leaves behind the segment in which it happened, and PostgreSQL removes segments by number
@@ -80,13 +80,13 @@ def sheds(former: int, total: int) -> bool:
     return former * SEGMENT_SIZE > max(total // 16, 3 * SEGMENT_SIZE)
 
 
-def next_look(space: Space) -> float:
+def poll_interval(space: Space) -> float:
     """Return the seconds until the next poll. A bulk load can use up the remaining space in one second."""
     spare = space.free_bytes - 2 * enough_above(space.total_bytes)
     return min(max(spare / FASTEST, 1.0), 2.0) if spare >= 0 else 0.2
 
 
-def releases(space: Space, *, ended: bool, leads: bool) -> bool:
+def should_release_ballast(space: Space, *, ended: bool, leads: bool) -> bool:
     """Return whether to delete the ballast, because PostgreSQL crashed and must restart or a primary is about to crash.
 
     A running standby keeps its ballast. It only lacks space for more WAL, which it can receive later.
@@ -96,7 +96,7 @@ def releases(space: Space, *, ended: bool, leads: bool) -> bool:
     return space.state == "full" and (ended or (leads and space.free_bytes < SEGMENT_SIZE))
 
 
-def takes_wal(took: bool, space: Space) -> bool:
+def should_receive_wal(took: bool, space: Space) -> bool:
     """Return whether a standby should keep receiving WAL.
 
     Without space for a segment it would crash, and could then not even vote. The threshold is lower than the one at
@@ -107,7 +107,7 @@ def takes_wal(took: bool, space: Space) -> bool:
     return space.free_bytes >= (SEGMENT_SIZE if took else full_below(space.total_bytes))
 
 
-def remakes(space: Space) -> bool:
+def should_recreate_ballast(space: Space) -> bool:
     """Return whether to recreate a missing or undersized ballast, which requires enough free space to remain."""
     wanted = ballast(space.total_bytes)
     if not space.total_bytes or space.ballast_bytes >= wanted:
@@ -119,13 +119,13 @@ PASSES_WITHIN = 30.0
 """Seconds to wait for a query whose temporary files fill the volume to fail or finish. It usually takes a few."""
 
 
-def passes(space: Space, temporary: int, stopped_for: float) -> bool:
+def recovers_by_itself(space: Space, temporary: int, stopped_for: float) -> bool:
     """Return whether a full volume will recover by itself once the queries' `temporary` bytes are freed.
 
     Temporary files are deleted with their query, which fails when it runs out of space. A switchover would terminate
     that query and all others. Recovery means that writes can resume, so space from a deleted ballast does not count.
     """
-    after = seen(space, space.total_bytes, space.free_bytes + temporary, space.ballast_bytes)
+    after = update_space(space, space.total_bytes, space.free_bytes + temporary, space.ballast_bytes)
     return stopped_for < PASSES_WITHIN and not after.writes_stopped
 
 

@@ -39,7 +39,7 @@ class ProbeAttempt:
     seen: int
 
 
-def looked(knock: ProbeAttempt, turns: tuple[int, int] | None, now: int) -> ProbeAttempt | None:
+def update_probe(knock: ProbeAttempt, turns: tuple[int, int] | None, now: int) -> ProbeAttempt | None:
     """Return the probe's state after another poll, or None if the postmaster has run.
 
     `turns` is also None while the postmaster is only waiting for a CPU.

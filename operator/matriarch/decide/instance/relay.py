@@ -73,7 +73,7 @@ class RelayState:
     why: str = ""  # why the relay is not used, worded to follow its name; empty while it is healthy
 
 
-def chosen(wanted: str, own: str, lease: LeaseState, before: str) -> str:
+def choose_relay(wanted: str, own: str, lease: LeaseState, before: str) -> str:
     """Return the instance to use as the relay, or an empty string if there is none.
 
     A configured relay (`wanted`) takes precedence. Otherwise a voter is chosen, and the previous choice is kept as long
@@ -87,7 +87,7 @@ def chosen(wanted: str, own: str, lease: LeaseState, before: str) -> str:
     return voters[int(own.rpartition("-")[2]) % len(voters)]  # spread the replicas over the relays
 
 
-def after(way: RelayState, look: RelayObservation) -> RelayState:
+def update_relay_state(way: RelayState, look: RelayObservation) -> RelayState:
     """Return the relay state after one poll."""
     lease, told, now = look.lease, look.told, look.now
     if way.holder != lease.holder or lease.mode == "follow" or look.votes or not look.runs:

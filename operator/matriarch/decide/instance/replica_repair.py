@@ -77,7 +77,7 @@ TIMES: dict[Remedy, float] = {
 }
 """Seconds that each repair gets to take effect."""
 
-ROOM_EVERY = 300.0
+FREE_SPACE_EVERY = 300.0
 """Seconds between two attempts to free space on a volume that stays full."""
 
 CRASHES = 4
@@ -280,7 +280,7 @@ class RepairAction:
     why: str = ""
 
 
-def treat(diagnosis: Diagnosis, case: RepairHistory, signs: StandbyObservation, now: float) -> RepairAction:
+def choose_repair(diagnosis: Diagnosis, case: RepairHistory, signs: StandbyObservation, now: float) -> RepairAction:
     """Return the next repair. `now` is the wall-clock time in seconds."""
     ladder = LADDERS[diagnosis.ailment]
     if not ladder:
@@ -300,7 +300,7 @@ def treat(diagnosis: Diagnosis, case: RepairHistory, signs: StandbyObservation, 
         return RepairAction("wait", "it is starting with the space that its ballast freed")
     if signs.held and remedy not in ("free-space", "carry-on"):
         return RepairAction("wait", "replay on this delayed replica was paused manually, so it is left unchanged")
-    if remedy == "free-space" and remedy in tried and now - case.tried_at >= ROOM_EVERY:
+    if remedy == "free-space" and remedy in tried and now - case.tried_at >= FREE_SPACE_EVERY:
         return RepairAction(remedy)  # WAL that was waiting to be archived may be stored by now
     if remedy in tried and remedy != "clone":
         return RepairAction("wait", f"{', '.join(tried)} did not help")
@@ -345,7 +345,7 @@ def clone_pause(case: RepairHistory, now: float) -> float:
     return max(0.0, left)
 
 
-def noted(case: RepairHistory, diagnosis: Diagnosis, remedy: Remedy, now: float) -> RepairHistory:
+def record_repair(case: RepairHistory, diagnosis: Diagnosis, remedy: Remedy, now: float) -> RepairHistory:
     """Return the history after `remedy` was started."""
     tried = case.tried if case.ailment == diagnosis.ailment else ()
     again = (*(r for r in tried if r != remedy), remedy)
@@ -361,7 +361,7 @@ def clone_finished(case: RepairHistory, now: float) -> RepairHistory:
     return replace(case, failed=0, clones=(*(t for t in case.clones if now - t < DAY), now))
 
 
-def by_now(case: RepairHistory, now: float) -> RepairHistory:
+def clamp_timestamps(case: RepairHistory, now: float) -> RepairHistory:
     """Clamp the history's timestamps to `now`, so that a clock that once ran ahead does not lengthen any pause."""
     return replace(
         case,
@@ -372,7 +372,7 @@ def by_now(case: RepairHistory, now: float) -> RepairHistory:
     )
 
 
-def well(case: RepairHistory, now: float) -> RepairHistory:
+def record_healthy(case: RepairHistory, now: float) -> RepairHistory:
     """Return the history after a poll that found no fault."""
     if case.ailment is None:
         return case
@@ -397,7 +397,7 @@ def start_pause(ends: Sequence[int], now: int) -> int:
     return max(0, max(recent) + pause - now)
 
 
-def permitted(permits: dict[str, int], asks: str, now: int, until: int) -> dict[str, int] | str:
+def grant_clone_permit(permits: dict[str, int], asks: str, now: int, until: int) -> dict[str, int] | str:
     """Grant `asks` a permit to clone, or return the name of the instance that holds one.
 
     The primary calls this to allow only one re-clone at a time in the cluster.

@@ -28,12 +28,12 @@ class StallFacts:
     has_readers: bool  # readers are routed to this instance
 
 
-def since(before: int, s: StallFacts) -> int:
+def stall_start(before: int, s: StallFacts) -> int:
     """Return when the stall began, or 0 if there is none. `before` is the result of the previous poll."""
     left_out = s.waits and s.holder_serves and not s.has_readers and s.now - s.renewed <= RENEWED_WITHIN
     return (before or s.now) if left_out else 0
 
 
-def starves(left_out_since: int, now: int) -> bool:
+def is_stalled(left_out_since: int, now: int) -> bool:
     """Return whether the stall has lasted so long that it will not end by itself."""
     return left_out_since > 0 and now - left_out_since >= STARVED_FOR

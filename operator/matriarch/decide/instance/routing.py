@@ -52,7 +52,7 @@ class Joined:
     later: int = 0
 
 
-def joined(before: Joined | None, wanted: frozenset[str], *, now: int, busy: bool) -> Joined:
+def read_endpoints(before: Joined | None, wanted: frozenset[str], *, now: int, busy: bool) -> Joined:
     """Return the instances that the -r Service should route to now.
 
     `busy` means that kube-proxy already has changes to apply, so one more costs nothing. `before` is None on a new
@@ -85,7 +85,7 @@ class ShutdownFacts:
     """The number of other voters. A single one needs this Pod to restart before it can commit, so there is no delay."""
 
 
-def stays(f: ShutdownFacts) -> bool:
+def should_delay_exit(f: ShutdownFacts) -> bool:
     """Return whether the Pod should stay a little longer before it exits."""
     if f.others < 2 or not f.led_here or f.now >= f.ended + LONGEST:
         return False
@@ -117,7 +117,7 @@ class StandbyAccessFacts:
     """When the API server last failed to respond."""
 
 
-def door(f: StandbyAccessFacts) -> Door:
+def gate_state(f: StandbyAccessFacts) -> Door:
     """Return the state of the standby's connection gate: whether new clients are admitted, kept waiting or refused."""
     if f.now < f.clients_expected_until:
         return "waits"

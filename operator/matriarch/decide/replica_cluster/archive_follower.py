@@ -15,7 +15,7 @@ GIVE_UP = 60.0
 WAY_OUT = "remove replica.source.archive from the spec"
 
 
-def carries(timeline: int, end: int, newest: int, line: Iterable[Switch]) -> bool:
+def is_in_history(timeline: int, end: int, newest: int, line: Iterable[Switch]) -> bool:
     """Return whether the segment of `timeline` that ends at `end` belongs to the history of timeline `newest`.
 
     PostgreSQL requests the newer timeline's segment first. If that is not archived yet, it falls back to the older
@@ -51,7 +51,7 @@ class FollowerProgress:
     left: bool = False
 
 
-def rest(f: FollowerProgress) -> str:
+def promotion_wait_reason(f: FollowerProgress) -> str:
     """Return why a forced promotion must wait for the archive, or an empty string if it need not."""
     if f.streams or (f.ended is not None and f.ended < f.asked):
         return ""

@@ -16,7 +16,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.postgres.timeline import WalPosition
 
 SECOND = 1_000_000_000
-AWAY = 15 * SECOND
+REPLACE_AFTER = 15 * SECOND
 """The designated primary is replaced after this long without a Lease renewal. It renews every two seconds."""
 TURN = 5 * SECOND
 """How long each candidate, starting with the best, gets to take the Lease before the next one tries."""
@@ -37,16 +37,16 @@ class DesignationFacts:
     priorities: Mapping[str, int] = field(default_factory=dict)
 
 
-def stands(f: DesignationFacts) -> bool:
+def should_take_over(f: DesignationFacts) -> bool:
     """Return whether this instance should make itself the designated primary now."""
     holder = f.lease.holder
     if f.lease.mode != "follow" or holder is None or holder == f.me or f.me not in f.standbys:
         return False
     if f.me.instance in f.lease.leaving:
         return False
-    if f.silent < AWAY:
+    if f.silent < REPLACE_AFTER:
         return False
-    turn = (f.silent - AWAY) // TURN
+    turn = (f.silent - REPLACE_AFTER) // TURN
     return ranked(f.standbys, f.priorities).index(f.me) <= turn
 
 

@@ -28,7 +28,7 @@ class SourceDecision:
     why: str = ""
 
 
-def copied_anew(instances: Iterable[str]) -> str:
+def reclone_instructions(instances: Iterable[str]) -> str:
     """Return the instructions to re-clone a cluster that cannot continue from its local WAL.
 
     Only a user may discard that WAL, because the source may be gone. All instances must be deleted together. One that
@@ -48,7 +48,7 @@ def other_system(folder: str, system_identifier: str) -> str:
     )
 
 
-def unsaved(position: WalPosition, site: Site | None, timeline: int, line: tuple[Switch, ...]) -> str:
+def check_lost_writes(position: WalPosition, site: Site | None, timeline: int, line: tuple[Switch, ...]) -> str:
     """Return why WAL that ends at `position` must not follow the history `line`, or an empty string if it may.
 
     Following is refused if this cluster acknowledged writes as a primary that the history lacks. That includes an
@@ -84,7 +84,7 @@ def verdict(position: WalPosition, lease: LeaseState, source: SourceStatus, syst
             f"the source is database system {source.system_identifier}, but this cluster is a copy of "
             f"{system_identifier}: correct replica.source, or create a new cluster for that source",
         )
-    if lost := unsaved(position, lease.site, source.timeline, source.line):
+    if lost := check_lost_writes(position, lease.site, source.timeline, source.line):
         return SourceDecision("wait", lost)
     if follows(position, source.timeline, source.line):
         return SourceDecision("attach")

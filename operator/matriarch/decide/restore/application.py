@@ -12,19 +12,19 @@ from collections.abc import Mapping
 from datetime import timedelta
 
 from matriarch.decide.restore.facts import RestoreFacts, RestorePlan, Step, StepState
-from matriarch.decide.restore.steps import at_work, done, failed, late, target_lost
+from matriarch.decide.restore.steps import done, failed, in_progress, late, target_lost
 from matriarch.decide.verdict import Readiness, Verdict
 
 APPLICATION_WITHIN = timedelta(minutes=15)
 """How long the application's Pods may take to terminate. This exceeds any usual grace period."""
 
-DOOR_WITHIN = timedelta(minutes=5)
+GATE_TIMEOUT = timedelta(minutes=5)
 """How long the instances may take to start refusing clients, or to admit them again."""
 
-LOOK = timedelta(seconds=2)
+POLL_INTERVAL = timedelta(seconds=2)
 
 
-def keeps_out(steps: Mapping[Step, StepState]) -> bool:
+def refuses_clients(steps: Mapping[Step, StepState]) -> bool:
     """Return whether a Restore with these step states requires clients to be refused."""
     begun = (StepState.RUNNING, StepState.DONE)
     return steps.get(Step.CLOSE) in begun and steps.get(Step.OPEN) not in begun
@@ -47,7 +47,7 @@ def stop_application(facts: RestoreFacts) -> RestorePlan:
         )
         return failed(facts, step, "ApplicationDoesNotStop", message)
     verdict = Verdict(Readiness.WORKING, "StoppingApplication", f"Waiting for {who} to stop.")
-    return at_work(facts, step, verdict, scale=runs, again=LOOK)
+    return in_progress(facts, step, verdict, scale=runs, again=POLL_INTERVAL)
 
 
 def close(facts: RestoreFacts) -> RestorePlan:
@@ -64,11 +64,11 @@ def close(facts: RestoreFacts) -> RestorePlan:
     verdict = _letting_in(facts)
     if verdict is None:
         return done(facts, step)
-    if late(facts, DOOR_WITHIN):
-        minutes = DOOR_WITHIN // timedelta(minutes=1)
+    if late(facts, GATE_TIMEOUT):
+        minutes = GATE_TIMEOUT // timedelta(minutes=1)
         message = f"{verdict.message} Timed out after {minutes} minutes. Nothing was changed."
         return failed(facts, step, _NEVER.get(verdict.reason, verdict.reason), message)
-    return at_work(facts, step, verdict, again=LOOK)
+    return in_progress(facts, step, verdict, again=POLL_INTERVAL)
 
 
 _NEVER = {"ClosingDoor": "DoorDoesNotClose"}
@@ -77,7 +77,7 @@ _NEVER = {"ClosingDoor": "DoorDoesNotClose"}
 def _letting_in(facts: RestoreFacts) -> Verdict | None:
     """Return a verdict that names the instances that still admit clients or might, or None if there are none."""
     if facts.unaware:
-        return too_old(facts)
+        return check_agent_versions(facts)
     holder = facts.hold.instance if facts.hold is not None else ""
     found = facts.doors.get(holder)
     waits = tuple(i for i, door in sorted(facts.doors.items()) if door.told != facts.uid)
@@ -88,7 +88,7 @@ def _letting_in(facts: RestoreFacts) -> Verdict | None:
     return Verdict(Readiness.WORKING, "ClosingDoor", f"Waiting for {', '.join(waits)} to refuse clients.")
 
 
-def too_old(facts: RestoreFacts) -> Verdict | None:
+def check_agent_versions(facts: RestoreFacts) -> Verdict | None:
     """Return a verdict if some agents are too old to refuse clients.
 
     This is checked before anything is stopped, and again when clients are to be refused.
@@ -110,10 +110,10 @@ def open_again(facts: RestoreFacts) -> RestorePlan:
     holder = facts.hold.instance if facts.hold is not None else ""
     found = facts.doors.get(holder)
     opened = found is not None and found.lets_in and not found.told
-    if opened or late(facts, DOOR_WITHIN):
+    if opened or late(facts, GATE_TIMEOUT):
         return done(facts, Step.OPEN)
     verdict = Verdict(Readiness.WORKING, "OpeningDoor", f"Waiting for {holder or facts.target_name} to accept clients.")
-    return at_work(facts, Step.OPEN, verdict, again=LOOK)
+    return in_progress(facts, Step.OPEN, verdict, again=POLL_INTERVAL)
 
 
 def start_application(facts: RestoreFacts) -> RestorePlan:
@@ -122,7 +122,7 @@ def start_application(facts: RestoreFacts) -> RestorePlan:
     if not stopped:
         return done(facts, Step.START_APPLICATION)
     verdict = Verdict(Readiness.WORKING, "StartingApplication", "The application is being started again.")
-    return at_work(facts, Step.START_APPLICATION, verdict, start=True, again=LOOK)
+    return in_progress(facts, Step.START_APPLICATION, verdict, start=True, again=POLL_INTERVAL)
 
 
 def nothing_selected(facts: RestoreFacts) -> Verdict | None:

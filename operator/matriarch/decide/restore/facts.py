@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from enum import StrEnum
 
-from matriarch.decide.jobs import JobFacts, Need, Phase, Result
+from matriarch.decide.jobs import JobDependency, JobFacts, Phase, Result
 from matriarch.decide.verdict import Verdict
 
 BUSY = "BackupInProgress"
@@ -205,7 +205,7 @@ class RestoreFacts:
     """When the current step started."""
     source: Verdict | None
     """What is wrong with the source: its Backup is missing, incomplete or failed."""
-    needs: tuple[Need, ...]
+    needs: tuple[JobDependency, ...]
     target: TargetFacts | None
     target_uid: str | None
     """The UID of the cluster that this Restore works on, once recorded."""

@@ -9,7 +9,15 @@ from __future__ import annotations
 from datetime import timedelta
 
 from matriarch.decide.restore.facts import HoldFacts, Mode, RestoreFacts, RestorePlan, Step
-from matriarch.decide.restore.steps import READY_WITHIN, at_work, done, failed, late, target_lost, unknown
+from matriarch.decide.restore.steps import (
+    READY_WITHIN,
+    done,
+    failed,
+    in_progress,
+    late,
+    target_lost,
+    unknown_outcome_message,
+)
 from matriarch.decide.verdict import Readiness, Verdict
 
 STOP_WITHIN = timedelta(minutes=15)
@@ -18,7 +26,7 @@ STOP_WITHIN = timedelta(minutes=15)
 LONGEST = timedelta(hours=24)
 """The limit for work of unpredictable duration, such as cloning a large database."""
 
-LOOK = timedelta(seconds=2)
+POLL_INTERVAL = timedelta(seconds=2)
 
 
 def unchanged(facts: RestoreFacts) -> str:
@@ -39,7 +47,7 @@ def stop(facts: RestoreFacts) -> RestorePlan:
         verdict = Verdict(
             Readiness.WORKING, "LeaseUnreadable", f"Waiting for the Lease {name}, which cannot be read now."
         )
-        return at_work(facts, Step.STOP, verdict, again=LOOK)
+        return in_progress(facts, Step.STOP, verdict, again=POLL_INTERVAL)
     if hold.restore not in (None, facts.uid) and not hold.lost:
         message = f"Another Restore has suspended {name}. {unchanged(facts)}"
         if hold.lifted:
@@ -59,9 +67,11 @@ def stop(facts: RestoreFacts) -> RestorePlan:
             if overdue:
                 message = f"{message} Update their Pods to the current image. {unchanged(facts)}"
                 return failed(facts, Step.STOP, "AgentsNotReady", message)
-            return at_work(facts, Step.STOP, Verdict(Readiness.WORKING, "AgentsNotReady", message), again=LOOK)
+            return in_progress(
+                facts, Step.STOP, Verdict(Readiness.WORKING, "AgentsNotReady", message), again=POLL_INTERVAL
+            )
         verdict = Verdict(Readiness.WORKING, "Stopping", f"DatabaseCluster {name} is being stopped.")
-        return at_work(facts, Step.STOP, verdict, suspend=hold.instance, again=LOOK)
+        return in_progress(facts, Step.STOP, verdict, suspend=hold.instance, again=POLL_INTERVAL)
     if not facts.pods:
         return done(facts, Step.STOP)
     since = facts.stopping_since
@@ -72,10 +82,10 @@ def stop(facts: RestoreFacts) -> RestorePlan:
         )
         return failed(facts, Step.STOP, "InstancesDoNotStop", message)
     verdict = Verdict(Readiness.WORKING, "Stopping", f"Waiting for {', '.join(facts.pods)} to stop.")
-    return at_work(facts, Step.STOP, verdict, again=LOOK)
+    return in_progress(facts, Step.STOP, verdict, again=POLL_INTERVAL)
 
 
-def no_room(facts: RestoreFacts) -> RestorePlan | None:
+def check_free_space(facts: RestoreFacts) -> RestorePlan | None:
     """Fail the Restore if the volume lacks free space, before anything is stopped.
 
     The size of a restored logical backup is only an estimate. If that is too low, the Job notices that the volume is
@@ -105,15 +115,15 @@ def _too_full(facts: RestoreFacts, hold: HoldFacts, room: int, needed: int) -> s
     )
 
 
-def hindered(facts: RestoreFacts) -> RestorePlan | None:
+def check_blocked(facts: RestoreFacts) -> RestorePlan | None:
     """Fail the Restore if the Lease no longer keeps the cluster stopped, or if its Job cannot start."""
     hold = facts.hold
     if hold is not None and hold.system and hold.restore != facts.uid:
         return _hold_lost(facts, hold, Step.RESTORE)
-    return never_begins(facts)
+    return check_job_start(facts)
 
 
-def never_begins(facts: RestoreFacts) -> RestorePlan | None:
+def check_job_start(facts: RestoreFacts) -> RestorePlan | None:
     """Fail the Restore if its Job has long had no Pod, or one that does not start, since clients are locked out."""
     job = facts.work.job
     if job is None or not job.waiting:
@@ -121,7 +131,9 @@ def never_begins(facts: RestoreFacts) -> RestorePlan | None:
     # There is also no Pod between an eviction by a drain and the replacement.
     unborn = not job.pending and not facts.work.began and late(facts, STOP_WITHIN)
     if unborn or job.pending > STOP_WITHIN:  # counts only this Pod, not earlier ones that did run
-        outcome = unknown(facts) if facts.mode is Mode.IN_PLACE and facts.work.began else unchanged(facts)
+        outcome = (
+            unknown_outcome_message(facts) if facts.mode is Mode.IN_PLACE and facts.work.began else unchanged(facts)
+        )
         message = (
             f"The Job did not start within {STOP_WITHIN // timedelta(minutes=1)} minutes ({job.waiting}), and "
             f"clients cannot connect while it waits. {outcome}"
@@ -155,7 +167,7 @@ def start(facts: RestoreFacts) -> RestorePlan:
         Readiness.WORKING, "WaitingForCluster", f"DatabaseCluster {name} is starting on the restored data."
     )
     if hold is not None and hold.restore == facts.uid and not hold.lifted:
-        return at_work(facts, Step.START, verdict, lift=True, again=LOOK)
+        return in_progress(facts, Step.START, verdict, lift=True, again=POLL_INTERVAL)
     if hold is not None and hold.system and hold.restore != facts.uid and hold.system != facts.system:
         return _hold_lost(facts, hold, Step.START)
     if target.ready and target.system == facts.system:
@@ -168,7 +180,7 @@ def start(facts: RestoreFacts) -> RestorePlan:
             "start, and the replaced data is kept on its volume."
         )
         return failed(facts, Step.START, "ClusterNotReady", message)
-    return at_work(facts, Step.START, verdict, again=LOOK)
+    return in_progress(facts, Step.START, verdict, again=POLL_INTERVAL)
 
 
 def starts_within(facts: RestoreFacts) -> timedelta:

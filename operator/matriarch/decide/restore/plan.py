@@ -22,20 +22,20 @@ from __future__ import annotations
 from datetime import timedelta
 
 from matriarch.decide.backup.plan import START_WITHIN
-from matriarch.decide.jobs import Phase, lacking
+from matriarch.decide.jobs import Phase, check_dependency
 from matriarch.decide.restore import application, in_place
 from matriarch.decide.restore.facts import BUSY, STEPS, Mode, RestoreFacts, RestorePlan, Step, StepState
 from matriarch.decide.restore.steps import (
     READY_WITHIN,
-    at_work,
     complete,
     done,
     failed,
+    in_progress,
     late,
-    no,
+    plan_job_step,
+    stalled_verdict,
     suspect,
     target_lost,
-    through_job,
     wait,
 )
 from matriarch.decide.verdict import Readiness, Verdict
@@ -100,38 +100,38 @@ def _check(facts: RestoreFacts) -> RestorePlan:
         since = max(since, min(facts.busy_heard, facts.now))
     if verdict.standing is Readiness.STALLED or facts.now - since > START_WITHIN:
         return failed(facts, Step.CHECK, verdict.reason, verdict.message)
-    return at_work(facts, Step.CHECK, verdict, phase=Phase.PENDING)
+    return in_progress(facts, Step.CHECK, verdict, phase=Phase.PENDING)
 
 
 def _refusal(facts: RestoreFacts) -> Verdict | None:
     """Return a problem that waiting cannot fix, or None. Nothing has been changed at this point."""
     name = facts.target_name
     if facts.rival is not None and not facts.rival_gives_way:
-        return no(
+        return stalled_verdict(
             "AnotherRestore",
             f"Restore {facts.rival} into {name} has not finished. Create a new Restore afterwards if you "
             "still need one.",
         )
     if facts.later is not None and facts.source is not None and facts.source.reason == "MissingBackup":
-        return no(
+        return stalled_verdict(
             "AnotherRestore",
             f"{facts.source.message} The newer Restore {facts.later} into {name} supersedes this one.",
         )
     if facts.mode.in_place:
         if facts.confirmation != name:
-            return no(
+            return stalled_verdict(
                 "NotConfirmed",
                 f"inPlace.confirm must be {name!r}, the cluster whose data is replaced. Nothing was changed; "
                 "create a new Restore with that value.",
             )
         if facts.target is not None and facts.target.deleting:
-            return no("TargetDeleted", f"DatabaseCluster {name} is being deleted.")
+            return stalled_verdict("TargetDeleted", f"DatabaseCluster {name} is being deleted.")
         return None
     if facts.target is not None:
         also = "" if facts.mode is Mode.RECOVER else f", or set inPlace.confirm: {name} to replace its data"
-        return no("TargetExists", f"DatabaseCluster {name} already exists. Restore into a new name{also}.")
+        return stalled_verdict("TargetExists", f"DatabaseCluster {name} already exists. Restore into a new name{also}.")
     if facts.leftover is not None:
-        return no(
+        return stalled_verdict(
             "TargetHasData",
             f"{facts.leftover} remains from an earlier cluster {name}. Restore into another name, or delete "
             "it if its data is no longer needed.",
@@ -146,13 +146,13 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
     if facts.rival is not None:
         return wait("AnotherRestore", f"Waiting for Restore {facts.rival} to give way, because its backup is missing.")
     if facts.skip_safety and facts.mode is Mode.IN_PLACE:  # an incomplete Backup has no method yet
-        return no(
+        return stalled_verdict(
             "SafetyBackupNeeded",
             "A logical restore replaces databases only after a safety backup. Nothing was changed; create a "
             "new Restore without inPlace.skipSafetyBackup.",
         )
     for need in facts.needs:
-        if (verdict := lacking(need)) is not None:
+        if (verdict := check_dependency(need)) is not None:
             return verdict
     if facts.mode.in_place:
         if facts.target is None:
@@ -166,7 +166,7 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
             )
         if (verdict := application.nothing_selected(facts)) is not None:
             return verdict
-        if not facts.skip_safety and (verdict := application.too_old(facts)) is not None:
+        if not facts.skip_safety and (verdict := application.check_agent_versions(facts)) is not None:
             return verdict
         if facts.busy is not None:
             return wait(
@@ -180,14 +180,14 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
 def _verify(facts: RestoreFacts) -> RestorePlan:
     nothing = "Nothing was changed."
     if facts.unsettled is not None and facts.source is None and facts.work.job is None and not facts.work.noted:
-        return at_work(facts, Step.VERIFY, facts.unsettled, jobs_made=facts.work.made, again=timedelta(seconds=2))
+        return in_progress(facts, Step.VERIFY, facts.unsettled, jobs_made=facts.work.made, again=timedelta(seconds=2))
     job = facts.work.job
     if facts.mode.in_place and job is not None and job.waiting and job.pending > in_place.STOP_WITHIN:
         minutes = in_place.STOP_WITHIN // timedelta(minutes=1)
         message = f"The backup could not be checked: the Job did not start within {minutes} minutes ({job.waiting})."
         return failed(facts, Step.VERIFY, "PodWaiting", f"{message} {nothing}")
-    checked = through_job(facts, Step.VERIFY, "backup check", after=nothing, repeatable=True)
-    return in_place.no_room(facts) or checked
+    checked = plan_job_step(facts, Step.VERIFY, "backup check", after=nothing, repeatable=True)
+    return in_place.check_free_space(facts) or checked
 
 
 def _create(facts: RestoreFacts) -> RestorePlan:
@@ -195,7 +195,7 @@ def _create(facts: RestoreFacts) -> RestorePlan:
         verdict = Verdict(
             Readiness.WORKING, "CreatingCluster", f"DatabaseCluster {facts.target_name} is being created."
         )
-        return at_work(facts, Step.CREATE, verdict, create_cluster=True, again=timedelta(seconds=2))
+        return in_progress(facts, Step.CREATE, verdict, create_cluster=True, again=timedelta(seconds=2))
     if facts.target.made_by != facts.uid:
         return failed(
             facts,
@@ -223,7 +223,7 @@ def _ready(facts: RestoreFacts) -> RestorePlan:
             "It is empty: delete it and create a new Restore.",
         )
     verdict = Verdict(Readiness.WORKING, "WaitingForCluster", f"DatabaseCluster {facts.target_name} is starting.")
-    return at_work(facts, Step.READY, verdict, again=timedelta(seconds=5))
+    return in_progress(facts, Step.READY, verdict, again=timedelta(seconds=5))
 
 
 def _safety(facts: RestoreFacts) -> RestorePlan:
@@ -237,7 +237,7 @@ def _safety(facts: RestoreFacts) -> RestorePlan:
     if facts.skip_safety:
         return done(facts, Step.SAFETY)
     if facts.safety is None:
-        return at_work(facts, Step.SAFETY, verdict, create_safety=True, again=timedelta(seconds=5))
+        return in_progress(facts, Step.SAFETY, verdict, create_safety=True, again=timedelta(seconds=5))
     if facts.safety.phase is Phase.COMPLETE:
         return done(facts, Step.SAFETY, remark=suspect(facts))
     if facts.safety.phase is Phase.FAILED:
@@ -258,7 +258,7 @@ def _safety(facts: RestoreFacts) -> RestorePlan:
             "as before."
         )
         return failed(facts, Step.SAFETY, "SafetyBackupFailed", message)
-    return at_work(facts, Step.SAFETY, verdict)
+    return in_progress(facts, Step.SAFETY, verdict)
 
 
 def _prepare(facts: RestoreFacts) -> RestorePlan:
@@ -283,7 +283,7 @@ def _prepare(facts: RestoreFacts) -> RestorePlan:
             f"{_held(facts)}",
         )
     verdict = Verdict(Readiness.WORKING, "WaitingForVolume", f"The first volume of {name} is being created.")
-    return at_work(facts, Step.PREPARE, verdict, again=timedelta(seconds=2))
+    return in_progress(facts, Step.PREPARE, verdict, again=timedelta(seconds=2))
 
 
 def _start(facts: RestoreFacts) -> RestorePlan:
@@ -295,7 +295,7 @@ def _start(facts: RestoreFacts) -> RestorePlan:
         Readiness.WORKING, "WaitingForCluster", f"DatabaseCluster {name} is starting on the restored data."
     )
     if hold is not None and hold.restore == facts.uid and not hold.lifted:
-        return at_work(facts, Step.START, verdict, lift=True, again=timedelta(seconds=2))
+        return in_progress(facts, Step.START, verdict, lift=True, again=timedelta(seconds=2))
     if target.ready and target.system == facts.system:
         return done(facts, Step.START)
     if target.ready:
@@ -312,7 +312,7 @@ def _start(facts: RestoreFacts) -> RestorePlan:
             "start."
         )
         return failed(facts, Step.START, "ClusterNotReady", message)
-    return at_work(facts, Step.START, verdict, again=timedelta(seconds=5))
+    return in_progress(facts, Step.START, verdict, again=timedelta(seconds=5))
 
 
 def _held(facts: RestoreFacts) -> str:
@@ -326,11 +326,11 @@ def _restore(facts: RestoreFacts) -> RestorePlan:
     if (lost := target_lost(facts, Step.RESTORE)) is not None:
         return lost
     if facts.mode is Mode.RECOVER:
-        return through_job(facts, Step.RESTORE, "recovery", after=_held(facts), repeatable=True)
+        return plan_job_step(facts, Step.RESTORE, "recovery", after=_held(facts), repeatable=True)
     if facts.mode is Mode.REPLACE:
-        if (hindered := in_place.hindered(facts)) is not None:
+        if (hindered := in_place.check_blocked(facts)) is not None:
             return hindered
-        return through_job(facts, Step.RESTORE, "recovery", after=in_place.unchanged(facts), repeatable=True)
+        return plan_job_step(facts, Step.RESTORE, "recovery", after=in_place.unchanged(facts), repeatable=True)
     if facts.mode is Mode.NEW:
         after = (
             f"DatabaseCluster {facts.target_name} exists without the restored data: delete it and create a new Restore."
@@ -340,6 +340,6 @@ def _restore(facts: RestoreFacts) -> RestorePlan:
             f"Data is replaced only after all of it is verified, so {facts.target_name} still serves its "
             f"existing data; Backup {facts.safety_name} holds it too."
         )
-        if (plan := in_place.never_begins(facts)) is not None:
+        if (plan := in_place.check_job_start(facts)) is not None:
             return plan
-    return through_job(facts, Step.RESTORE, "restore", after=after, repeatable=False)
+    return plan_job_step(facts, Step.RESTORE, "restore", after=after, repeatable=False)

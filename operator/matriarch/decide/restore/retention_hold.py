@@ -30,18 +30,18 @@ DRILL_FAILED = "DrillFailed"
 """`status.retention.frozenReason` while retention is on hold."""
 
 
-def doubted(newest_first: Iterable[LastDrill]) -> LastDrill | None:
+def blocking_drill(newest_first: Iterable[LastDrill]) -> LastDrill | None:
     """Return the drill that puts retention on hold: the newest conclusive one, if it failed."""
-    telling = next((d for d in newest_first if tells(d)), None)
+    telling = next((d for d in newest_first if is_conclusive(d)), None)
     return telling if telling is not None and not telling.passed else None
 
 
-def tells(drill: LastDrill) -> bool:
+def is_conclusive(drill: LastDrill) -> bool:
     """Return whether the drill's outcome is conclusive about the backup."""
     return drill.passed or (drill.reason not in _SAYS_NOTHING and _FULL not in drill.message)
 
 
-def frozen_by(drill: LastDrill, schedule: str) -> str:
+def hold_message(drill: LastDrill, schedule: str) -> str:
     """Return the message for `status.retention.frozen`."""
     return (
         f"The drill of Backup {drill.backup} failed ({drill.reason}), and later backups may have the same "

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timedelta
 
-from matriarch.decide.jobs import LOOK_AGAIN, MAX_JOBS, JobState, Phase, why_failed
+from matriarch.decide.jobs import MAX_JOBS, REQUEUE_DELAY, JobState, Phase, why_failed
 from matriarch.decide.restore.facts import STEPS, Mode, RestoreFacts, RestorePlan, Step, StepState, Workload
 from matriarch.decide.verdict import Readiness, Verdict
 
@@ -33,7 +33,7 @@ def target_lost(facts: RestoreFacts, step: Step) -> RestorePlan | None:
     return failed(facts, step, "TargetDeleted", message)
 
 
-def unknown(facts: RestoreFacts) -> str:
+def unknown_outcome_message(facts: RestoreFacts) -> str:
     """Return the sentence that applies when a logical restore ended without reporting how far it got."""
     return (
         f"Data is switched in one step at the end, so {facts.target_name} holds either all of the backup or "
@@ -41,7 +41,7 @@ def unknown(facts: RestoreFacts) -> str:
     )
 
 
-def through_job(facts: RestoreFacts, step: Step, what: str, *, after: str, repeatable: bool) -> RestorePlan:
+def plan_job_step(facts: RestoreFacts, step: Step, what: str, *, after: str, repeatable: bool) -> RestorePlan:
     """Plan a step that one Job carries out. `repeatable` means that running the Job a second time is harmless."""
     work, job = facts.work, facts.work.job
     reason = "Verifying" if step is Step.VERIFY else "Restoring"
@@ -52,32 +52,34 @@ def through_job(facts: RestoreFacts, step: Step, what: str, *, after: str, repea
         if job is None and facts.source is not None:
             return failed(facts, step, facts.source.reason, f"{facts.source.message} {after}")
         if job is None:
-            return at_work(facts, step, working, make_job=step, jobs_made=max(1, work.made), again=timedelta(seconds=2))
-        return at_work(facts, step, working, jobs_made=work.made, job_noted=True, again=SOON)
+            return in_progress(
+                facts, step, working, make_job=step, jobs_made=max(1, work.made), again=timedelta(seconds=2)
+            )
+        return in_progress(facts, step, working, jobs_made=work.made, job_noted=True, again=SOON)
     if job is None or (job.state is JobState.SUCCEEDED and work.result is None):
         if repeatable and work.made < MAX_JOBS:
             retry = Verdict(
                 Readiness.WORKING, "Retrying", f"The {what} Job is gone without a result and is being recreated."
             )
-            return at_work(facts, step, retry, jobs_made=work.made + 1, again=SOON)
+            return in_progress(facts, step, retry, jobs_made=work.made + 1, again=SOON)
         if not repeatable and job is not None:
             return done(facts, step)  # the Job succeeded, and only the counts from its comparison are lost
-        outcome = after if repeatable else unknown(facts)
+        outcome = after if repeatable else unknown_outcome_message(facts)
         return failed(facts, step, "JobVanished", f"The {what} Job is gone without a result. {outcome}")
     if job.state is JobState.SUCCEEDED:
         return done(facts, step)
     if job.state is JobState.FAILED:
         reason, message = why_failed(job, work.result, what)
-        outcome = after if repeatable or work.result is not None else unknown(facts)
+        outcome = after if repeatable or work.result is not None else unknown_outcome_message(facts)
         return failed(facts, step, reason, f"{message} {outcome}")
     if work.suspended:
-        return at_work(facts, step, working, jobs_made=work.made, job_noted=True, resume_job=True)
+        return in_progress(facts, step, working, jobs_made=work.made, job_noted=True, resume_job=True)
     if job.waiting:
         working = Verdict(Readiness.WORKING, "PodWaiting", job.waiting)
     elif work.result is not None:
         said = work.result.message or work.result.reason
         working = Verdict(Readiness.WORKING, "Retrying", f"Retrying after a failed attempt: {said}")
-    return at_work(facts, step, working, jobs_made=work.made, job_noted=True)
+    return in_progress(facts, step, working, jobs_made=work.made, job_noted=True)
 
 
 def suspect(facts: RestoreFacts) -> str:
@@ -148,7 +150,7 @@ def done(facts: RestoreFacts, step: Step, note_target: str | None = None, remark
     )
 
 
-def at_work(
+def in_progress(
     facts: RestoreFacts,
     step: Step,
     verdict: Verdict,
@@ -164,7 +166,7 @@ def at_work(
     start: bool = False,
     jobs_made: int = 0,
     job_noted: bool = False,
-    again: timedelta = LOOK_AGAIN,
+    again: timedelta = REQUEUE_DELAY,
 ) -> RestorePlan:
     return RestorePlan(
         phase=phase,
@@ -201,7 +203,7 @@ def failed(facts: RestoreFacts, step: Step, reason: str, message: str) -> Restor
     )
 
 
-def no(reason: str, message: str) -> Verdict:
+def stalled_verdict(reason: str, message: str) -> Verdict:
     return Verdict(Readiness.STALLED, reason, message)
 
 

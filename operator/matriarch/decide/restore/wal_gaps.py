@@ -34,7 +34,7 @@ class WalGap:
     """The missing files, worded to end a sentence."""
 
 
-def holes(
+def find_gaps(
     bases: Iterable[BaseBackup],
     stored: Mapping[tuple[int, int], datetime],
     histories: Mapping[int, tuple[Switch, ...]],
@@ -77,7 +77,7 @@ def holes(
 
 
 def condition(found: Sequence[WalGap] | str) -> Condition:
-    """Return the WalContinuous condition for the result of `holes`."""
+    """Return the WalContinuous condition for the result of `find_gaps`."""
     if isinstance(found, str):
         return Condition(TYPE, "Unknown", "NotKnown", found)
     if not found:

@@ -70,7 +70,7 @@ async def application_databases(session: Session, wanted: tuple[str, ...] = ()) 
     return [_loadable(found[r["name"]]) for r in rows if not r["maintenance"]]
 
 
-async def largest(session: Session, facts: ServerFacts, lsn: str) -> tuple[Database, ...]:
+async def describe_largest(session: Session, facts: ServerFacts, lsn: str) -> tuple[Database, ...]:
     """Describe the largest databases, without their content, for the manifest of a physical backup.
 
     This lets a restore identify the application's database after the cluster is gone. Returns an empty tuple if the
@@ -157,25 +157,26 @@ async def refuse_unsaved(session: Session, names: Sequence[str]) -> None:
             for name in closed
         )
         raise Refused(
-            f"The safety backup could not read {_some(closed)}, so nothing was replaced. Before you create a "
+            f"The safety backup could not read {_format_names(closed)}, so nothing was replaced. Before you create a "
             f"new Restore, run {opens}.",
             reason=Reason.DATABASE_CLOSED,
         )
 
 
-async def left_out(server: Server, session: Session) -> list[str]:
+async def omission_warnings(server: Server, session: Session) -> list[str]:
     """Return warnings about apparent application data that a backup of all databases omits."""
     said = []
     if closed := await _closed(session):
-        said.append(f"Databases that allow no connections are not in the backup: {_some(closed)}.")
+        said.append(f"Databases that allow no connections are not in the backup: {_format_names(closed)}.")
     if tables := await _maintenance_tables(server):
         said.append(
-            f"Tables in the database postgres are not in the backup: {_some(tables)}. Move them to another database."
+            f"Tables in the database postgres are not in the backup: {_format_names(tables)}. "
+            "Move them to another database."
         )
     return said
 
 
-async def unreadable(server: Server, names: Iterable[str]) -> list[str]:
+async def privilege_warnings(server: Server, names: Iterable[str]) -> list[str]:
     """Return a warning for each database with objects that pg_dump dumps only for a superuser."""
     said = []
     for name in names:
@@ -212,7 +213,7 @@ async def _hidden(server: Server, name: str) -> list[str] | None:
     return lacks + ([f"the options, such as passwords, of its user mappings ({mappings})"] if mappings else [])
 
 
-async def of_foreign_tables(session: Session) -> tuple[str, ...]:
+async def find_foreign_matviews(session: Session) -> tuple[str, ...]:
     """Return the quoted names of populated materialized views that read foreign tables, directly or indirectly.
 
     Refreshing them during a restore would query the foreign server and fail, because only superusers can dump the
@@ -260,29 +261,29 @@ async def _analyze_each(session: Session, database: str, names: Sequence[str]) -
     if not failed:
         return None
     return (
-        f"ANALYZE of {database} failed for {_some(failed)}: {why}. If an index calls a function that needs a "
+        f"ANALYZE of {database} failed for {_format_names(failed)}: {why}. If an index calls a function that needs a "
         "search path, set one (ALTER FUNCTION … SET search_path), or autovacuum will fail too."
     )
 
 
-def without_rows(database: str, views: Sequence[str]) -> str:
+def empty_views_warning(database: str, views: Sequence[str]) -> str:
     return (
         f"Materialized views in {database} that read foreign tables will be restored without rows: "
-        f"{_some(list(views))}. Run REFRESH MATERIALIZED VIEW after a restore."
+        f"{_format_names(list(views))}. Run REFRESH MATERIALIZED VIEW after a restore."
     )
 
 
-def not_compared(database: str, columns: Sequence[str]) -> str:
+def dangling_oid_warning(database: str, columns: Sequence[str]) -> str:
     return (
         f"Columns in {database} of type regclass or similar contain OIDs of dropped objects. A restore may "
-        f"reuse those OIDs, so it does not compare them: {_some(list(columns))}."
+        f"reuse those OIDs, so it does not compare them: {_format_names(list(columns))}."
     )
 
 
-def shortened(database: str, columns: Sequence[str]) -> str:
+def xml_warning(database: str, columns: Sequence[str]) -> str:
     return (
         f"Columns in {database} contain xml values with a leading blank line. A restore loses that line and "
-        f"does not compare these columns: {_some(list(columns))}."
+        f"does not compare these columns: {_format_names(list(columns))}."
     )
 
 
@@ -309,6 +310,6 @@ async def _maintenance_tables(server: Server) -> list[str]:
     return [row[0] for row in rows]
 
 
-def _some(names: list[str]) -> str:
+def _format_names(names: list[str]) -> str:
     more = f" and {len(names) - 5} more" if len(names) > 5 else ""
     return ", ".join(names[:5]) + more

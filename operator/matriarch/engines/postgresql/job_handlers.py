@@ -174,7 +174,7 @@ def apply_retention(job: Job, rules: Retention) -> Result:
         return Result(
             ok=True, task="retain", reason=Reason.COMPLETED, message="The store has no backups yet.", backups=0
         )
-    catalog.sweep(store, integrity.lacking(store, rules.expected))
+    catalog.sweep(store, integrity.make_loss_check(store, rules.expected))
     cluster = job.spec.cluster
     before = integrity.deleted(store, rules.expected)
     deleted: list[str] = []

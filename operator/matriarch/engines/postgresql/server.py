@@ -37,7 +37,7 @@ _VARIABLES = {"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT", "use
               "sslcert": "PGSSLCERT", "sslkey": "PGSSLKEY", "sslrootcert": "PGSSLROOTCERT",
               "target_session_attrs": "PGTARGETSESSIONATTRS"}  # fmt: skip
 
-PATIENT = "0"
+TCP_USER_TIMEOUT = "0"
 """The `tcp_user_timeout` of sessions that read rows: 0 selects the system default.
 
 No rows are read while the store is unavailable, and the operator's clusters close a connection that accepts no data for
@@ -63,7 +63,7 @@ _SESSION = {
     "tcp_keepalives_idle": "30",
     "tcp_keepalives_interval": "10",
     "tcp_keepalives_count": "3",
-    "tcp_user_timeout": PATIENT,
+    "tcp_user_timeout": TCP_USER_TIMEOUT,
 }
 
 _LIMITS = ("statement_timeout", "idle_in_transaction_session_timeout", "lock_timeout")
@@ -76,7 +76,7 @@ _NO_VIEWS = """
 """
 
 
-def undisturbed(version_number: int) -> dict[str, str]:
+def restore_parameters(version_number: int) -> dict[str, str]:
     """Return the parameters for sessions in restored databases.
 
     The database's own settings and event triggers take effect before the restore has finished, and a timeout that suits
@@ -329,7 +329,7 @@ class ServerFacts:
     replay_delay: float  # Seconds. 0 on a primary, and on a standby that has replayed all the WAL it received.
 
 
-async def look(session: Session) -> ServerFacts:
+async def read_server_facts(session: Session) -> ServerFacts:
     """Query the server facts that a manifest records and that a restore checks on its target."""
     (row,) = await session.fetch("""
         SELECT current_setting('server_version') AS version,
@@ -370,7 +370,7 @@ def not_the_primary(address: str) -> Unavailable:
     )
 
 
-async def choose(servers: list[Server], prefer: Prefer) -> Server:
+async def choose_server(servers: list[Server], prefer: Prefer) -> Server:
     """Select a server and pin it to the address it reported.
 
     The first choice is an up-to-date server with the preferred role, then any up-to-date server, then any that
@@ -389,7 +389,7 @@ async def choose(servers: list[Server], prefer: Prefer) -> Server:
                 failure = error
                 break
             try:
-                facts = await look(session)
+                facts = await read_server_facts(session)
             finally:
                 await session.close(timeout=5)
             found = server.at(facts.address)

@@ -52,7 +52,7 @@ async def disable(
     return [(row[0], row[1]) for row in rows]
 
 
-async def hand_over(session: asyncpg.Connection, old: str, new: str) -> None:
+async def disable_replaced(session: asyncpg.Connection, old: str, new: str) -> None:
     """Disable the subscriptions of database `old`, which `new` replaces, and clear slot names that `new` also uses."""
     await session.execute(
         """
@@ -80,7 +80,7 @@ async def with_slots(session: asyncpg.Connection, databases: Sequence[str]) -> l
     return [(row[0], row[1]) for row in rows]
 
 
-def listed(found: Sequence[tuple[str, str]]) -> str:
+def format_subscriptions(found: Sequence[tuple[str, str]]) -> str:
     """Format (database, subscription) pairs as a short list for a message."""
     more = f" and {len(found) - _NAMED} more" if len(found) > _NAMED else ""
     return ", ".join(f"{database}.{name}" for database, name in found[:_NAMED]) + more
@@ -89,8 +89,8 @@ def listed(found: Sequence[tuple[str, str]]) -> str:
 def warnings(names: str, *, own: bool, left: str = "") -> tuple[str, ...]:
     """Return warnings that explain what happened to the subscriptions and what the administrator must do.
 
-    `names` comes from `listed`, and `own` is the value passed to `disable`. `left` lists the subscriptions for which
-    replaced databases were kept.
+    `names` comes from `format_subscriptions`, and `own` is the value passed to `disable`. `left` lists the
+    subscriptions for which replaced databases were kept.
     """
     copied = (
         f"Subscriptions were disabled and detached from their slots, which the source may still use: {names}. "

@@ -96,11 +96,11 @@ def _read(
     except (Corrupt, Refused) as error:
         return BackupVerification(manifest, str(error))
     except Unavailable as error:
-        return BackupVerification(manifest, not_given(store, error))
+        return BackupVerification(manifest, describe_unreadable(store, error))
     return BackupVerification(manifest)
 
 
-def not_given(store: Store, error: Unavailable) -> str:
+def describe_unreadable(store: Store, error: Unavailable) -> str:
     """Describe the fault of a single unreadable object, such as a file on a bad disk sector.
 
     Re-raises `error` if the whole store is unavailable or the operation was cancelled.
@@ -151,7 +151,7 @@ def system_of(store: Store, known: Catalog) -> tuple[int | None, str | None]:
     return (int(own) if own is not None and own.isdecimal() else None), fault
 
 
-def read_small(store: Store, keys: tuple[Kek, ...], stop: StopFlag) -> dict[str, str]:
+def verify_metadata(store: Store, keys: tuple[Kek, ...], stop: StopFlag) -> dict[str, str]:
     """Verify added key slots and the tombstones of deleted backups. Return the faults by object key.
 
     A slot is authenticated only if its encryption key was given. For other slots, only the format is checked.

@@ -223,7 +223,7 @@ def render_stream(stream: StreamSettings) -> str:
     )
 
 
-def says_of(main: str, name: str) -> str | None:
+def setting_line(main: str, name: str) -> str | None:
     """Return the line that sets `name` in the output of `render_main()`, or None if there is none."""
     return next((line for line in main.splitlines() if line.startswith(f"{name.lower()} = ")), None)
 
@@ -303,7 +303,7 @@ def slot_limit(volume: int) -> int:
     return _clamp(volume // 5, 64 * MB, 64 * GB) if volume else 4 * GB
 
 
-def held_up(parameters: Mapping[str, str], floors: Mapping[str, int]) -> bool:
+def is_raised_by_floors(parameters: Mapping[str, str], floors: Mapping[str, int]) -> bool:
     """Return whether any limit must stay above the requested value because of `floors`.
 
     This happens if the primary's last known value is higher, or the data directory holds more objects than requested.
@@ -312,7 +312,7 @@ def held_up(parameters: Mapping[str, str], floors: Mapping[str, int]) -> bool:
     return any(floors.get(name, 0) > value for name, value in _wanted(parameters).items())
 
 
-def lacking(running: Mapping[str, int], floors: Mapping[str, int]) -> tuple[str, ...]:
+def lower_than_primary(running: Mapping[str, int], floors: Mapping[str, int]) -> tuple[str, ...]:
     """Return the settings that are lower on a standby than on its primary, which pauses replay until a restart."""
     return tuple(name for name in SHARED_DEFAULTS if running.get(name, 0) < floors.get(name, 0))
 

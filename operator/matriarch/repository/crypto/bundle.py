@@ -25,10 +25,10 @@ from matriarch.repository.manifest import Manifest
 
 FORMAT = "matriarch-recovery-bundle/1"
 NEWEST = 20  # number of manifests listed
-SHORTEST = 12  # minimum passphrase length
+MIN_PASSPHRASE_LENGTH = 12  # minimum passphrase length
 _SCRYPT = "SCRYPT-A256GCM"
 _N, _R, _P = 1 << 17, 8, 1  # each guess costs 128 MiB and about half a second
-_MOST = (1 << 20, 32, 16)  # upper limits for n, r and p, so that a bad bundle cannot tie up the machine
+_MAX_SCRYPT_PARAMS = (1 << 20, 32, 16)  # upper limits for n, r and p, so that a bad bundle cannot tie up the machine
 
 INSTRUCTIONS = """\
 MATRIARCH RECOVERY BUNDLE
@@ -101,9 +101,10 @@ def secret_of(key: Kek) -> bytes | None:
 
 def with_passphrase(key_id: str, secret: bytes, passphrase: str) -> dict[str, Any]:
     """Encrypt a secret with a passphrase. Raises Refused (BadKey) if the passphrase is too short."""
-    if len(passphrase) < SHORTEST:
+    if len(passphrase) < MIN_PASSPHRASE_LENGTH:
         raise Refused(
-            f"The passphrase is shorter than {SHORTEST} characters; use several words.", reason=Reason.BAD_KEY
+            f"The passphrase is shorter than {MIN_PASSPHRASE_LENGTH} characters; use several words.",
+            reason=Reason.BAD_KEY,
         )
     salt, nonce = secrets.token_bytes(16), secrets.token_bytes(12)
     wrapping = _scrypt(passphrase, salt, _N, _R, _P)
@@ -148,7 +149,9 @@ def _unseal(key_id: str, sealed: Mapping[str, Any], passphrase: str | None, priv
                 )
             return sealed_box.unseal(private.secret, sealed, sealed_box.BUNDLE, key_id)
         n, r, p = int(sealed["n"]), int(sealed["r"]), int(sealed["p"])
-        if sealed["alg"] != _SCRYPT or any(not 0 < v <= most for v, most in zip((n, r, p), _MOST, strict=True)):
+        if sealed["alg"] != _SCRYPT or any(
+            not 0 < v <= most for v, most in zip((n, r, p), _MAX_SCRYPT_PARAMS, strict=True)
+        ):
             raise ValueError(sealed["alg"])
         if passphrase is None:
             raise Refused(
@@ -169,7 +172,7 @@ def _aad(key_id: str, n: int, r: int, p: int) -> bytes:
     return f"matriarch/bundle/1 {_SCRYPT} {key_id} {n} {r} {p}".encode()
 
 
-def check_opens(manifests: Iterable[Manifest], key: Kek) -> list[str]:
+def backups_without_slot(manifests: Iterable[Manifest], key: Kek) -> list[str]:
     """Return the names of encrypted backups whose manifest has no slot for `key`."""
     return [
         m.body.name

@@ -151,7 +151,7 @@ class LocalKey(Kek):
             )
             return Dek(secret, dek_id)
         except (InvalidTag, ValueError, KeyError, TypeError):
-            raise altered(dek_id, self.id) from None
+            raise altered_key_error(dek_id, self.id) from None
 
     def _wrapping_key(self, dek_id: str) -> bytes:
         return derive(self.secret, salt=bytes.fromhex(dek_id), info=b"matriarch/kek-wrap/1", length=KEY_BYTES)
@@ -216,10 +216,10 @@ class PrivateKey(Kek):
             secret = sealed_box.unseal(self.secret, slot, sealed_box.SLOT, dek_id)
             return Dek(secret, dek_id)
         except (InvalidTag, ValueError, KeyError, TypeError):
-            raise altered(dek_id, self.id) from None
+            raise altered_key_error(dek_id, self.id) from None
 
 
-def altered(dek_id: str, kek_id: str) -> Corrupt:
+def altered_key_error(dek_id: str, kek_id: str) -> Corrupt:
     return Corrupt(
         f"The wrapped key {dek_id} was altered: key {kek_id} cannot decrypt it.", reason=Reason.MANIFEST_CORRUPT
     )

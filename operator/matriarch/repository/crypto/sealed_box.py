@@ -50,7 +50,7 @@ def seal(public: bytes, secret: bytes, purpose: str, name: str) -> dict[str, str
     ephemeral = X25519PrivateKey.generate()
     sender = ephemeral.public_key().public_bytes_raw()
     shared = ephemeral.exchange(X25519PublicKey.from_public_bytes(public))
-    aad = _bound(purpose, name, public)
+    aad = _associated_data(purpose, name, public)
     key, nonce = _key(shared, sender, public, aad)
     wrapped = AESGCM(key).encrypt(nonce, secret, aad)
     return {"alg": ALGORITHM, "kek": key_id(public), "epk": sender.hex(), "wrapped": wrapped.hex()}
@@ -60,12 +60,12 @@ def unseal(private: bytes, slot: Mapping[str, Any], purpose: str, name: str) -> 
     """Decrypt a slot. Raises InvalidTag, ValueError, KeyError or TypeError unless key, purpose and name match."""
     sender, public = unhex(slot["epk"]), public_of(private)
     shared = X25519PrivateKey.from_private_bytes(private).exchange(X25519PublicKey.from_public_bytes(sender))
-    aad = _bound(purpose, name, public)
+    aad = _associated_data(purpose, name, public)
     key, nonce = _key(shared, sender, public, aad)
     return AESGCM(key).decrypt(nonce, unhex(slot["wrapped"]), aad)
 
 
-def _bound(purpose: str, name: str, public: bytes) -> bytes:
+def _associated_data(purpose: str, name: str, public: bytes) -> bytes:
     return f"matriarch/{purpose}/1 {ALGORITHM} {name} {key_id(public)}".encode()
 
 

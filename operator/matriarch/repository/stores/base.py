@@ -21,7 +21,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 
 PART_OF_MANY = 5 << 20  # bytes; S3's minimum part size, used when several objects are written at once
-SMALL = 64 << 20  # bytes; the limit for `get`, larger than any manifest
+MAX_GET_BYTES = 64 << 20  # bytes; the limit for `get`, larger than any manifest
 CLOCK_WARNED, CLOCK_REFUSED = timedelta(minutes=5), timedelta(minutes=15)  # S3 rejects a larger skew
 
 
@@ -117,7 +117,7 @@ def clock_warnings(store: Store) -> list[str]:
     return [f"{said}; synchronize it. Backups fail beyond {CLOCK_REFUSED // timedelta(minutes=1)} minutes."]
 
 
-def beginning(store: Store, key: str, size: int) -> bytes:
+def read_head(store: Store, key: str, size: int) -> bytes:
     """Read at least the first `size` bytes of an object, or all of a shorter one.
 
     One piece may not be enough, because a broken connection can cut it short.

@@ -27,7 +27,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import GcsStore
-from matriarch.repository.stores.base import SMALL, Entry, ObjectExists, UnfinishedUpload
+from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, UnfinishedUpload
 from matriarch.repository.stores.gcs_errors import explain, unavailable
 from matriarch.repository.stores.gcs_protocol import (
     BINARY,
@@ -35,10 +35,10 @@ from matriarch.repository.stores.gcs_protocol import (
     UploadSessionExpired,
     header,
     is_missing,
-    is_taken,
+    is_precondition_failed,
     length,
     may_have_worked,
-    raise_unless,
+    require_status,
     status_of,
     stored_crc,
 )
@@ -122,7 +122,7 @@ class Gcs:
     def _described(self, url: str, **params: str) -> tuple[dict[str, Any], str | None]:
         """GET a JSON resource and return it with the Date header. An incomplete body is an error."""
         answer = self.session.get(url, params={**params, "prettyPrint": "false"}, timeout=self.timeout)
-        raise_unless(answer, 200)
+        require_status(answer, 200)
         found = answer.json()
         if not isinstance(found, dict) or "kind" not in found:
             raise ConnectionError("the response is incomplete")
@@ -134,7 +134,7 @@ class Gcs:
                 size, data = length(answer), bytearray()
                 for piece in answer.iter_content(_PIECE):
                     data += piece
-                    if max(size, len(data)) > SMALL:
+                    if max(size, len(data)) > MAX_GET_BYTES:
                         raise Corrupt(
                             f"{self.address}/{key} is too large for a metadata object.", reason=Reason.OBJECT_CORRUPT
                         )
@@ -178,7 +178,7 @@ class Gcs:
                     raise Corrupt(
                         f"The object {self.address}/{key} is missing.", reason=Reason.OBJECT_MISSING
                     ) from None
-                if is_taken(error):
+                if is_precondition_failed(error):
                     raise self._replaced(key) from None
                 explained = explain(error, self.address)
                 if not isinstance(explained, Unavailable):
@@ -206,7 +206,7 @@ class Gcs:
         with self.session.get(
             self._object(key), params=params, headers=headers, timeout=self.timeout, stream=True
         ) as answer:
-            raise_unless(answer, *((206,) if more.get("start", "0") != "0" else (200, 206)))
+            require_status(answer, *((206,) if more.get("start", "0") != "0" else (200, 206)))
             yield answer
 
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
@@ -227,7 +227,7 @@ class Gcs:
                 # A server that rejects early may disconnect before its error is read, so check for the object.
                 no_answer = status_of(error) is None
                 lost = lost or may_have_worked(error)  # record this before the check, which may also fail
-                taken = if_absent and (is_taken(error) or (no_answer and self.size(key) is not None))
+                taken = if_absent and (is_precondition_failed(error) or (no_answer and self.size(key) is not None))
                 if not taken:
                     raise
                 if not (lost and self.get(key) == data):
@@ -378,7 +378,7 @@ class ResumableUpload:
                     content_type=BINARY, checksum=None, if_generation_match=0, timeout=self._store.timeout, retry=None
                 )
             except Exception as error:
-                if is_taken(error):
+                if is_precondition_failed(error):
                     raise ObjectExists(self._key) from None
                 raise
             return str(found)
@@ -425,10 +425,10 @@ class ResumableUpload:
                     raise
                 except Exception as error:
                     # After a lost response, a missing session or an existing key may mean that this upload finished.
-                    ended = is_missing(error) or is_taken(error)
+                    ended = is_missing(error) or is_precondition_failed(error)
                     if ended and lost and total is not None and self._is_there():
                         return
-                    if is_taken(error):
+                    if is_precondition_failed(error):
                         raise ObjectExists(self._key) from None
                     if ended and not asked:  # the 404 may come from a proxy, so query the upload's status
                         raise ConnectionError("the store did not find the upload") from error
@@ -473,7 +473,7 @@ class ResumableUpload:
             if at is not None and stands <= at:
                 raise ConnectionError(f"the store accepted no data after byte {at}")
             return False, stands
-        raise_unless(answer, 200, 201)
+        require_status(answer, 200, 201)
         self._compare(answer.json(), total)
         return True, total or 0
 

@@ -7,8 +7,8 @@ import ssl
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 
-_AGAIN = {408, 429}  # retried, as is every status from 500 up
-_SLOWER = {"rateLimitExceeded", "userRateLimitExceeded"}  # returned with both 403 and 429
+_RETRYABLE = {408, 429}  # retried, as is every status from 500 up
+_RATE_LIMITED = {"rateLimitExceeded", "userRateLimitExceeded"}  # returned with both 403 and 429
 _ALTERED = ("crc32c", "md5")  # in the text of a 400, these mean a checksum mismatch
 
 
@@ -25,7 +25,7 @@ def explain(error: BaseException, where: str) -> MatriarchError:
         return error
     text = " ".join(str(error).split())[:300]
     if isinstance(error, api.GoogleAPICallError):
-        return _explain_answer(int(error.code or 0), _reasons(error), text, where)
+        return _explain_response(int(error.code or 0), _reasons(error), text, where)
     if isinstance(error, auth.GoogleAuthError):
         return _explain_credentials(error, text, where)
     if isinstance(error, requests.exceptions.SSLError | ssl.SSLError):
@@ -58,10 +58,10 @@ def _reasons(error: BaseException) -> set[str]:
     return {str(e.get("reason", "")) for e in found if isinstance(e, dict)}
 
 
-def _explain_answer(status: int, reasons: set[str], text: str, where: str) -> MatriarchError:
+def _explain_response(status: int, reasons: set[str], text: str, where: str) -> MatriarchError:
     if status < 400:  # a successful response that was cut off
         return unavailable(where, text)
-    if status in _AGAIN or status >= 500 or reasons & _SLOWER:
+    if status in _RETRYABLE or status >= 500 or reasons & _RATE_LIMITED:
         return unavailable(where, text)
     if status == 401:
         return Refused(

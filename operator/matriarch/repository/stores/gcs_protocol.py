@@ -32,11 +32,11 @@ def is_missing(error: BaseException) -> bool:
     return status_of(error) in (404, 410) and "bucket does not exist" not in str(error).lower()
 
 
-def is_taken(error: BaseException) -> bool:
+def is_precondition_failed(error: BaseException) -> bool:
     return status_of(error) == 412
 
 
-def raise_unless(answer: Any, *wanted: int) -> None:
+def require_status(answer: Any, *wanted: int) -> None:
     """Raise unless the response has one of the `wanted` statuses. HTTP errors raise the library's exception."""
     if answer.status_code in wanted:
         return

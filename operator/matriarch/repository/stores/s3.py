@@ -26,7 +26,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import S3Store
-from matriarch.repository.stores.base import SMALL, Entry, ObjectExists, UnfinishedUpload
+from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, UnfinishedUpload
 from matriarch.repository.stores.retry import with_retries
 from matriarch.repository.stores.s3_errors import (
     NAMED,
@@ -34,9 +34,9 @@ from matriarch.repository.stores.s3_errors import (
     explain,
     explain_lock,
     is_missing,
-    is_taken,
+    is_precondition_failed,
     may_have_worked,
-    part_of,
+    required_field,
 )
 
 if TYPE_CHECKING:
@@ -112,11 +112,11 @@ class S3:
         def once() -> bytes:
             answer = self.client.get_object(Bucket=self._bucket, Key=self._prefix + key)
             with answer["Body"] as body:
-                data = body.read(SMALL + 1)
-            if len(data) > SMALL:
+                data = body.read(MAX_GET_BYTES + 1)
+            if len(data) > MAX_GET_BYTES:
                 raise Corrupt(f"{self.address}/{key} is too large for a metadata object.", reason=Reason.OBJECT_CORRUPT)
             # A size-limited read does not report a connection that ended early.
-            if len(data) < (size := part_of(answer, "ContentLength")):
+            if len(data) < (size := required_field(answer, "ContentLength")):
                 raise ConnectionError(f"the response ended at byte {len(data)} of {size}")
             return data
 
@@ -135,8 +135,8 @@ class S3:
             try:
                 more: dict[str, Any] = {"Range": f"bytes={done}-", "IfMatch": etag} if done else {}
                 answer = self.client.get_object(Bucket=self._bucket, Key=self._prefix + key, **of, **more)
-                etag = part_of(answer, "ETag")
-                total = done + part_of(answer, "ContentLength")
+                etag = required_field(answer, "ETag")
+                total = done + required_field(answer, "ContentLength")
                 with answer["Body"] as body:
                     while piece := body.read(_PIECE):
                         done += len(piece)
@@ -150,7 +150,7 @@ class S3:
                     raise Corrupt(
                         f"The object {self.address}/{key} is missing.", reason=Reason.OBJECT_MISSING
                     ) from None
-                if is_taken(error):
+                if is_precondition_failed(error):
                     raise Corrupt(
                         f"The object {self.address}/{key} was replaced while it was being read.",
                         reason=Reason.OBJECT_CORRUPT,
@@ -178,7 +178,7 @@ class S3:
                 no_answer = getattr(error, "response", None) is None
                 lost = lost or may_have_worked(error)  # record this before the check, which may also fail
                 # A server that rejects early may disconnect before its error is read, so check for the object.
-                taken = if_absent and (is_taken(error) or (no_answer and self.size(key) is not None))
+                taken = if_absent and (is_precondition_failed(error) or (no_answer and self.size(key) is not None))
                 if not taken:
                     raise
                 if not (lost and self.get(key) == data):
@@ -191,14 +191,17 @@ class S3:
 
     def size(self, key: str) -> int | None:
         return self._unless_missing(
-            lambda: part_of(self.client.head_object(Bucket=self._bucket, Key=self._prefix + key), "ContentLength"), key
+            lambda: required_field(
+                self.client.head_object(Bucket=self._bucket, Key=self._prefix + key), "ContentLength"
+            ),
+            key,
         )
 
     def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
         token: dict[str, Any] = {"StartAfter": self._prefix + after} if after else {}
         while True:
             page = self._call(
-                lambda token=token: _whole_list(  # type: ignore[misc] # the default binds the loop variable
+                lambda token=token: _require_complete_page(  # type: ignore[misc] # the default binds the loop variable
                     self.client.list_objects_v2(
                         Bucket=self._bucket, Prefix=f"{self._prefix}{folder}/" if folder else self._prefix, **token
                     )
@@ -218,7 +221,7 @@ class S3:
         markers: dict[str, Any] = {}
         while True:
             page = self._call(
-                lambda markers=markers: _whole_list(  # type: ignore[misc]  # as above
+                lambda markers=markers: _require_complete_page(  # type: ignore[misc]  # as above
                     self.client.list_multipart_uploads(Bucket=self._bucket, Prefix=self._prefix, **markers)
                 )
             )
@@ -247,7 +250,7 @@ class S3:
         markers: dict[str, Any] = {}
         while True:
             page = self._call(
-                lambda markers=markers: _whole_list(  # type: ignore[misc]  # as above
+                lambda markers=markers: _require_complete_page(  # type: ignore[misc]  # as above
                     self.client.list_object_versions(Bucket=self._bucket, Prefix=self._prefix + begin, **markers)
                 )
             )
@@ -289,7 +292,7 @@ class S3:
     def _lists(self, key: str) -> bool:
         wanted = self._prefix + key
         page = self._call(
-            lambda: _whole_list(self.client.list_objects_v2(Bucket=self._bucket, Prefix=wanted, MaxKeys=1))
+            lambda: _require_complete_page(self.client.list_objects_v2(Bucket=self._bucket, Prefix=wanted, MaxKeys=1))
         )
         return any(found["Key"] == wanted for found in page.get("Contents", ()))
 
@@ -353,9 +356,9 @@ def _client(spec: S3Store, connections: int) -> S3Client:
         raise explain(error, f"s3://{spec.bucket}") from error
 
 
-def _whole_list(page: T) -> T:
+def _require_complete_page(page: T) -> T:
     """Reject a cut-off listing response, because the objects it omits would be taken as deleted."""
-    part_of(page, "IsTruncated")
+    required_field(page, "IsTruncated")
     return page
 
 
@@ -416,7 +419,9 @@ class MultipartUpload:
             mark = {_MARK: self._token}
             self._id = str(
                 call(
-                    lambda: part_of(client.create_multipart_upload(**self._target(), Metadata=mark, **kept), "UploadId")
+                    lambda: required_field(
+                        client.create_multipart_upload(**self._target(), Metadata=mark, **kept), "UploadId"
+                    )
                 )
             )
         while len(self._flying) >= IN_FLIGHT:
@@ -428,7 +433,7 @@ class MultipartUpload:
         def send() -> str:
             digest = md5(part)  # in the upload thread, so that the writer can fill the next part
             answer = call(
-                lambda: part_of(
+                lambda: required_field(
                     client.upload_part(
                         **self._target(),
                         PartNumber=number,
@@ -471,9 +476,9 @@ class MultipartUpload:
             except Exception as error:
                 lost = lost or may_have_worked(error)
                 # After a lost response, the upload may be missing because it was completed.
-                if lost and (is_missing(error) or is_taken(error)) and self._is_there():
+                if lost and (is_missing(error) or is_precondition_failed(error)) and self._is_there():
                     return
-                if is_taken(error):
+                if is_precondition_failed(error):
                     raise ObjectExists(self._key) from None
                 raise
 

@@ -13,7 +13,7 @@ from typing import Any
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 
-_AGAIN = {
+_RETRYABLE = {
     "SlowDown", "ServiceUnavailable", "InternalError", "RequestTimeout", "RequestTimeoutException", "Throttling",
     "ThrottlingException", "TooManyRequests", "OperationAborted", "ConditionalRequestConflict", "BadDigest",
     "500", "502", "503", "504", "429", "409",
@@ -34,7 +34,7 @@ def explain(error: BaseException, where: str) -> MatriarchError:
     if isinstance(error, MatriarchError):
         return error
     if isinstance(error, boto.ClientError):
-        return _explain_answer(error, where)
+        return _explain_response(error, where)
     table: tuple[tuple[type[BaseException], Callable[[str, str], MatriarchError]], ...] = (
         (boto.NoCredentialsError, _no_credentials),
         (boto.PartialCredentialsError, _no_credentials),
@@ -78,7 +78,7 @@ def explain_lock(error: Exception | None, where: str) -> MatriarchError:
     return explain(error, where)
 
 
-def _explain_answer(error: Exception, where: str) -> MatriarchError:
+def _explain_response(error: Exception, where: str) -> MatriarchError:
     answer = getattr(error, "response", {})
     code = str(answer.get("Error", {}).get("Code", ""))
     text = str(answer.get("Error", {}).get("Message", ""))[:300]
@@ -105,7 +105,7 @@ def _explain_answer(error: Exception, where: str) -> MatriarchError:
         )
     if code in ("QuotaExceeded", "InsufficientStorage", "XMinioStorageFull", "507"):
         return Unavailable(f"The store {where} is full ({code}).", reason=Reason.STORE_FULL)
-    if code in _AGAIN or status >= 500:
+    if code in _RETRYABLE or status >= 500:
         return _unavailable(where, f"{code or status}: {text}")
     return Refused(f"{where} rejected the request ({code or status}: {text}).", reason=Reason.STORE_REFUSED)
 
@@ -153,7 +153,7 @@ def may_have_worked(error: BaseException) -> bool:
     return int(about.get("HTTPStatusCode", 500)) >= 500 or int(about.get("RetryAttempts", 0)) > 0
 
 
-def part_of(answer: Any, name: str) -> Any:
+def required_field(answer: Any, name: str) -> Any:
     """Return a required response field. Raises ConnectionError, because a cut-off response just lacks headers."""
     if name not in answer:
         raise ConnectionError(f"the response ended before its {name}")
@@ -167,5 +167,5 @@ def is_missing(error: BaseException) -> bool:
     return code_of(error) in (*NAMED, "404", "NotFound")
 
 
-def is_taken(error: BaseException) -> bool:
+def is_precondition_failed(error: BaseException) -> bool:
     return code_of(error) in ("PreconditionFailed", "412")

@@ -15,7 +15,7 @@ from typing import NoReturn
 
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from matriarch.repository.stores.base import SMALL, Entry, UnfinishedUpload, Upload
+from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, UnfinishedUpload, Upload
 from matriarch.repository.stores.s3 import S3
 
 
@@ -32,7 +32,7 @@ _ULID = re.compile(r"[0-7][0-9A-HJKMNP-TV-Z]{25}")
 _CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 
 
-def written(version: str, modified: datetime) -> datetime:
+def version_time(version: str, modified: datetime) -> datetime:
     """Return when a version was written.
 
     S3 reports this as LastModified. On a server whose version IDs are ULIDs (versitygw), LastModified is when the
@@ -79,7 +79,7 @@ class AsOf:
         """Return the version that each key with the prefix `begin` had at that time."""
         found: dict[str, tuple[tuple[object, ...], Version]] = {}
         for key, size, modified, latest, version in self._bucket.versions(begin):
-            when = written(version, modified)
+            when = version_time(version, modified)
             if when > self._when:
                 continue
             # Within one second, a delete marker sorts after a version, unless that version is the latest.
@@ -96,7 +96,7 @@ class AsOf:
     def get(self, key: str) -> bytes | None:
         if (version := self._of(key)) is None:
             return None
-        if version.size > SMALL:
+        if version.size > MAX_GET_BYTES:
             raise Corrupt(f"{self.address}/{key} is too large for a metadata object.", reason=Reason.OBJECT_CORRUPT)
         return b"".join(self._bucket.pieces(key, VersionId=version.id))
 

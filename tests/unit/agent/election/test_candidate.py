@@ -10,11 +10,16 @@ import pytest
 
 from matriarch.agent.clock import SECOND
 from matriarch.agent.election import voting
-from matriarch.agent.election.candidate import ElectionDeferred, run_election, should_start_election, taken_from_peer
+from matriarch.agent.election.candidate import (
+    ElectionDeferred,
+    complete_handed_over_election,
+    run_election,
+    should_start_election,
+)
 from matriarch.agent.heartbeat.messages import PeerView
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha import lease_codec
-from matriarch.decide.ha.election import ASYNC_LEASE, LEASE, MOST_BEHIND, T_FENCE
+from matriarch.decide.ha.election import ASYNC_LEASE, LEASE, MAX_ASYNC_LAG, T_FENCE
 from matriarch.decide.ha.lease import Loss
 from matriarch.postgres.timeline import WalPosition
 from tests.unit.support.herd import ASYNC, QUORUM, WAL, A, Api, B, C, Herd
@@ -96,7 +101,7 @@ async def test_who_saw_the_last_renewal_a_little_later_is_waited_for(monkeypatch
 
 
 async def test_who_lacks_too_much_is_not_elected_and_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, ASYNC, b=WAL - MOST_BEHIND - 1)
+    herd = Herd(monkeypatch, ASYNC, b=WAL - MAX_ASYNC_LAG - 1)
     herd.silent = {"orders-3"}
     herd.b.heartbeat.hear(c=PeerView("orders-3", heard=herd.now))  # type: ignore[attr-defined]
     herd.now += ASYNC_LEASE
@@ -112,10 +117,10 @@ async def test_a_hand_over_is_checked_by_who_takes_it(monkeypatch: pytest.Monkey
     herd = Herd(monkeypatch, ASYNC)
     herd.now += ASYNC_LEASE
     herd.c.leases.renewal_seen = herd.now
-    await voting.keep_promise(herd.c, 6)
+    await voting.persist_promise(herd.c, 6)
     body = {"epoch": 6, "state": lease_codec.encode(ASYNC), "others": 1, "sign_ages": []}
     with pytest.raises(Refused, match="recent renewal of the Lease"):
-        await taken_from_peer(herd.c, body)
+        await complete_handed_over_election(herd.c, body)
     assert herd.api.state.holder == A
 
 

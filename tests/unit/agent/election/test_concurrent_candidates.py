@@ -78,7 +78,7 @@ class Field(Herd):
         async def answer() -> dict[str, Any]:
             if path != "/v1/lead":
                 return await super(Field, self).post(to, path, body)
-            await candidate.taken_from_peer(self.members[to], dict(body))
+            await candidate.complete_handed_over_election(self.members[to], dict(body))
             self._won(to)
             return {}
 
@@ -104,7 +104,7 @@ class Field(Herd):
         while not self.elected.done():
             await asyncio.sleep(wait)
             answer = candidate.should_start_election(one, others_answering=1)
-            wait = candidate.next_look(answer, leads=False)
+            wait = candidate.next_check_delay(answer, leads=False)
             if not answer.yes:
                 one.asked_to_stand, failures = None, 0
                 continue

@@ -14,15 +14,15 @@ from hypothesis import strategies as st
 
 from matriarch.agent.clock import SECOND
 from matriarch.agent.election import voting
-from matriarch.agent.election.ballots import ballot_of
-from matriarch.agent.election.candidate import ElectionDeferred, run_election, taken_from_peer
+from matriarch.agent.election.ballots import parse_ballot
+from matriarch.agent.election.candidate import ElectionDeferred, complete_handed_over_election, run_election
 from matriarch.agent.postgres.facts import WalSender
 from matriarch.agent.primary import demotion
 from matriarch.common.errors import Refused
 from matriarch.controller.cluster.facts import agent
 from matriarch.decide.cluster.switchover import best_target
 from matriarch.decide.ha import lease_codec
-from matriarch.decide.ha.election import LONG_REPLAY, REPLAYED_ALIKE, best
+from matriarch.decide.ha.election import LONG_REPLAY, REPLAYED_ALIKE, choose_winner
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.conninfo import STREAM_ROLE
@@ -50,7 +50,7 @@ ALIKE = {m: WalPosition(1, END) for m in (A, B, C)}
 def test_of_equal_wal_the_replayed_one_wins(
     behind: dict[Member, int], priorities: dict[str, int], winner: Member
 ) -> None:
-    assert best(ALIKE, priorities, {m: END - left for m, left in behind.items()}) == winner
+    assert choose_winner(ALIKE, priorities, {m: END - left for m, left in behind.items()}) == winner
 
 
 @given(
@@ -61,7 +61,7 @@ def test_of_equal_wal_the_replayed_one_wins(
 )
 def test_however_late_it_is_who_holds_more_wins(found: dict[Member, WalPosition], replayed: dict[Member, int]) -> None:
     far = {m: WalPosition(p.timeline, p.lsn * MIB) for m, p in found.items()}
-    assert far[best(far, {}, {m: lsn * MIB for m, lsn in replayed.items()})] == max(far.values())
+    assert far[choose_winner(far, {}, {m: lsn * MIB for m, lsn in replayed.items()})] == max(far.values())
 
 
 def herd_of(monkeypatch: pytest.MonkeyPatch, *, b: int, c: int = 0, more: int = 0) -> Herd:
@@ -102,7 +102,7 @@ async def test_agents_of_before_do_not_tell_and_are_elected_as_ever(monkeypatch:
     told = await voting.prevote(herd.b, 6)
     assert told["replayed"] == END - 100 * MIB
     del told["replayed"]
-    assert ballot_of(told, B).replayed == 0
+    assert parse_ballot(told, B).replayed == 0
 
     async def prevote(*_: object) -> dict[str, Any]:
         return dict(told)
@@ -140,10 +140,10 @@ async def test_who_alone_holds_the_newest_wal_leads_when_it_has_replayed_most_of
 async def test_nor_does_it_take_what_another_hands_over(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = herd_of(monkeypatch, b=LONG_REPLAY + MIB, more=8)
     await herd.b.look()
-    await voting.keep_promise(herd.b, 6)
+    await voting.persist_promise(herd.b, 6)
     body = {"epoch": 6, "state": lease_codec.encode(herd.api.state), "others": 1, "sign_ages": []}
     with pytest.raises(Refused, match="to replay"):
-        await taken_from_peer(herd.b, body)
+        await complete_handed_over_election(herd.b, body)
     assert herd.api.state.holder == A
 
 
@@ -172,9 +172,9 @@ def primary(looks: Sequence[WalSender], lease: LeaseState = QUORUM, frozen: Sequ
 
 
 async def test_an_heir_with_much_to_replay_is_refused_at_once() -> None:
-    assert await demotion.check_heir(primary([sender(END - LONG_REPLAY)]), "orders-2") == B
+    assert await demotion.check_switchover_target(primary([sender(END - LONG_REPLAY)]), "orders-2") == B
     with pytest.raises(Refused, match="orders-2 has 5120 MiB of WAL to replay; wait until it has caught up"):
-        await demotion.check_heir(primary([sender(END - (5 << 30))]), "orders-2")
+        await demotion.check_switchover_target(primary([sender(END - (5 << 30))]), "orders-2")
 
 
 async def test_a_short_delay_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -79,7 +79,7 @@ async def test_a_swap_is_void_when_the_voters_changed_in_between() -> None:
     server = Server(STATE)
     mine = leases(server)
     base = await mine.read()
-    server.before = [lambda: server.write(lease_changes.voters_set(STATE, "alone", (), 0))]
+    server.before = [lambda: server.write(lease_changes.set_voters(STATE, "alone", (), 0))]
     with pytest.raises(LeaseChanged):
         await mine.swap(base, lease_changes.reclaimed(base.state, [], "n"))
     assert server.state.epoch == 5
@@ -144,7 +144,7 @@ async def test_a_change_and_a_renewal_side_by_side_both_land() -> None:
     base = await mine.read()
     server.lose = 1
     server.before = [lambda: server.write(replace(ASYNC, wal=WalPosition(1, 77)), "t1")]
-    changed = await mine.swap(base, lease_changes.opened_set(base.state))
+    changed = await mine.swap(base, lease_changes.mark_opened(base.state))
     assert changed.opened
     assert server.state.opened
 
@@ -154,7 +154,7 @@ async def test_a_late_watch_never_brings_an_older_set_of_voters_back() -> None:
     mine = leases(server)
     late = await server.get()
     await mine.read()
-    await mine.change(lambda s: lease_changes.voters_set(s, "alone", (), 0))
+    await mine.change(lambda s: lease_changes.set_voters(s, "alone", (), 0))
     assert mine.seen(late).mode == "alone"
 
 
@@ -248,7 +248,7 @@ async def test_every_change_is_counted_and_no_renewal_is() -> None:
     await mine.renew(no_voters=False, wal=WalPosition(1, 9))
     assert server.state.revision == 0
     assert len(kept) == 1, "a renewal touches no disk"
-    await mine.change(lease_changes.opened_set)
+    await mine.change(lease_changes.mark_opened)
     assert server.state.revision == 1
     assert kept[-1].opened
 
@@ -348,7 +348,7 @@ async def test_a_change_of_the_voters_may_land_until_something_newer_is_there(mo
         assert mine.away
         assert mine.settled, "the same may acknowledge and elect, whether it lands or not"
         with pytest.raises(Unavailable):
-            await mine.change(lambda s: lease_changes.voters_set(s, "quorum", (B,), 1))
+            await mine.change(lambda s: lease_changes.set_voters(s, "quorum", (B,), 1))
         assert not mine.settled
     await mine.read()
     assert not mine.settled, "it is not there, and may still come"

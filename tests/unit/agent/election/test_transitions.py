@@ -8,7 +8,7 @@ from typing import Any, cast
 
 import pytest
 
-from matriarch.agent.election.transitions import note_lease
+from matriarch.agent.election.transitions import log_lease_change
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.lease_changes import initial
 
@@ -16,7 +16,7 @@ from matriarch.decide.ha.lease_changes import initial
 def said(caplog: pytest.LogCaptureFixture, known: LeaseState, now: LeaseState) -> list[str]:
     caplog.clear()
     instance = SimpleNamespace(lease=None, me=None, noted="none", server_role="standby")
-    note_lease(cast(Any, instance), known, cast(Any, SimpleNamespace(state=now)))
+    log_lease_change(cast(Any, instance), known, cast(Any, SimpleNamespace(state=now)))
     return caplog.messages
 
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from matriarch.agent.heartbeat.deadline import Deadline, entitled_until, last_support, moved
+from matriarch.agent.heartbeat.deadline import Deadline, entitled_until, last_support, next_deadline
 from matriarch.decide.ha.election import ASYNC_FENCE, T_FENCE
 from matriarch.decide.ha.member import Member
 
@@ -49,7 +49,7 @@ def test_last_support(
     ],
 )
 def test_moved(before: Deadline | None, epoch: int, until: int | None, after: Deadline | None) -> None:
-    assert moved(before, epoch, until) == after
+    assert next_deadline(before, epoch, until) == after
 
 
 @pytest.mark.parametrize(
@@ -90,7 +90,7 @@ def test_k_voters_or_the_lease_stand_behind_every_support(
 def test_epochs_and_deadlines_only_grow(steps: list[tuple[int, int | None]]) -> None:
     deadline: Deadline | None = None
     for epoch, support in steps:
-        before, deadline = deadline, moved(deadline, epoch, support)
+        before, deadline = deadline, next_deadline(deadline, epoch, support)
         if before is not None and deadline is not None:
             assert deadline.epoch >= before.epoch
             assert deadline.at >= before.at

@@ -13,7 +13,7 @@ from matriarch.agent.heartbeat.messages import (
     PeerView,
     decode_view,
     encode_state,
-    state_of,
+    parse_state,
     view_fields,
 )
 from matriarch.decide.ha.member import Member
@@ -24,9 +24,9 @@ VIEW = HeartbeatView(7, 5, (PeerView("orders-2", heard=5, presence="refused", cl
 
 
 def test_there_and_back() -> None:
-    assert state_of(json.loads(encode_state(STATE))) == STATE
+    assert parse_state(json.loads(encode_state(STATE))) == STATE
     bare = HeartbeatState(1, "none", A)
-    assert state_of(json.loads(encode_state(bare))) == bare
+    assert parse_state(json.loads(encode_state(bare))) == bare
     assert decode_view(json.dumps(view_fields(VIEW, 123)).encode()) == (VIEW, 123)
 
 
@@ -52,7 +52,7 @@ def test_there_and_back() -> None:
 )
 def test_a_state_that_is_none_is_refused(change: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match="not a HeartbeatState"):
-        state_of({**json.loads(encode_state(STATE)), **change})
+        parse_state({**json.loads(encode_state(STATE)), **change})
 
 
 @pytest.mark.parametrize("raw", [b"", b"[]", b"{}", b"{", b'{"at": 1, "peers": [{}], "sequence": 1}'])

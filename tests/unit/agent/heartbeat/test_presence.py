@@ -13,7 +13,7 @@ from matriarch.agent.clock import MILLISECOND, SECOND, boottime
 from matriarch.agent.console import Console
 from matriarch.agent.heartbeat.presence import Presence
 from matriarch.agent.supervisor.presence_port import MAX_CONNECTIONS, MAX_PER_ADDRESS, PresencePort
-from matriarch.agent.supervisor.selector_loop import turn
+from matriarch.agent.supervisor.selector_loop import poll_once
 
 ADDRESS = "127.0.0.1"
 
@@ -47,7 +47,7 @@ class Watch:
         self.presence.tick(boottime())
         due = self.presence.due()
         limit = boottime() + 5 * MILLISECOND
-        turn(self.selector, limit if due is None else min(due, limit))
+        poll_once(self.selector, limit if due is None else min(due, limit))
 
     def accept(self) -> socket.socket:
         self.listener.settimeout(5)
@@ -196,7 +196,7 @@ def port() -> Iterator[tuple[selectors.BaseSelector, int]]:
 
 def connect(selector: selectors.BaseSelector, number: int, source: str) -> socket.socket:
     connection = socket.create_connection((ADDRESS, number), source_address=(source, 0))
-    turn(selector, boottime() + 50 * MILLISECOND)
+    poll_once(selector, boottime() + 50 * MILLISECOND)
     connection.settimeout(0.2)
     return connection
 
@@ -222,7 +222,7 @@ def test_the_port_holds_a_bounded_number_and_a_peers_newest(port: tuple[selector
     for connection in (*mine, *others):
         connection.close()
     for _ in range(MAX_CONNECTIONS):
-        turn(selector, boottime())
+        poll_once(selector, boottime())
     assert len(selector.get_map()) == 1  # all let go
 
 
@@ -230,6 +230,6 @@ def test_the_port_closes_on_who_speaks(port: tuple[selectors.BaseSelector, int])
     selector, number = port
     connection = connect(selector, number, "127.0.0.7")
     connection.sendall(b"GET / HTTP/1.1\r\n\r\n")
-    turn(selector, boottime() + 50 * MILLISECOND)
+    poll_once(selector, boottime() + 50 * MILLISECOND)
     assert not is_held(connection)
     connection.close()

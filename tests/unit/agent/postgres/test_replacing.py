@@ -17,7 +17,7 @@ from matriarch.agent.postgres.replacing import Replacing
 from matriarch.agent.volume.replaced_data import ReplacedData
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.decide.ha.lease import LeaseState
-from matriarch.decide.ha.lease_changes import filled, initial, suspended
+from matriarch.decide.ha.lease_changes import initial, mark_restored, suspended
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.restore_marker import MARK
 
@@ -155,7 +155,13 @@ def test_replaced_data_goes_when_it_is_confirmed_and_not_before(volume: Path) ->
 
 @pytest.mark.parametrize(
     "lease",
-    [None, suspended(LED, "r1"), filled(suspended(LED, "r1"), "r1"), suspended(LED, "r2"), initial("orders-1", "r1")],
+    [
+        None,
+        suspended(LED, "r1"),
+        mark_restored(suspended(LED, "r1"), "r1"),
+        suspended(LED, "r2"),
+        initial("orders-1", "r1"),
+    ],
 )
 def test_a_copy_stays_while_the_lease_may_still_want_it(volume: Path, lease: LeaseState | None) -> None:
     asyncio.run(ReplacedData(instance(volume, lease)).look())
@@ -184,7 +190,7 @@ def test_data_that_cannot_be_read_does_not_stand_in_the_way_of_what_replaces_it(
         loop._follower = cast(Any, SimpleNamespace(doctor=SimpleNamespace(unreadable=lambda _: False)))
         return loop
 
-    assert asyncio.run(looking(filled(suspended(LED, "r1"), "r1"))._data()) == "broken"
+    assert asyncio.run(looking(mark_restored(suspended(LED, "r1"), "r1"))._data()) == "broken"
     assert asyncio.run(looking(suspended(LED, "r1"))._data()) == "broken"
     with pytest.raises(Corrupt):
         asyncio.run(looking(LED)._data())

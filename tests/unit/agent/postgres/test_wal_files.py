@@ -20,7 +20,7 @@ def test_after_many_failovers_a_switch_is_kept_once_and_not_once_in_each_file(tm
     newest = 60
     for timeline in range(2, newest + 1):
         _write(tmp_path, timeline)
-    lines = [wal_files.line_of(tmp_path, timeline) for timeline in range(2, newest + 1)]
+    lines = [wal_files.read_history(tmp_path, timeline) for timeline in range(2, newest + 1)]
     assert lines[-1][-1] == Switch(newest, newest - 1, (newest - 1) << 24)
     assert all(line == lines[-1][: len(line)] for line in lines)
     assert len({id(s) for line in lines for s in line}) == newest - 1
@@ -28,10 +28,10 @@ def test_after_many_failovers_a_switch_is_kept_once_and_not_once_in_each_file(tm
 
 def test_a_file_that_was_written_again_is_read_again(tmp_path: Path) -> None:
     _write(tmp_path, 3)
-    assert len(wal_files.line_of(tmp_path, 3)) == 2
+    assert len(wal_files.read_history(tmp_path, 3)) == 2
     (tmp_path / history_file(3)).write_text("1\t0/5000000\tno recovery target specified\n")
-    assert wal_files.line_of(tmp_path, 3) == (Switch(3, 1, 5 << 24),)
-    assert wal_files.line_of(tmp_path, 9) == ()
+    assert wal_files.read_history(tmp_path, 3) == (Switch(3, 1, 5 << 24),)
+    assert wal_files.read_history(tmp_path, 9) == ()
 
 
 def test_after_thousands_of_failovers_a_look_reads_no_history_whole(
@@ -51,7 +51,7 @@ def test_after_thousands_of_failovers_a_look_reads_no_history_whole(
     assert len(found) == newest + 1
     assert parsed == []
     (tmp_path / history_file(newest + 2)).unlink()
-    assert len(wal_files.newest_line(tmp_path)) == newest - 1
+    assert len(wal_files.newest_history(tmp_path)) == newest - 1
     assert parsed == [newest]
 
 
@@ -62,7 +62,7 @@ def test_what_is_archived_and_not_needed_goes_and_nothing_else(tmp_path: Path) -
         (tmp_path / name).touch()
         (tmp_path / "archive_status" / f"{name}.{mark}").touch()
     (tmp_path / "archive_status" / "00000002.history.done").touch()
-    assert wal_files.remove_stored(tmp_path, 4 * SEGMENT_SIZE + 5) == 2
+    assert wal_files.remove_archived(tmp_path, 4 * SEGMENT_SIZE + 5) == 2
     left = sorted(p.name for p in tmp_path.iterdir() if p.is_file())
     assert left == [segment_name(1, 2 * SEGMENT_SIZE), segment_name(1, 4 * SEGMENT_SIZE)]
     assert len(list((tmp_path / "archive_status").iterdir())) == 3
@@ -77,7 +77,7 @@ def test_what_waits_for_the_archive_outlives_a_rewind(tmp_path: Path) -> None:
     for name in names:
         (pg_wal / name).write_text(name)
         (status / f"{name}.{'done' if name == names[0] else 'ready'}").touch()
-    waiting = clone.keep(pg_wal, kept)
+    waiting = clone.preserve_wal(pg_wal, kept)
     assert waiting == set(names[1:])
     # pg_rewind: the source lacks the first three, has the fourth as stored, and left the timeline in the sixth.
     for name in names[:3]:
@@ -87,7 +87,7 @@ def test_what_waits_for_the_archive_outlives_a_rewind(tmp_path: Path) -> None:
     (status / f"{names[3]}.done").touch()
     (pg_wal / "00000002.history").write_text(f"1\t{format_lsn(6 * SEGMENT_SIZE + 100)}\tno recovery target specified\n")
     (tmp_path / "backup_label").write_text(f"START WAL LOCATION: 0/5000028 (file {names[4]})\n")
-    assert clone.put_back(tmp_path, kept, waiting) == tuple(names[1:3])
+    assert clone.restore_preserved_wal(tmp_path, kept, waiting) == tuple(names[1:3])
     assert {m.name for m in status.iterdir()} == {f"{n}.ready" for n in names[1:5]}
     assert (pg_wal / names[1]).read_text() == names[1]
 
@@ -97,5 +97,5 @@ def test_a_new_copy_knows_nothing_of_the_archive(tmp_path: Path) -> None:
     status.mkdir(parents=True)
     for name in ("000000010000000000000002.done", "00000002.history.done"):
         (status / name).touch()
-    clone.ask_again(tmp_path)
+    clone.mark_wal_unarchived(tmp_path)
     assert {m.name for m in status.iterdir()} == {"000000010000000000000002.ready", "00000002.history.ready"}

@@ -83,5 +83,5 @@ async def test_one_that_is_silent_or_on_its_way_is_believed_for_a_moment(
     for says in (None, {**SAYS, "upstream": ""}):
         primary.peers.says = says
         assert await _told(of, RELAY) == {"orders-4"}
-    monkeypatch.setattr(cascaded_replicas, "BELIEVED_FOR", 0)
+    monkeypatch.setattr(cascaded_replicas, "RESPONSE_TTL", 0)
     assert await _told(of, RELAY) == frozenset()

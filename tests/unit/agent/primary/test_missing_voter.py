@@ -16,7 +16,7 @@ from matriarch.agent.primary.leadership import Leadership
 from matriarch.agent.primary.promotion import Holder
 from matriarch.decide.ha import voters
 from matriarch.decide.ha.lease import CleanStop, Promotion
-from matriarch.decide.ha.lease_changes import heir_named
+from matriarch.decide.ha.lease_changes import set_switchover_target
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.timeline import WalPosition
 from tests.unit.agent.primary.test_mode_change import NAMES, QUORUM, A, B, C, Stage
@@ -89,7 +89,7 @@ async def test_the_heir_knows_it_of_the_epoch_that_it_inherits(
     monkeypatch: pytest.MonkeyPatch, told: int, ended: Member | None
 ) -> None:
     """What was said before a reclaim does not count: that Pod is another by now."""
-    lease = heir_named(replace(TWO, promoting=None), B, CleanStop(1, 100))
+    lease = set_switchover_target(replace(TWO, promoting=None), B, CleanStop(1, 100))
     cluster = Cluster(monkeypatch, lease, "stopped")
     heir = cluster.members["2"]
     heir.holder_ends = told
@@ -97,8 +97,8 @@ async def test_the_heir_knows_it_of_the_epoch_that_it_inherits(
     async def done(*_: object, **__: object) -> Any:
         return True
 
-    monkeypatch.setattr(demotion, "inherit_ready", done)
-    monkeypatch.setattr(promotion, "keep_promise", done)
+    monkeypatch.setattr(demotion, "target_has_replayed", done)
+    monkeypatch.setattr(promotion, "persist_promise", done)
     monkeypatch.setattr(Instance, "position", lambda _: position())
     heir.server = SimpleNamespace(cut_stream=done)  # type: ignore[assignment]
     holder = Holder(heir)
@@ -127,13 +127,13 @@ async def test_else_it_waits(monkeypatch: pytest.MonkeyPatch, config: dict[str, 
 @pytest.mark.parametrize(("lsn", "leads"), [(100, False), (101, True)])
 async def test_an_heir_leads_only_with_the_last_record(monkeypatch: pytest.MonkeyPatch, lsn: int, leads: bool) -> None:
     """Its stream may have broken during the stop; what only the others confirmed would be lost."""
-    lease = heir_named(replace(TWO, promoting=None), B, CleanStop(1, 100))
+    lease = set_switchover_target(replace(TWO, promoting=None), B, CleanStop(1, 100))
     heir = Cluster(monkeypatch, lease, "stopped").members["2"]
     heir.server = Postgres(lsn)  # type: ignore[assignment]
 
     async def done(*_: object) -> None: ...
 
-    monkeypatch.setattr(promotion, "keep_promise", done)
+    monkeypatch.setattr(promotion, "persist_promise", done)
     await Holder(heir).inherit()
     assert heir.is_holder is leads
 

@@ -54,7 +54,7 @@ class Cluster:
         self.now, self.api = 1000 * SECOND, Api(lease)
         for module in (candidate, instance, leases, loop, renewals, demotion, promotion):
             monkeypatch.setattr(module, "boottime", lambda: self.now)
-        monkeypatch.setattr(renewals, "next_turn", lambda _: asyncio.sleep(0))
+        monkeypatch.setattr(renewals, "next_tick", lambda _: asyncio.sleep(0))
         self.members = {str(i): self._member(m, "standby") for i, m in ((2, B), (3, C)) if m in lease.voters}
         self.a = self.members["1"] = self._member(A, role)
 
@@ -196,7 +196,7 @@ async def test_a_primary_that_crashes_while_the_api_server_is_away_starts_again(
     a.supervisor = SimpleNamespace(end_others=end_others, disarm=disarm)  # type: ignore[assignment]
     await cluster.live(12)
     cluster.api.down = True
-    await demotion.postgres_ended(a, 9)
+    await demotion.handle_postgres_exit(a, 9)
     assert (a.server_role, a.fenced) == ("stopped", 0)
     await cluster.live(1)
     agent = Loop(a)
@@ -306,7 +306,7 @@ async def test_a_primary_that_ends_beside_a_new_agent_is_a_primary_that_ended(mo
     monkeypatch.setattr(demotion, "fence", fence)
     await cluster.live(1)
     await holder.lead()
-    await demotion.postgres_ended(a, 9)
+    await demotion.handle_postgres_exit(a, 9)
     assert why == ["PostgreSQL exited with status 9"]
 
 

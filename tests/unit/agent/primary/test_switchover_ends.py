@@ -138,7 +138,7 @@ async def test_nor_is_that_of_a_replica_cluster_left_running(monkeypatch: pytest
     monkeypatch.setattr(role_changes, "change", change)
     instance: Any = SimpleNamespace(switchover={})
     with pytest.raises(KeyError):
-        await role_changes.hand_on(instance, B)
+        await role_changes.designate(instance, B)
     assert instance.switchover["state"] == "aborted"
 
 

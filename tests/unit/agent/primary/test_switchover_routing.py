@@ -57,7 +57,7 @@ class _Side:
 )
 async def test_the_service_moves_only_to_who_keeps_clients(says: Any, sent: bool) -> None:
     holder = _Side(says, role="primary")
-    await switchover_routing.send_clients(holder, B)  # type: ignore[arg-type]
+    await switchover_routing.route_to_target(holder, B)  # type: ignore[arg-type]
     assert [s["rw"][0]["addresses"] for s in holder.written] == ([["192.0.2.2"]] if sent else [])
 
 
@@ -73,19 +73,19 @@ async def test_an_heir_closes_its_door_first_and_opens_it_by_itself(
     monkeypatch.setattr(switchover_routing, "apply_config", apply)
     assert await switchover_routing.expect_clients(heir, 5) == {"waits": True}  # type: ignore[arg-type]
     assert applied == ["waits"]
-    assert switchover_routing.door_of_standby(heir) == "waits"  # type: ignore[arg-type]
+    assert switchover_routing.standby_gate_state(heir) == "waits"  # type: ignore[arg-type]
     monkeypatch.setattr(switchover_routing, "boottime", lambda: boottime() + switchover_routing.EXPECTED)
-    assert switchover_routing.door_of_standby(heir) == "refuses"  # type: ignore[arg-type]  # who waits came for the primary
+    assert switchover_routing.standby_gate_state(heir) == "refuses"  # type: ignore[arg-type]  # who waits came for the primary
     monkeypatch.setattr(
         switchover_routing, "boottime", lambda: boottime() + switchover_routing.EXPECTED + CLOSE_AFTER_MOVE
     )
-    assert switchover_routing.door_of_standby(heir) == "open"  # type: ignore[arg-type]
+    assert switchover_routing.standby_gate_state(heir) == "open"  # type: ignore[arg-type]
 
 
 async def test_where_clients_do_not_wait_the_door_stays_open() -> None:
     heir = _Side({}, waits=False)
     assert await switchover_routing.expect_clients(heir, 5) == {"waits": False}  # type: ignore[arg-type]
-    assert switchover_routing.door_of_standby(heir) == "open"  # type: ignore[arg-type]
+    assert switchover_routing.standby_gate_state(heir) == "open"  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(("epoch", "role"), [(4, "standby"), (6, "standby"), (5, "primary"), (5, "stopped")])

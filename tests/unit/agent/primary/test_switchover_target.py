@@ -67,7 +67,7 @@ async def test_a_pod_that_ends_hands_over_to_the_best(
     async def short_grace(_: object) -> bool:
         return False
 
-    monkeypatch.setattr(demotion, "check_heir", check_heir)
+    monkeypatch.setattr(demotion, "check_switchover_target", check_heir)
     monkeypatch.setattr(demotion, "switchover", switchover)
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
     instance: Any = SimpleNamespace(
@@ -111,7 +111,7 @@ async def test_an_async_primary_says_nothing_before_its_replicas_have_all(
         return [replace(sender(B, 0), state=streams)] if streams is not None else []
 
     monkeypatch.setattr(demotion, "fence", fence)
-    monkeypatch.setattr(demotion, "heirs", heirs)
+    monkeypatch.setattr(demotion, "switchover_candidates", heirs)
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
     instance: Any = SimpleNamespace(
         lease=replace(QUORUM, mode="async", k=0), server_role="primary", is_holder=True, wanted_stop=nullcontext,
@@ -151,7 +151,7 @@ async def test_a_hand_over_that_fails_still_ends_postgresql_in_order(
         return [sender(m, 0) for m in (B, C)]
 
     monkeypatch.setattr(demotion, "switchover", switchover)
-    monkeypatch.setattr(demotion, "check_heir", check_heir)
+    monkeypatch.setattr(demotion, "check_switchover_target", check_heir)
     monkeypatch.setattr(demotion, "fence", fence)
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
     instance: Any = SimpleNamespace(
@@ -194,7 +194,7 @@ async def test_a_switchover_that_runs_is_not_begun_a_second_time(monkeypatch: py
         instance.server_role, instance.is_holder, instance.switchover["state"] = "stopped", False, "done"
 
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
-    monkeypatch.setattr(demotion, "heirs", heirs)
+    monkeypatch.setattr(demotion, "switchover_candidates", heirs)
     asyncio.get_running_loop().call_later(0.05, over)
     await shutdown.step_down(instance)
     assert instance.switchover["state"] == "done"

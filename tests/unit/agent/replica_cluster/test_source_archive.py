@@ -23,7 +23,7 @@ from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.errors import Unavailable
 from matriarch.controller.cluster.facts import agent
-from matriarch.controller.cluster.spec import against_source, wish_of
+from matriarch.controller.cluster.spec import desired_cluster, source_conflicts
 from matriarch.decide.cluster.facts import Site
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.ha.member import Member
@@ -80,7 +80,7 @@ def test_an_archive_alone() -> None:
     assert "source" not in found
     assert found["source-store"]["projected"]["sources"][0]["secret"]["name"] == "s3"
     assert found["source-key"]["projected"]["sources"][0]["secret"]["name"] == "orders-backup-key"
-    assert wish_of(b).source == "the archive prod/orders-7412345678901234567"
+    assert desired_cluster(b).source == "the archive prod/orders-7412345678901234567"
 
 
 def test_both() -> None:
@@ -89,7 +89,7 @@ def test_both() -> None:
     assert replica is not None
     assert "orders-rw.prod.svc" in receiver_conninfo(replica.upstream(ENVIRONMENT))
     assert {"source", "source-store", "source-key"} <= set(volumes(b))
-    assert wish_of(b).source == "orders-rw.prod.svc"
+    assert desired_cluster(b).source == "orders-rw.prod.svc"
 
 
 def test_a_host_alone_is_as_it_was() -> None:
@@ -117,7 +117,7 @@ def test_a_promotion_replaces_no_pod() -> None:
 def test_it_never_writes_where_its_source_does(name: str, namespace: str, store: Any, *, refused: bool) -> None:
     """A copy has its source's system identifier, which is a part of the folder's name."""
     b = blueprint(name, namespace, replica=ALONE, backup={"stores": [{"name": "main", **store}]})
-    assert [s.partition(":")[0] for s in against_source(b)] == ["spec.backup.stores"] * refused
+    assert [s.partition(":")[0] for s in source_conflicts(b)] == ["spec.backup.stores"] * refused
 
 
 def test_what_a_standby_is_started_with() -> None:

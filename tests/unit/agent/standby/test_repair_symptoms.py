@@ -14,7 +14,7 @@ from matriarch.agent.standby.replica_repair import ReplicaRepair
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space
-from matriarch.decide.instance.replica_repair import PrimaryReport, RepairHistory, diagnose, treat
+from matriarch.decide.instance.replica_repair import PrimaryReport, RepairHistory, choose_repair, diagnose
 from matriarch.postgres.timeline import WalPosition
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
@@ -106,6 +106,6 @@ async def test_a_delayed_replica_that_somebody_paused_stays_so(monkeypatch: pyte
         assert await late.looks(30, received, received, pace=0) == ailment
         found = diagnose(late.doctor._signs)
         assert found is not None
-        assert treat(found, RepairHistory(), late.doctor._signs, 1e9).remedy == "wait", "a restart would resume"
+        assert choose_repair(found, RepairHistory(), late.doctor._signs, 1e9).remedy == "wait", "a restart would resume"
     late.lacks = ("max_connections",)
     assert await late.looks(62, 100, 950, pace=0) == "ReplayPaused", "PostgreSQL itself paused it, until a restart"

@@ -78,7 +78,7 @@ async def test_a_delayed_replica_that_somebody_paused_is_not_rewound(
         look=AsyncMock(return_value=SimpleNamespace(receiver=None)),
     )  # fmt: skip
     monkeypatch.setattr(follow, "apply_config", AsyncMock())
-    monkeypatch.setattr(follow, "door_of_standby", lambda _: "open")
+    monkeypatch.setattr(follow, "standby_gate_state", lambda _: "open")
     decide = AsyncMock(return_value=0.0)
     relay = SimpleNamespace(look=lambda *_, **__: None, source=lambda *to: to)
     follower.__dict__.update(_decide=decide, _relay=relay)
@@ -108,7 +108,7 @@ async def test_a_promise_made_meanwhile_keeps_it_from_the_old_holder(
     lease: Any = SimpleNamespace(epoch=5, holder=HOLDER, mode="quorum", promoting=None, lineage=())
     instance.__dict__.update(lease=lease, promised=5, following=None, addresses={"orders-1": "10.0.0.1"})
     instance.server.attach = AsyncMock()
-    monkeypatch.setattr(follow, "note", lambda *_: None)
+    monkeypatch.setattr(follow, "log_transition", lambda *_: None)
     async with instance.control:  # as an election has it
         attaching = asyncio.create_task(follower._attach(lease, HOLDER, "10.0.0.1", ready=True))
         await asyncio.sleep(0)

@@ -36,9 +36,9 @@ async def test_the_primary_is_asked_first(monkeypatch: pytest.MonkeyPatch, has: 
         has_tablespaces=AsyncMock(return_value=has),
     )  # fmt: skip
     here = _instance(B, kind=AsyncMock(return_value="standby"), assert_no_tablespaces=AsyncMock())
-    here.peers = SimpleNamespace(post=AsyncMock(return_value=await upstream.tell(holder, B.instance)))
+    here.peers = SimpleNamespace(post=AsyncMock(return_value=await upstream.report_upstream(holder, B.instance)))
     follower = Follower(here)
-    follower.doctor._source = await upstream.ask(here, A)
+    follower.doctor._source = await upstream.request_upstream_report(here, A)
     monkeypatch.setattr(follow, "_reachable", AsyncMock(side_effect=Unavailable("so far")))
     with pytest.raises(Unavailable, match="orders-1 has a tablespace" if has else "so far"):
         await follower.clone(LEASE, A)

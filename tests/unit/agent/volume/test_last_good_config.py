@@ -45,9 +45,9 @@ async def test_what_a_failed_start_is_put_down_to(
     if before is not None:
         files.write_settings({"started_with": main(**before)})
     instance: Any = SimpleNamespace(server=SimpleNamespace(started_with=main(**now)), files=files, ran_with=None)
-    assert await last_good_config.changed(instance) == names
-    last_good_config.note(instance)  # it took connections after all
-    assert await last_good_config.changed(instance) == ()
+    assert await last_good_config.changed_parameters(instance) == names
+    last_good_config.record_good_start(instance)  # it took connections after all
+    assert await last_good_config.changed_parameters(instance) == ()
 
 
 class Standby:
@@ -57,7 +57,7 @@ class Standby:
         self.now, self.clone = 1000 * SECOND, AsyncMock()
         monkeypatch.setattr(module, "boottime", lambda: self.now)
         source = PrimaryReport("there", oldest_lsn=0, flushed_lsn=0, others=1)
-        monkeypatch.setattr(module.upstream, "ask", AsyncMock(return_value=source))
+        monkeypatch.setattr(module.upstream, "request_upstream_report", AsyncMock(return_value=source))
         self.instance: Any = SimpleNamespace(
             lease=LEASE, me=B, server_role="stopped", is_holder=False, terminating=False, stopping=0, busy="", ends=[],
             config=object(), ran_with=before, illness=None, reason="", starved_since=None, frozen_since=0, delay=0,

@@ -112,7 +112,7 @@ class Stop:
         self.doors.append(door)
 
     async def quiet(self) -> None:
-        await summarizer.quiet(self.instance, "", self.stopping)
+        await summarizer.disable_for_shutdown(self.instance, "", self.stopping)
 
 
 async def test_it_is_off_until_the_stop_is_over(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -27,7 +27,7 @@ class Primary:
         self.now, self.free = 1000 * SECOND, 1
         self.moves = AsyncMock()
         monkeypatch.setattr(module, "boottime", lambda: self.now)
-        monkeypatch.setattr(module.demotion, "check_heir", AsyncMock(return_value=B))
+        monkeypatch.setattr(module.demotion, "check_switchover_target", AsyncMock(return_value=B))
         monkeypatch.setattr(module.demotion, "switchover", self.moves)
         self.query = pgdata / "base" / "pgsql_tmp" / "pgsql_tmp41.0.fileset" / "0.0"
         self.query.parent.mkdir(parents=True)

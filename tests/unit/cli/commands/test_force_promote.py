@@ -83,7 +83,7 @@ def test_a_refusal_is_told_in_the_instance_s_words(monkeypatch: pytest.MonkeyPat
 
 
 def test_an_operator_that_is_away_loses_no_writes_on_a_later_day(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(switchover, "ANSWER_WITHIN", 0.0)
+    monkeypatch.setattr(switchover, "RESPONSE_TIMEOUT", 0.0)
     kubernetes = Kubernetes()
     kubernetes.away = True
     with pytest.raises(Unavailable, match="withdrawn"):
@@ -115,8 +115,8 @@ def test_without_a_yes_nothing_is_asked_for(
     ],
 )
 def test_what_is_known_of_the_loss(lease: LeaseState | None, says: str) -> None:
-    found = force_promote.choice({"metadata": {"name": "orders"}, "status": LOST}, "orders-2", lease)
-    assert says in force_promote.losses(found)
+    found = force_promote.plan_takeover({"metadata": {"name": "orders"}, "status": LOST}, "orders-2", lease)
+    assert says in force_promote.describe_data_loss(found)
 
 
 @pytest.mark.parametrize(
@@ -129,4 +129,4 @@ def test_what_is_known_of_the_loss(lease: LeaseState | None, says: str) -> None:
 )
 def test_where_there_is_nothing_to_force(status: dict[str, Any], why: str) -> None:
     with pytest.raises(Refused, match=why):
-        force_promote.choice({"metadata": {"name": "orders"}, "status": status}, "orders-2", None)
+        force_promote.plan_takeover({"metadata": {"name": "orders"}, "status": status}, "orders-2", None)

@@ -51,8 +51,8 @@ class Kubernetes:
 
 def ask(kubernetes: Kubernetes, monkeypatch: pytest.MonkeyPatch, to: str | None = None) -> None:
     monkeypatch.setattr(cluster, "call", kubernetes.call)
-    monkeypatch.setattr(switchover, "ANSWER_WITHIN", 0.2)
-    monkeypatch.setattr(switchover, "LOOK_EVERY", 0.01)
+    monkeypatch.setattr(switchover, "RESPONSE_TIMEOUT", 0.2)
+    monkeypatch.setattr(switchover, "POLL_SECONDS", 0.01)
     switchover.switchover("orders", to, None)
 
 

@@ -53,7 +53,7 @@ async def test_a_new_cluster_has_no_backup_of_its_deleted_namesake(
     before["status"]["startedAt"] = before["status"]["finishedAt"]
     there = Namespace(new, before, *([schedule()] if of else []))
     assert await health(there.env()) == healthy
-    exposed = objectives.look(await gather("prod", "orders", there.env())).figures
+    exposed = objectives.evaluate_objectives(await gather("prod", "orders", there.env())).figures
     assert ("matriarch_rpo_exposure_seconds" in exposed) == (system == SYSTEM)
 
 
@@ -82,7 +82,7 @@ async def tended(there: Namespace, day: int, *, gaps: tuple[int, ...], newest: i
     entry: Object = {}
     for minute in range(2):
         around = replace(await gather("prod", "orders", there.env()), now=NOW + timedelta(days=day, minutes=minute))
-        (entry,) = (await store_maintenance.tend(there.env(), around)).stores
+        (entry,) = (await store_maintenance.maintain_stores(there.env(), around)).stores
         there.found["DatabaseCluster", "orders"]["status"]["backup"] = {"stores": [entry]}
         if minute == 0:
             told = there.task().tend
@@ -151,10 +151,10 @@ async def test_archived_wal_counts_only_with_a_base_that_lies_beside_it(
     since = {"reason": "Archiving", "lastTransitionTime": "2026-03-01T02:00:00Z"}
     archiving["status"]["conditions"] = [{"type": "ArchivingWal", "status": "True", **since}]
     around = await gather("prod", "orders", Namespace(archiving, base).env())
-    assert objectives.look(around).figures == {"matriarch_rpo_exposure_seconds": exposure}
+    assert objectives.evaluate_objectives(around).figures == {"matriarch_rpo_exposure_seconds": exposure}
     archiving["status"]["conditions"].append({"type": "WalContinuous", "status": "False", **since})
     around = await gather("prod", "orders", Namespace(archiving, base).env())
-    assert objectives.look(around).figures == {"matriarch_rpo_exposure_seconds": 86_400.0}
+    assert objectives.evaluate_objectives(around).figures == {"matriarch_rpo_exposure_seconds": 86_400.0}
 
 
 async def test_backups_in_a_store_that_lost_some_meet_no_objective() -> None:
@@ -166,10 +166,10 @@ async def test_backups_in_a_store_that_lost_some_meet_no_objective() -> None:
     stores: list[Object] = [{"name": "near"}, {"name": "offsite"}]
     found["status"]["backup"] = {"stores": stores}
     there = Namespace(found, begun(1, "near"), begun(3, "offsite"))
-    seen = objectives.look(await gather("prod", "orders", there.env()))
+    seen = objectives.evaluate_objectives(await gather("prod", "orders", there.env()))
     assert (seen.figures["matriarch_rpo_exposure_seconds"], seen.conditions[0].reason) == (86_400, "NotDrilled")
     stores[0]["lost"] = ["b1 is gone."]
-    seen = objectives.look(await gather("prod", "orders", there.env()))
+    seen = objectives.evaluate_objectives(await gather("prod", "orders", there.env()))
     assert (seen.figures["matriarch_rpo_exposure_seconds"], seen.conditions[0].reason) == (3 * 86_400, "RpoMissed")
     assert "store near has lost data" in seen.conditions[0].message
 

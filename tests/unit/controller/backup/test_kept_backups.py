@@ -9,7 +9,7 @@ import pytest
 
 from matriarch.common.reasons import Reason
 from matriarch.controller.backup import store_maintenance
-from matriarch.controller.backup.context import cluster_place, gather
+from matriarch.controller.backup.context import cluster_store_location, gather
 from matriarch.controller.backup.reconcile import reconcile_cluster_backups
 from matriarch.controller.queue import Key
 from matriarch.controller.schedule.reconcile import reconcile_schedule
@@ -108,7 +108,7 @@ async def test_wal_waits_for_no_backup_of_the_system_that_a_restore_replaced() -
         physical(1, "0/9000028"),
     )
     around = await gather("prod", "orders", there.env())
-    place = cluster_place(around, "near")
+    place = cluster_store_location(around, "near")
     assert place is not None
     assert store_maintenance._elsewhere(around, place) == ("0/9000028",)
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.controller.cluster.drift import comparable, is_there, leads_nowhere
+from matriarch.controller.cluster.drift import comparable, has_stale_pooler_entries, is_there
 
 OWNER, OTHER = {"uid": "1", "kind": "DatabaseCluster"}, {"uid": "2", "kind": "Restore"}
 
@@ -41,7 +41,7 @@ def test_amounts_of_a_deployment_are_told_by_its_hash_alone() -> None:
 
 def test_credentials_that_name_a_pooler_which_is_gone() -> None:
     wanted = {"kind": "Secret", "data": {"uri": "x"}}
-    assert leads_nowhere(wanted, {"data": {"uri": "x", "pooler-uri": "y"}})
-    assert not leads_nowhere(wanted, {"data": {"uri": "x", "mine": "y"}})
-    assert not leads_nowhere(wanted, None)
-    assert not leads_nowhere({"kind": "Service"}, {"data": {"pooler-uri": "y"}})
+    assert has_stale_pooler_entries(wanted, {"data": {"uri": "x", "pooler-uri": "y"}})
+    assert not has_stale_pooler_entries(wanted, {"data": {"uri": "x", "mine": "y"}})
+    assert not has_stale_pooler_entries(wanted, None)
+    assert not has_stale_pooler_entries({"kind": "Service"}, {"data": {"pooler-uri": "y"}})

@@ -60,7 +60,7 @@ async def done(
         carried.append(action)
         return memory
 
-    monkeypatch.setattr(execute, "step", step)
+    monkeypatch.setattr(execute, "execute_action", step)
     there = (*existing, Ref("PersistentVolumeClaim", "orders-2"))
     wanted = {a.ref: {} for a in ALL if isinstance(a, Apply)}
     view: Any = SimpleNamespace(
@@ -130,7 +130,7 @@ async def test_for_a_silent_webhook_all_wait_at_once(monkeypatch: pytest.MonkeyP
             await together.wait()
         raise AWAY
 
-    monkeypatch.setattr(execute, "step", step)
+    monkeypatch.setattr(execute, "execute_action", step)
     view: Any = SimpleNamespace(
         existing={APP: {}, VOLUME: {}},
         wanted={APP: {}},
@@ -156,7 +156,7 @@ async def test_so_do_certificates_and_each_has_its_try(monkeypatch: pytest.Monke
     monkeypatch.setattr(certificates, "_leaf", leaf)
     plan = CertificatePlan(issue=("orders-1-tls", "orders-2-tls"), refresh=("orders-3-tls",))
     with pytest.raises(WebhookUnavailable):
-        await certificates.carry_out(plan, SimpleNamespace(blueprint=None), SimpleNamespace())  # type: ignore[arg-type]
+        await certificates.apply_certificate_plan(plan, SimpleNamespace(blueprint=None), SimpleNamespace())  # type: ignore[arg-type]
     assert sorted(written) == ["orders-2-tls", "orders-3-tls"]
 
 
@@ -190,7 +190,7 @@ async def test_an_authority_that_may_not_be_marked_as_kept_holds_up_nothing() ->
             raise QUOTA
 
     there = {"kind": "Secret", "metadata": {"name": "orders-ca", "namespace": "prod", "labels": {"a": "b"}}}
-    assert await encryption_key.keep(Kube(), there, {"a": "b"}) is QUOTA  # type: ignore[arg-type]  # all that is called
+    assert await encryption_key.protect_from_pruning(Kube(), there, {"a": "b"}) is QUOTA  # type: ignore[arg-type]  # all that is called
 
 
 @pytest.mark.parametrize("refused", [True, False])
@@ -252,5 +252,5 @@ async def _went(monkeypatch: pytest.MonkeyPatch, there: tuple[Ref, ...], taken: 
         resource={},
     )
     env: Any = SimpleNamespace(kube=SimpleNamespace(create=done, delete=delete), recorder=SimpleNamespace(record=done))
-    await actions.step(DeletePod("orders-2", "p", "rolling update", replaced=True), view, env, SavedState())
+    await actions.execute_action(DeletePod("orders-2", "p", "rolling update", replaced=True), view, env, SavedState())
     return gone == ["orders-2"]

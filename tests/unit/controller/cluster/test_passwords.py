@@ -48,7 +48,7 @@ class World:
 
     async def do(self, action: Action) -> None:
         env: Any = SimpleNamespace(kube=self, rewritten=MutatedObjects())
-        await actions.step(action, self.view, env, SavedState())
+        await actions.execute_action(action, self.view, env, SavedState())
 
     def password(self, ref: Ref) -> str:
         return pki.text(self.view.existing.get(ref), "password")
@@ -59,9 +59,9 @@ async def test_what_was_deleted_has_the_same_password_again() -> None:
     w.put(APP, password="chosen\n")
     w.put(SUPERUSER, password="made")
     await w.do(KeepPasswords())
-    assert passwords.due(w.view, ()) == {}
+    assert passwords.pending_changes(w.view, ()) == {}
     del w.view.existing[APP], w.view.existing[SUPERUSER]
-    assert passwords.due(w.view, ()) == {}, "what is gone takes nothing along"
+    assert passwords.pending_changes(w.view, ()) == {}, "what is gone takes nothing along"
     for ref in (APP, SUPERUSER):
         await w.do(MakePassword(ref.name))
     assert (w.password(APP), w.password(SUPERUSER)) == ("chosen", "made")
@@ -72,9 +72,9 @@ async def test_a_new_password_is_kept_in_place_of_the_old_one() -> None:
     w.put(APP, password="old")
     await w.do(KeepPasswords())
     w.put(APP, password="new")
-    assert passwords.due(w.view, ())
+    assert passwords.pending_changes(w.view, ())
     await w.do(KeepPasswords())
-    assert passwords.kept(w.view, APP.name) == "new"
+    assert passwords.saved_password(w.view, APP.name) == "new"
 
 
 async def test_a_superuser_who_is_let_in_again_has_another_password() -> None:
@@ -100,7 +100,7 @@ async def test_without_an_authority_there_is_no_place_and_a_password_all_the_sam
     w = World()
     del w.view.existing[AUTHORITY]
     w.put(APP, password="x")
-    assert passwords.due(w.view, ()) == {}
+    assert passwords.pending_changes(w.view, ()) == {}
     del w.view.existing[APP]
     await w.do(MakePassword(APP.name))
     assert len(w.password(APP)) == 32
@@ -113,7 +113,7 @@ async def test_where_somebody_else_made_the_secret_anew_the_old_password_is_forg
     await w.do(KeepPasswords())
     del w.view.existing[APP]
     w.view.facts = cast("Any", SimpleNamespace(taken=(APP,)))
-    assert passwords.due(w.view, (APP,)) == {"app.password": None}
+    assert passwords.pending_changes(w.view, (APP,)) == {"app.password": None}
     await w.do(KeepPasswords())
     await w.do(MakePassword(APP.name))
     assert w.password(APP) != "old"

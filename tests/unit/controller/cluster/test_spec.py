@@ -10,7 +10,7 @@ from matriarch.agent.config import ClusterConfig
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.cluster.status import Handled
-from matriarch.controller.cluster.spec import wish_of
+from matriarch.controller.cluster.spec import desired_cluster
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import KEY, config
@@ -34,7 +34,7 @@ def test_an_annotation_is_remembered_as_far_as_the_status_has_room(length: int) 
         "annotations": {names.SWITCHOVER: "x" * length},
     }
     read = DatabaseCluster.model_validate(made)
-    wish = wish_of(Blueprint(read, fill("orders", read.spec), "image"))
+    wish = desired_cluster(Blueprint(read, fill("orders", read.spec), "image"))
     assert wish.request == "x" * min(length, 256)
     assert Handled(switchover=wish.request).switchover == wish.request
     assert wish.takeover is None
@@ -45,7 +45,7 @@ def test_an_empty_wish_for_a_restart_is_none() -> None:
     made = manifest("DatabaseCluster", {}, name="orders")
     made["metadata"]["annotations"] = {names.RESTART: ""}
     read = DatabaseCluster.model_validate(made)
-    assert wish_of(Blueprint(read, fill("orders", read.spec), "image")).restart is None
+    assert desired_cluster(Blueprint(read, fill("orders", read.spec), "image")).restart is None
 
 
 def test_cascading_replicas_replace_no_pod_and_change_nothing_for_others() -> None:
@@ -54,5 +54,5 @@ def test_cascading_replicas_replace_no_pod_and_change_nothing_for_others() -> No
     assert "cascading" not in json.loads(config(blueprint(), "orders-1")["data"][KEY])
     told = ClusterConfig.parse(json.loads(config(asked, "orders-1")["data"][KEY]))
     assert told.cascading == {"orders-4": "orders-2"}
-    assert told.wish.nonvoting == wish_of(asked).nonvoting == ("orders-4",)
+    assert told.wish.nonvoting == desired_cluster(asked).nonvoting == ("orders-4",)
     assert told.number == 1

@@ -34,20 +34,20 @@ def restore(name: str = "back", uid: str = "u1", **annotations: str) -> dict[str
 
 async def test_a_copy_without_its_status_is_not_done_again() -> None:
     env: Any = Env()
-    marked = await run_once.mark(env, restore())
+    marked = await run_once.mark_started(env, restore())
     assert env.kube.patched[0]["metadata"]["uid"] == "u1", "never on another object of this name"
-    assert run_once.again(marked) is None
-    assert await run_once.mark(env, marked) is marked
+    assert run_once.detect_recreation(marked) is None
+    assert await run_once.mark_started(env, marked) is marked
     assert len(env.kube.patched) == 1
 
     copy = {**marked, "metadata": {**marked["metadata"], "uid": "u2"}}
-    refused = run_once.again(copy)
+    refused = run_once.detect_recreation(copy)
     assert refused is not None
     assert refused.reason == "Recreated"
-    assert await run_once.mark(env, copy) is copy
+    assert await run_once.mark_started(env, copy) is copy
     assert len(env.kube.patched) == 1
 
     renamed = {**copy, "metadata": {**copy["metadata"], "name": "back-2"}}
-    assert run_once.again(renamed) is None
-    await run_once.mark(env, renamed)
+    assert run_once.detect_recreation(renamed) is None
+    await run_once.mark_started(env, renamed)
     assert len(env.kube.patched) == 2

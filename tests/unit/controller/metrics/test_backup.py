@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from matriarch.controller.metrics.backup import figures
+from matriarch.controller.metrics.backup import backup_gauges
 from matriarch.controller.metrics.registry import Metrics
 from tests.metric_samples import samples
 
@@ -20,10 +20,12 @@ FAILED = {"status": {"phase": "Failed"}}
 
 
 def test_what_is_known_is_said_and_nothing_else() -> None:
-    assert figures({}, {}, []) == {"matriarch_backup_failed": 0, "matriarch_backup_running": 0}
+    assert backup_gauges({}, {}, []) == {"matriarch_backup_failed": 0, "matriarch_backup_running": 0}
     summary = {"lastSuccessAt": "2026-11-25T00:00:10Z", "lastFailureAt": "2026-11-25T00:00:20Z"}
-    found = figures(STATUS, summary, [FAILED, {}, {"status": {"phase": "Complete"}}], ("False", "LastBackupFailed"))
-    text = Metrics(clusters={("prod", "orders"): found, ("prod", "new"): figures({}, {}, [])}).text({}, {})
+    found = backup_gauges(
+        STATUS, summary, [FAILED, {}, {"status": {"phase": "Complete"}}], ("False", "LastBackupFailed")
+    )
+    text = Metrics(clusters={("prod", "orders"): found, ("prod", "new"): backup_gauges({}, {}, [])}).text({}, {})
     assert samples(text, namespace="prod", cluster="orders") == {
         "matriarch_backup_failed": 1,
         "matriarch_backup_running": 0,
@@ -39,11 +41,11 @@ def test_what_is_known_is_said_and_nothing_else() -> None:
 
 
 def test_stores_that_were_looked_at() -> None:
-    assert not any("store" in name or "expiry" in name for name in figures({}, {}, [], now=NOW))
+    assert not any("store" in name or "expiry" in name for name in backup_gauges({}, {}, [], now=NOW))
     well = {"name": "main", "wal": {"step": "Nothing"}}
-    found = figures({}, {"stores": [well]}, [], now=NOW)
+    found = backup_gauges({}, {"stores": [well]}, [], now=NOW)
     assert (found["matriarch_backup_store_lost"], found["matriarch_wal_expiry_frozen_seconds"]) == (0, 0)
-    found = figures({}, {"stores": [well, STORE]}, [], now=NOW)
+    found = backup_gauges({}, {"stores": [well, STORE]}, [], now=NOW)
     assert found["matriarch_backup_store_lost"] == 1
     assert found["matriarch_backup_store_look_failures"] == 2
     assert found["matriarch_wal_expiry_frozen_seconds"] == 12 * 3600
@@ -52,15 +54,17 @@ def test_stores_that_were_looked_at() -> None:
 def test_a_gap_that_no_backup_is_from_after() -> None:
     gap = {"since": "2026-11-25T00:00:00Z", "lacking": "000000010000000000000007 is missing."}
     for gaps, open_ones in (([], 0), ([gap | {"until": "2026-11-25T01:00:00Z"}], 0), ([gap], 1)):
-        found = figures({}, {"stores": [{"name": "main", "wal": {"gaps": gaps}}]}, [], now=NOW)
+        found = backup_gauges({}, {"stores": [{"name": "main", "wal": {"gaps": gaps}}]}, [], now=NOW)
         assert found["matriarch_wal_archive_gap"] == open_ones
     for nobody_knows in ({}, {"gapsUnknown": "There is no good physical backup."}):
-        assert "matriarch_wal_archive_gap" not in figures({}, {"stores": [{"name": "main", "wal": nobody_knows}]}, [])
+        assert "matriarch_wal_archive_gap" not in backup_gauges(
+            {}, {"stores": [{"name": "main", "wal": nobody_knows}]}, []
+        )
 
 
 def test_an_archiver_that_says_nothing_is_failing() -> None:
     unknown = {"conditions": [{"type": "ArchivingWal", "status": "Unknown", "reason": "NotStarted"}]}
-    assert figures(unknown, {}, [])["matriarch_wal_archive_failing"] == 1
+    assert backup_gauges(unknown, {}, [])["matriarch_wal_archive_failing"] == 1
 
 
 @pytest.mark.parametrize(
@@ -76,11 +80,13 @@ def test_an_archiver_that_says_nothing_is_failing() -> None:
     ],
 )
 def test_backups_that_nobody_asked_for_raise_no_alert(status: str, reason: str, unhealthy: int | None) -> None:
-    assert figures({}, {}, [], (status, reason)).get("matriarch_backup_unhealthy") == unhealthy
+    assert backup_gauges({}, {}, [], (status, reason)).get("matriarch_backup_unhealthy") == unhealthy
 
 
 def test_the_instance_that_summarizes_worst_counts() -> None:
     instances = [{"name": "orders-1", "summariesBehindBytes": 5}, {"name": "orders-2", "summariesBehindBytes": 70}]
-    found = figures({"instanceStatuses": [*instances, {"name": "orders-3"}]}, {}, [])
+    found = backup_gauges({"instanceStatuses": [*instances, {"name": "orders-3"}]}, {}, [])
     assert found["matriarch_wal_summaries_behind_bytes"] == 70
-    assert "matriarch_wal_summaries_behind_bytes" not in figures({"instanceStatuses": [{"name": "orders-3"}]}, {}, [])
+    assert "matriarch_wal_summaries_behind_bytes" not in backup_gauges(
+        {"instanceStatuses": [{"name": "orders-3"}]}, {}, []
+    )

@@ -10,7 +10,7 @@ import pytest
 
 from matriarch.controller.env import Env
 from matriarch.controller.event_handlers import EventHandlers
-from matriarch.controller.metrics.cluster import figures
+from matriarch.controller.metrics.cluster import cluster_gauges
 from matriarch.controller.metrics.registry import METRICS, Metrics
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.reconcile import RECONCILERS, resync
@@ -46,7 +46,7 @@ async def show(body: dict[str, Any], kind: str = "MODIFIED") -> None:
 
 
 def test_conditions_and_figures_of_a_cluster() -> None:
-    text = Metrics(seen={ORDERS: figures(cluster())}).text({}, {})
+    text = Metrics(seen={ORDERS: cluster_gauges(cluster())}).text({}, {})
     orders = {"namespace": "prod", "cluster": "orders"}
     serves = samples(text, **orders, type="Available", status="True", reason="PrimaryServes")
     assert serves == {"matriarch_cluster_condition": 1}
@@ -83,13 +83,13 @@ def test_counters_keep_their_names_and_have_no_created_series() -> None:
     ids=["not seen yet", "refused", "no replica yet", "lost", "promoted or restored", "without a Lease"],
 )
 def test_a_cluster_is_new_until_it_lets_clients_in(resource: dict[str, Any], *, new: bool) -> None:
-    assert figures(resource).gauges["matriarch_cluster_new"] == new
+    assert cluster_gauges(resource).gauges["matriarch_cluster_new"] == new
 
 
 def test_the_lag_is_that_of_the_worst_replica_but_those_that_are_late_on_purpose() -> None:
     resource = cluster()
     name = "matriarch_cluster_replica_lag_seconds"
-    assert name not in figures(resource).gauges
+    assert name not in cluster_gauges(resource).gauges
     resource["spec"]["replication"] = {"delayed": [{"instance": "orders-4", "delaySeconds": 3600}]}
     resource["status"]["instanceStatuses"] = [
         {"name": "orders-1", "lagSeconds": 0},
@@ -97,14 +97,14 @@ def test_the_lag_is_that_of_the_worst_replica_but_those_that_are_late_on_purpose
         {"name": "orders-3"},
         {"name": "orders-4", "lagSeconds": 3600},
     ]
-    assert figures(resource).gauges[name] == 900
+    assert cluster_gauges(resource).gauges[name] == 900
 
 
 async def test_the_watch_alone_brings_and_ends_figures(seen: dict[tuple[str, str], Any]) -> None:
     await show(cluster())
-    assert seen == {ORDERS: figures(cluster())}
+    assert seen == {ORDERS: cluster_gauges(cluster())}
     await show(cluster(("False", "FailingOver")))
-    assert seen == {ORDERS: figures(cluster(("False", "FailingOver")))}
+    assert seen == {ORDERS: cluster_gauges(cluster(("False", "FailingOver")))}
     await show(cluster(), "DELETED")
     assert not seen
     await show(cluster())
@@ -119,11 +119,11 @@ async def test_a_deletion_that_the_watch_missed_is_made_up_for(
 ) -> None:
     """And a cluster that came while the list was on its way stays."""
     monkeypatch.setitem(RECONCILERS, "DatabaseCluster", cast(Any, None))
-    seen |= {ORDERS: figures(cluster()), ("prod", "again"): figures(cluster())}
+    seen |= {ORDERS: cluster_gauges(cluster()), ("prod", "again"): cluster_gauges(cluster())}
 
     async def nothing(kind: str, *_: object, **__: object) -> list[object]:
         if kind == "DatabaseCluster":
-            seen["prod", "again"], seen["prod", "new"] = figures(cluster()), figures(cluster())
+            seen["prod", "again"], seen["prod", "new"] = cluster_gauges(cluster()), cluster_gauges(cluster())
         return []
 
     settings = SimpleNamespace(watch_namespace="", resync=60.0)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from matriarch.controller.cluster.view import ClusterView
-from matriarch.controller.restore.holds import hold
+from matriarch.controller.restore.holds import check_restore_hold
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.ha import lease_changes
 from matriarch.decide.ha.lease import LeaseState
@@ -59,7 +59,7 @@ def env(*found: dict[str, Any]) -> Any:
 )
 async def test_a_restore_in_place(found: tuple[dict[str, Any], ...], says: str) -> None:
     seen = view(SUSPENDED)
-    said = await hold(seen, env(*found))
+    said = await check_restore_hold(seen, env(*found))
     assert said == "" if not says else says in said
     assert seen.blueprint.defaults.deletion_policy == "Retain", "this data is somebody's"
 
@@ -79,7 +79,7 @@ async def test_a_restore_into_a_new_cluster(
     lease: LeaseState | None, found: tuple[dict[str, Any], ...], says: str
 ) -> None:
     seen = view(lease)
-    said = await hold(seen, env(*found))
+    said = await check_restore_hold(seen, env(*found))
     assert said == "" if not says else says in said
     assert seen.blueprint.defaults.deletion_policy == "Delete", "it was never anybody's data"
 
@@ -94,7 +94,7 @@ async def test_a_restore_into_a_new_cluster(
     ],
 )
 async def test_a_cluster_that_began_keeps_what_it_has(seen: ClusterView) -> None:
-    assert await hold(seen, env()) == ""
+    assert await check_restore_hold(seen, env()) == ""
     assert seen.blueprint.defaults.deletion_policy == "Retain"
 
 

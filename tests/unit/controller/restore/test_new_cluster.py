@@ -12,7 +12,7 @@ from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.model import refusals
 from matriarch.api.restore import CheckedBackup, Restore
 from matriarch.common.errors import Refused
-from matriarch.controller.restore.new_cluster import RESTORED_BY, unnamed, wanted_cluster
+from matriarch.controller.restore.new_cluster import RESTORED_BY, bootstrap_warning, new_cluster_manifest
 from matriarch.controller.restore.source import major
 
 SOURCE: dict[str, Any] = {
@@ -42,7 +42,7 @@ def cluster(**spec: Any) -> DatabaseCluster:
 
 
 def test_it_is_like_the_source_without_the_source_s_life() -> None:
-    made = wanted_cluster(restore(), cluster(), CHECKED)
+    made = new_cluster_manifest(restore(), cluster(), CHECKED)
     wanted = {k: v for k, v in SOURCE.items() if k not in ("primary", "replication")}
     assert {k: v for k, v in made["spec"].items() if k != "replication"} == wanted
     assert made["spec"]["replication"]["sync"] == {"number": 2, "durability": "required"}
@@ -50,12 +50,12 @@ def test_it_is_like_the_source_without_the_source_s_life() -> None:
 
 
 def test_priorities_name_the_new_cluster_s_instances() -> None:
-    made = wanted_cluster(restore(), cluster(), CHECKED)
+    made = new_cluster_manifest(restore(), cluster(), CHECKED)
     assert [p["instance"] for p in made["spec"]["replication"]["priorities"]] == ["again-1", "again-3"]
 
 
 def test_overrides_win_field_by_field() -> None:
-    made = wanted_cluster(
+    made = new_cluster_manifest(
         restore(instances=1, storage={"size": "20Gi"}, parameters={"work_mem": "8MB"}), cluster(), CHECKED
     )["spec"]
     assert made["instances"] == 1
@@ -66,20 +66,22 @@ def test_overrides_win_field_by_field() -> None:
 
 def test_registry_secrets_are_the_source_s_or_others() -> None:
     source, new = [{"name": "old"}], [{"name": "new"}]
-    assert wanted_cluster(restore(), cluster(imagePullSecrets=source), CHECKED)["spec"]["imagePullSecrets"] == source
-    made = wanted_cluster(restore(imagePullSecrets=new), cluster(imagePullSecrets=source), CHECKED)
+    assert (
+        new_cluster_manifest(restore(), cluster(imagePullSecrets=source), CHECKED)["spec"]["imagePullSecrets"] == source
+    )
+    made = new_cluster_manifest(restore(imagePullSecrets=new), cluster(imagePullSecrets=source), CHECKED)
     assert made["spec"]["imagePullSecrets"] == new
-    assert wanted_cluster(restore(imagePullSecrets=new), None, CHECKED)["spec"]["imagePullSecrets"] == new
+    assert new_cluster_manifest(restore(imagePullSecrets=new), None, CHECKED)["spec"]["imagePullSecrets"] == new
 
 
 def test_the_role_of_its_accounts_can_be_given_where_the_source_is_gone() -> None:
     role = {"eks.amazonaws.com/role-arn": "arn:aws:iam::1:role/backups"}
-    made = wanted_cluster(restore(serviceAccountAnnotations=role), None, CHECKED)
+    made = new_cluster_manifest(restore(serviceAccountAnnotations=role), None, CHECKED)
     assert made["spec"]["serviceAccountAnnotations"] == role
 
 
 def test_without_the_source_the_backup_says_what_is_needed() -> None:
-    assert wanted_cluster(restore(), None, CHECKED)["spec"] == {
+    assert new_cluster_manifest(restore(), None, CHECKED)["spec"] == {
         "version": "17",
         "instances": 1,
         "storage": {"size": "10Gi"},
@@ -90,7 +92,7 @@ def test_without_the_source_the_backup_says_what_is_needed() -> None:
 def test_the_application_s_database_can_be_named() -> None:
     named = restore(bootstrap={"database": "orders"})
     for source in (cluster(), None):
-        made = wanted_cluster(named, source, CHECKED)
+        made = new_cluster_manifest(named, source, CHECKED)
         assert made["spec"]["bootstrap"] == {"database": "orders", "owner": "keeper"}
 
 
@@ -108,21 +110,21 @@ def test_names_that_no_cluster_can_have_are_left_out_and_told(
     database: str | None, owner: str | None, left: dict[str, str] | None, says: str
 ) -> None:
     checked = CHECKED.model_copy(update={"database": database, "owner": owner})
-    assert wanted_cluster(restore(), None, checked)["spec"].get("bootstrap") == left
-    said = unnamed(restore(), checked)
+    assert new_cluster_manifest(restore(), None, checked)["spec"].get("bootstrap") == left
+    said = bootstrap_warning(restore(), checked)
     assert says in said
     assert bool(said) == bool(says)
-    assert unnamed(restore(bootstrap={"database": "a", "owner": "b"}), checked) == ""
+    assert bootstrap_warning(restore(bootstrap={"database": "a", "owner": "b"}), checked) == ""
 
 
 def test_a_source_from_before_its_names_were_refused() -> None:
     source = cluster(bootstrap={"database": "postgres", "owner": "keeper"})
-    assert wanted_cluster(restore(), source, CHECKED)["spec"]["bootstrap"] == {"owner": "keeper"}
+    assert new_cluster_manifest(restore(), source, CHECKED)["spec"]["bootstrap"] == {"owner": "keeper"}
 
 
 def test_a_backup_that_does_not_say_its_version_is_refused() -> None:
     with pytest.raises(Refused, match="does not record its PostgreSQL version"):
-        wanted_cluster(restore(), None, CheckedBackup())
+        new_cluster_manifest(restore(), None, CheckedBackup())
 
 
 @given(
@@ -141,7 +143,7 @@ def test_whatever_is_overridden_the_result_keeps_the_rules(
         replication.setdefault("sync", {})["durability"] = durability
     source = cluster(instances=before, replication=replication, primary=None)
     assert refusals(source) == []
-    made = wanted_cluster(restore(instances=after), source, CHECKED)
+    made = new_cluster_manifest(restore(instances=after), source, CHECKED)
     assert refusals(DatabaseCluster.model_validate(made)) == []
 
 

@@ -14,7 +14,7 @@ from matriarch.cli.standalone.context import cluster_store, parse_store
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.controller.backup.job import SCHEDULE_LABEL
-from matriarch.controller.restore.source import RestoreSourceState, expiring, source_of
+from matriarch.controller.restore.source import RestoreSourceState, source_of, wait_for_retention
 from matriarch.controller.restore.status import restore_status
 from matriarch.controller.schedule.drill_job import _DRILL as DEFAULTS
 from matriarch.controller.schedule.drill_job import PHYSICAL_ROOM, WAL, _volume
@@ -167,7 +167,7 @@ async def test_a_backup_that_retention_may_be_deleting_is_not_counted_on(
         return backups
 
     env: Any = SimpleNamespace(kube=SimpleNamespace(get=get, list=listed))
-    verdict = await expiring(RestoreSourceState(backup=wanted), "prod", env)
+    verdict = await wait_for_retention(RestoreSourceState(backup=wanted), "prod", env)
     assert (verdict is not None and verdict.reason == "RetentionInProgress") == waits
 
 

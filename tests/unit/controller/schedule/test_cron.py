@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.common.errors import Refused
-from matriarch.controller.schedule.cron import fires
+from matriarch.controller.schedule.cron import run_times
 
 BERLIN = "Europe/Berlin"
 
@@ -48,13 +48,13 @@ def at(text: str) -> datetime:
     ],
 )
 def test_times_around_now(line: str, zone: str, now: str, last: str, following: str) -> None:
-    found = fires(line, zone, at(now))
+    found = run_times(line, zone, at(now))
     assert (found.last, found.next) == (at(last), at(following))
 
 
 @pytest.mark.parametrize("line", ["0 0 30 2 *", "0 0 31 4,6,9,11 *", "*/15 * 31 2 *"])
 def test_a_date_that_never_comes(line: str) -> None:
-    found = fires(line, "UTC", at("2026-03-01T00:00:00"))
+    found = run_times(line, "UTC", at("2026-03-01T00:00:00"))
     assert found.last is None
     assert found.next is None
 
@@ -77,7 +77,7 @@ def test_a_date_that_never_comes(line: str) -> None:
 )
 def test_what_cannot_be_read_is_said(line: str, zone: str, says: str) -> None:
     with pytest.raises(Refused, match=says):
-        fires(line, zone, at("2026-03-01T00:00:00"))
+        run_times(line, zone, at("2026-03-01T00:00:00"))
 
 
 @given(
@@ -87,13 +87,13 @@ def test_what_cannot_be_read_is_said(line: str, zone: str, says: str) -> None:
 )
 def test_last_and_next_leave_no_time_out(line: str, zone: str, seconds: int) -> None:
     now = at("2025-01-01T00:00:00") + timedelta(seconds=seconds)
-    found = fires(line, zone, now)
+    found = run_times(line, zone, now)
     assert found.last is not None
     assert found.next is not None
     assert found.last <= now < found.next
-    assert fires(line, zone, found.last).last == found.last
-    assert fires(line, zone, found.last).next == found.next
-    assert fires(line, zone, found.next).last == found.next
+    assert run_times(line, zone, found.last).last == found.last
+    assert run_times(line, zone, found.last).next == found.next
+    assert run_times(line, zone, found.next).last == found.next
 
 
 @given(st.integers(0, 20))
@@ -103,7 +103,7 @@ def test_walking_through_a_change_of_clocks_gives_every_day_one_run(start: int) 
         now = at(first) + timedelta(minutes=start)
         seen: set[datetime] = set()
         for _ in range(24 * 5):
-            last = fires("30 2 * * *", BERLIN, now).last
+            last = run_times("30 2 * * *", BERLIN, now).last
             assert last is not None
             seen.add(last)
             now += timedelta(hours=1)

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from matriarch.api.cluster.defaults import ClusterDefaults, fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.cluster.status import WalArchiveStatus
-from matriarch.controller.backup.auto_archive import for_backups, settled, trouble
+from matriarch.controller.backup.auto_archive import abandon_reason, for_backups, with_effective_archive
 from matriarch.decide.backup.auto_archive import TRIAL, AutoArchiveFacts, AutoArchiveState, step
 
 NOW = datetime(2026, 3, 1, 12, tzinfo=UTC)
@@ -137,7 +137,7 @@ def cluster(archive: dict[str, Any] | None, *stores: int, asked: dict[str, Any] 
 
 def archives_to(c: DatabaseCluster) -> tuple[str, bool] | None:
     """Store, and whether nothing is archived yet."""
-    found: ClusterDefaults = settled(c, fill("orders", c.spec))
+    found: ClusterDefaults = with_effective_archive(c, fill("orders", c.spec))
     return (found.wal_archive.name, found.wal_archive.waits) if found.wal_archive is not None else None
 
 
@@ -170,11 +170,11 @@ def test_where_wal_goes(found: DatabaseCluster, archives: tuple[str, bool] | Non
 
 def test_who_was_given_up_is_told_until_it_is_mended_or_switched_off() -> None:
     given_up = {"store": "main", "gaveUpAt": "2026-03-01T12:00:00Z", "message": "Access denied."}
-    assert trouble(cluster(given_up, 0)) == "Access denied."
-    assert trouble(cluster(given_up, 0, asked={"enabled": False})) == ""
-    assert trouble(cluster(given_up, 0, asked={})) == ""
-    assert trouble(cluster({"store": "main"}, 0)) == ""
-    assert trouble(cluster(None, 0)) == ""
+    assert abandon_reason(cluster(given_up, 0)) == "Access denied."
+    assert abandon_reason(cluster(given_up, 0, asked={"enabled": False})) == ""
+    assert abandon_reason(cluster(given_up, 0, asked={})) == ""
+    assert abandon_reason(cluster({"store": "main"}, 0)) == ""
+    assert abandon_reason(cluster(None, 0)) == ""
 
 
 def test_one_that_an_earlier_version_was_asked_for_goes_on_without_being_asked() -> None:
@@ -189,7 +189,7 @@ def test_one_that_an_earlier_version_was_asked_for_goes_on_without_being_asked()
 def test_a_cluster_that_is_made_while_the_former_one_s_data_goes_begins_anew() -> None:
     notes = {"matriarch.dev/archives-to": "far", "matriarch.dev/erasing": "true"}
     found = cluster(None, 0, 1)
-    wal = settled(found, fill("orders", found.spec), notes).wal_archive
+    wal = with_effective_archive(found, fill("orders", found.spec), notes).wal_archive
     assert wal is not None
     assert wal.waits
 
@@ -203,6 +203,6 @@ def test_a_cluster_that_is_made_while_the_former_one_s_data_goes_begins_anew() -
 )
 def test_the_lease_remembers_where_wal_went(status: dict[str, Any] | None, archives: tuple[str, bool]) -> None:
     found = cluster(status, 0, 1)
-    wal = settled(found, fill("orders", found.spec), {"matriarch.dev/archives-to": "far"}).wal_archive
+    wal = with_effective_archive(found, fill("orders", found.spec), {"matriarch.dev/archives-to": "far"}).wal_archive
     assert wal is not None
     assert (wal.name, wal.waits) == archives

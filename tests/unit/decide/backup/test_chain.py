@@ -18,10 +18,10 @@ from matriarch.decide.backup.chain import (
     chain_of,
     children_first,
     choose_parent,
-    covering,
-    needed,
-    parted,
-    sound,
+    covering_summaries,
+    find_divergence,
+    required_wal_ranges,
+    restorable_backups,
 )
 from matriarch.decide.backup.retention import BackupFact, RetentionPolicy, plan_retention
 from matriarch.postgres.timeline import Switch
@@ -71,24 +71,28 @@ def test_an_older_one_that_fits_is_taken_and_none_at_all_is_said() -> None:
 
 
 def test_the_wal_in_between_follows_the_line() -> None:
-    assert needed(PARENT, SOURCE) == (WalRange(1, 1000, 3000),)
-    assert needed(PARENT, SECOND) == (WalRange(1, 1000, 2000), WalRange(2, 2000, 3000))
+    assert required_wal_ranges(PARENT, SOURCE) == (WalRange(1, 1000, 3000),)
+    assert required_wal_ranges(PARENT, SECOND) == (WalRange(1, 1000, 2000), WalRange(2, 2000, 3000))
     third = replace(SOURCE, timeline=5, line=(Switch(2, 1, 2000), Switch(5, 2, 2500)))
-    assert needed(PARENT, third) == (WalRange(1, 1000, 2000), WalRange(2, 2000, 2500), WalRange(5, 2500, 3000))
+    assert required_wal_ranges(PARENT, third) == (
+        WalRange(1, 1000, 2000),
+        WalRange(2, 2000, 2500),
+        WalRange(5, 2500, 3000),
+    )
     on_two = replace(PARENT, timeline=2, start=2100, stop=2200)
-    assert needed(on_two, third) == (WalRange(2, 2100, 2500), WalRange(5, 2500, 3000))
-    assert needed(replace(PARENT, start=3000), SOURCE) == ()
+    assert required_wal_ranges(on_two, third) == (WalRange(2, 2100, 2500), WalRange(5, 2500, 3000))
+    assert required_wal_ranges(replace(PARENT, start=3000), SOURCE) == ()
 
 
 def test_summaries_have_to_cover_everything() -> None:
     wanted = (WalRange(1, 1000, 2000), WalRange(2, 2000, 3000))
     first, second = WalRange(1, 900, 1600), WalRange(1, 1600, 2000)
     third = WalRange(2, 2000, 3000)
-    assert covering(wanted, [third, WalRange(1, 3, 900), second, first]) == (first, second, third)
-    assert covering(wanted, [first, third]) == WalRange(1, 1600, 2000)
-    assert covering(wanted, [first, second]) == WalRange(2, 2000, 3000)
-    assert covering(wanted, [first, WalRange(1, 1601, 2000), third]) == WalRange(1, 1600, 2000)
-    assert covering((), []) == ()
+    assert covering_summaries(wanted, [third, WalRange(1, 3, 900), second, first]) == (first, second, third)
+    assert covering_summaries(wanted, [first, third]) == WalRange(1, 1600, 2000)
+    assert covering_summaries(wanted, [first, second]) == WalRange(2, 2000, 3000)
+    assert covering_summaries(wanted, [first, WalRange(1, 1601, 2000), third]) == WalRange(1, 1600, 2000)
+    assert covering_summaries((), []) == ()
 
 
 def told(*ends: int, digest: str = "a") -> dict[WalRange, str]:
@@ -113,14 +117,14 @@ def told(*ends: int, digest: str = "a") -> dict[WalRange, str]:
 def test_a_history_is_known_by_its_summaries(
     before: dict[WalRange, str], now: dict[WalRange, str], where: WalRange | None
 ) -> None:
-    assert parted(before, now) == where
+    assert find_divergence(before, now) == where
 
 
 @given(st.lists(st.tuples(st.integers(0, 20), st.integers(1, 20)), max_size=8), st.integers(0, 20), st.integers(1, 20))
 def test_covering_is_all_or_names_a_hole(pieces: list[tuple[int, int]], start: int, length: int) -> None:
     there = [WalRange(1, a, a + n) for a, n in pieces]
     wanted = WalRange(1, start, start + length)
-    found = covering([wanted], there)
+    found = covering_summaries([wanted], there)
     covered = {n for s in there for n in range(s.start, s.end)}
     inside = set(range(wanted.start, wanted.end))
     if isinstance(found, WalRange):
@@ -138,7 +142,7 @@ forests = st.lists(st.integers(-2, 12), max_size=12).map(
 @given(forests, st.data())
 def test_a_chain_is_as_good_as_its_weakest_link(parents: dict[str, str | None], data: st.DataObject) -> None:
     own = {b: data.draw(st.booleans()) for b in parents}
-    good = sound(own, parents)
+    good = restorable_backups(own, parents)
     for backup in parents:
         chain = chain_of(backup, parents)
         assert not isinstance(chain, str)
@@ -148,7 +152,7 @@ def test_a_chain_is_as_good_as_its_weakest_link(parents: dict[str, str | None], 
 def test_what_is_missing_is_named_and_circles_end() -> None:
     assert chain_of("b", {"b": "a"}) == "a"
     assert chain_of("a", {"a": "b", "b": "a"}) == "a"
-    assert sound({"b": True}, {"b": "a"}) == frozenset()
+    assert restorable_backups({"b": True}, {"b": "a"}) == frozenset()
     assert children_first(("a", "b"), {"a": "b", "b": "a"})
 
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.decide.backup.encryption import StoreKey, protection
+from matriarch.decide.backup.encryption import StoreKey, encryption_conditions
 
 MADE = "orders-backup-key"
 ALL_PLAIN = (StoreKey("a", None), StoreKey("b", None))
@@ -27,18 +27,22 @@ ALL_PLAIN = (StoreKey("a", None), StoreKey("b", None))
     ],
 )
 def test_what_is_encrypted_with_what(keys: tuple[StoreKey, ...], status: str, says: str) -> None:
-    (found,) = protection(keys, made=MADE, saved=False)
+    (found,) = encryption_conditions(keys, made=MADE, saved=False)
     assert (found.type, found.status) == ("BackupsEncrypted", status)
     assert found.message.startswith(says)
 
 
 def test_the_operator_s_key_is_to_be_saved_whichever_store_has_it() -> None:
     keys = (StoreKey("near", "mine"), StoreKey("far", MADE))
-    assert [(c.type, c.status) for c in protection(keys, made=MADE, saved=True)][1:] == [("BackupKeySaved", "True")]
-    said = protection(keys, made=MADE, saved=False)[1]
+    assert [(c.type, c.status) for c in encryption_conditions(keys, made=MADE, saved=True)][1:] == [
+        ("BackupKeySaved", "True")
+    ]
+    said = encryption_conditions(keys, made=MADE, saved=False)[1]
     assert (said.type, said.status) == ("BackupKeySaved", "False")
     assert said.message.startswith(f"Backups in store far can be decrypted only with the key in Secret {MADE},")
-    assert protection(keys[1:], made=MADE, saved=False)[1].message.startswith("Backups can be decrypted only with")
+    assert encryption_conditions(keys[1:], made=MADE, saved=False)[1].message.startswith(
+        "Backups can be decrypted only with"
+    )
 
 
 secrets = st.sampled_from([None, "mine", MADE])
@@ -47,6 +51,6 @@ secrets = st.sampled_from([None, "mine", MADE])
 @given(st.lists(secrets, max_size=8), st.booleans())
 def test_one_store_in_the_clear_is_never_hidden_by_others(of_stores: list[str | None], saved: bool) -> None:
     keys = [StoreKey(f"s{i}", secret) for i, secret in enumerate(of_stores)]
-    found = {c.type: c.status for c in protection(keys, made=MADE, saved=saved)}
+    found = {c.type: c.status for c in encryption_conditions(keys, made=MADE, saved=saved)}
     assert found.get("BackupsEncrypted") == (None if not keys else "False" if None in of_stores else "True")
     assert found.get("BackupKeySaved") == (str(saved) if MADE in of_stores else None)

@@ -7,15 +7,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.controller.backup.encryption_key import needs
-from matriarch.controller.metrics.backup import figures
-from matriarch.decide.backup.encryption import KeyDependency, keys_open, keys_present
+from matriarch.controller.metrics.backup import backup_gauges
+from matriarch.decide.backup.encryption import KeyDependency, check_key_ids, check_key_secrets
 
 names = st.sampled_from(["a", "b", "c"])
 
 
 @given(st.lists(st.builds(KeyDependency, names, names)), st.frozensets(names))
 def test_it_speaks_exactly_when_one_is_missing(needed: list[KeyDependency], present: frozenset[str]) -> None:
-    found = keys_present(needed, present)
+    found = check_key_secrets(needed, present)
     missing = {n.secret for n in needed} - present
     assert (found is not None) == bool(missing)
     if found is not None:
@@ -24,7 +24,7 @@ def test_it_speaks_exactly_when_one_is_missing(needed: list[KeyDependency], pres
 
 
 def test_the_message_is_bounded() -> None:
-    found = keys_present([KeyDependency(f"nightly-{i}", "orders-backup-key") for i in range(400)], frozenset())
+    found = check_key_secrets([KeyDependency(f"nightly-{i}", "orders-backup-key") for i in range(400)], frozenset())
     assert found is not None
     assert "and 397 more" in found.message
     assert len(found.message) < 400
@@ -40,7 +40,7 @@ def test_the_message_is_bounded() -> None:
     ],
 )
 def test_a_key_that_was_replaced_is_missed(needed: dict[str, int], present: set[str], said: str | None) -> None:
-    found = keys_open(needed, present)
+    found = check_key_ids(needed, present)
     assert (found is None) == (said is None)
     if found is not None and said is not None:
         assert (found.type, found.status, found.reason) == ("BackupKeysPresent", "False", "KeyReplaced")
@@ -63,6 +63,6 @@ def test_which_backups_need_a_key(status: dict[str, object], needed: list[KeyDep
 
 
 def test_the_figure_behind_the_alert() -> None:
-    assert figures({}, {}, [], key_gone=True)["matriarch_backup_key_gone"] == 1
-    assert figures({}, {}, [], key_gone=False)["matriarch_backup_key_gone"] == 0
-    assert "matriarch_backup_key_gone" not in figures({}, {}, [])
+    assert backup_gauges({}, {}, [], key_gone=True)["matriarch_backup_key_gone"] == 1
+    assert backup_gauges({}, {}, [], key_gone=False)["matriarch_backup_key_gone"] == 0
+    assert "matriarch_backup_key_gone" not in backup_gauges({}, {}, [])

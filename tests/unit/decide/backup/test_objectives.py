@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.api.cluster.objectives import Objectives, seconds
-from matriarch.decide.backup.objectives import DrillMeasurement, ObjectiveFacts, comply, exposure
+from matriarch.decide.backup.objectives import DrillMeasurement, ObjectiveFacts, check_objectives, exposure
 
 NOW = datetime(2026, 3, 10, 12, tzinfo=UTC)
 GOOD = DrillMeasurement(schedule="nightly", finished=NOW, passed=True, rto=100.0, rpo=60.0)
@@ -71,7 +71,7 @@ def facts(**given: Any) -> ObjectiveFacts:
     ],
 )
 def test_the_verdict(given: dict[str, Any], status: str, reason: str) -> None:
-    found = comply(facts(**given))
+    found = check_objectives(facts(**given))
     assert (found.status, found.reason) == (status, reason)
 
 
@@ -87,7 +87,7 @@ def test_what_could_be_lost_is_never_less_than_what_waits(age: int, waits: int, 
 def test_messages_do_not_change_with_the_clock(age: int, later: int) -> None:
     one = facts(archive=False, covered_until=NOW - timedelta(days=30))
     two = facts(archive=False, covered_until=NOW - timedelta(days=30), now=NOW + timedelta(seconds=age + later))
-    assert comply(one).message == comply(two).message, "the status would be written all the time"
+    assert check_objectives(one).message == check_objectives(two).message, "the status would be written all the time"
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from matriarch.decide.backup.health import HealthFacts, backup_health
 from matriarch.decide.backup.plan import BackupFacts, ClusterFacts, OtherBackup, plan_backup, refused
-from matriarch.decide.jobs import MAX_JOBS, JobFacts, JobState, Need, Phase, Result
+from matriarch.decide.jobs import MAX_JOBS, JobDependency, JobFacts, JobState, Phase, Result
 from matriarch.decide.verdict import Readiness, Verdict
 
 NOW = datetime(2026, 3, 1, 2, tzinfo=UTC)
@@ -20,14 +20,16 @@ MINUTE, HOUR, DAY = timedelta(minutes=1), timedelta(hours=1), timedelta(days=1)
 FILE = "backup-2026-03-01T02:00:00.000Z-abc123.sql.gz.enc"
 CLUSTER = ClusterFacts(uid="c1", deleting=False, ready_instances=3, refusal=None, restoring=None, safety_backup=None)
 NO_STORE = Verdict(Readiness.STALLED, "NoStore", "The cluster has no store: set spec.backup.stores.")
-SECRET = Need(
+SECRET = JobDependency(
     kind="Secret",
     name="s3",
     holds="the credentials of store offsite",
     keys=("ACCESS_KEY_ID", "SECRET_ACCESS_KEY"),
     found=frozenset({"ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "other"}),
 )
-CLAIM = Need(kind="PersistentVolumeClaim", name="orders-backups", holds="the backups of store local", found=frozenset())
+CLAIM = JobDependency(
+    kind="PersistentVolumeClaim", name="orders-backups", holds="the backups of store local", found=frozenset()
+)
 
 
 def facts(**given: Any) -> BackupFacts:

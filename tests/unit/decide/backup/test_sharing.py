@@ -10,13 +10,13 @@ import pytest
 
 from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.sharing import AWAY, shared
+from matriarch.decide.backup.sharing import GONE_AFTER, check_shared_folder
 from matriarch.decide.backup.store_maintenance import FROZEN_LONG, LONGEST_PAUSE, STARVED
 from matriarch.repository import sharing
 
 NOW = datetime(2026, 12, 23, 18, tzinfo=UTC)
 HOUR = timedelta(hours=1)
-GONE = AWAY / HOUR
+GONE = GONE_AFTER / HOUR
 
 
 @pytest.mark.parametrize(
@@ -36,16 +36,16 @@ GONE = AWAY / HOUR
     ],
 )
 def test_who_else_is_here(own: str, hours: dict[str, float], other: str | None) -> None:
-    found = shared(own, {uid: NOW - ago * HOUR for uid, ago in hours.items()}, NOW)
+    found = check_shared_folder(own, {uid: NOW - ago * HOUR for uid, ago in hours.items()}, NOW)
     if other is None:
         assert found is None
     else:
         assert f"(UID {other})" in (found or "")
-        assert f"{NOW + AWAY - hours[other] * HOUR:%Y-%m-%d %H:%M} UTC" in (found or "")
+        assert f"{NOW + GONE_AFTER - hours[other] * HOUR:%Y-%m-%d %H:%M} UTC" in (found or "")
 
 
 def test_one_that_lives_comes_before_it_counts_as_gone_and_one_that_is_gone_calls_nobody() -> None:
-    assert STARVED + LONGEST_PAUSE < AWAY < FROZEN_LONG
+    assert STARVED + LONGEST_PAUSE < GONE_AFTER < FROZEN_LONG
 
 
 @pytest.mark.parametrize(("reason", "noted", "goes_on"), [
@@ -59,7 +59,7 @@ def test_a_full_store_is_cleared_by_whoever_noted_himself_before(
 
     store: Any = SimpleNamespace(put=put, size=lambda _: noted)
     if goes_on:
-        sharing.note(store, "a")
+        sharing.write_note(store, "a")
         return
     with pytest.raises(Unavailable):
-        sharing.note(store, "a")
+        sharing.write_note(store, "a")

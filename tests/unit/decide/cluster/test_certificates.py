@@ -79,7 +79,7 @@ def test_a_new_authority_in_place_of_a_deleted_one_is_published_before_it_signs(
 
 def test_an_authority_that_is_deleted_twice_in_a_day_leaves_what_certificates_rest_on() -> None:
     view = ClusterView({}, NOW, blueprint(), None, {}, {})  # type: ignore[arg-type]  # no facts are asked for
-    first, second = (pki.make_authority("orders", "prod", NOW) for _ in range(2))
+    first, second = (pki.create_ca("orders", "prod", NOW) for _ in range(2))
     mine = pki.issue(first, "orders-1", ["orders-1"], NOW, server=True)
     data = {"tls.crt": mine.certificate, "ca.crt": second.certificate + first.certificate, "heartbeat.key": "h"}
     encoded = {key: base64.b64encode(text.encode()).decode() for key, text in data.items()}

@@ -49,7 +49,7 @@ def test_a_lost_node_is_one() -> None:
     assert not facts.pod(pod(sidecar=RUNNING, node_lost=True)).ready
 
 
-@pytest.mark.parametrize(("sidecar", "since"), [(RUNNING, facts.instant(AT)), (CRASHED, None)])
+@pytest.mark.parametrize(("sidecar", "since"), [(RUNNING, facts.parse_timestamp(AT)), (CRASHED, None)])
 def test_since_when_it_is_unready_is_not_told_by_another_container(sidecar: Any, since: Any) -> None:
     assert facts.pod(pod(sidecar=sidecar, ready=False)).ready_changed == since
 

@@ -23,7 +23,7 @@ from matriarch.decide.cluster.actions import (
 from matriarch.decide.cluster.certificates import CertificatePlan, Step
 from matriarch.decide.cluster.facts import Claim, ClusterSnapshot, Ref, SavedState
 from matriarch.decide.cluster.plan import decide
-from matriarch.decide.conditions import of_cluster
+from matriarch.decide.conditions import cluster_conditions
 from matriarch.decide.verdict import Readiness
 from tests.unit.support.cluster_world import SIZE, START, World, names, world
 
@@ -92,7 +92,7 @@ def test_a_cluster_that_runs_does_everything_else() -> None:
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "NameTaken")
     assert "runs with objects missing" in plan.verdict.message
     assert "another name" not in plan.verdict.message
-    assert any((c.type, c.status) == ("Available", "True") for c in of_cluster(facts, plan.verdict, w.now))
+    assert any((c.type, c.status) == ("Available", "True") for c in cluster_conditions(facts, plan.verdict, w.now))
 
 
 def test_no_certificate_is_made_by_a_stranger_s_authority() -> None:

@@ -23,7 +23,7 @@ from matriarch.decide.cluster.actions import (
 )
 from matriarch.decide.cluster.facts import Claim, SavedState, Switchover
 from matriarch.decide.cluster.plan import decide
-from matriarch.decide.ha.lease_changes import filled, resumed, suspended
+from matriarch.decide.ha.lease_changes import mark_restored, resumed, suspended
 from matriarch.decide.verdict import Readiness
 from tests.unit.support.cluster_world import SIZE, START, names, ready, world
 
@@ -59,7 +59,7 @@ def test_while_a_restore_brings_the_data_there_is_a_volume_and_no_instance() -> 
     w.wish = replace(w.wish, restore="", restore_name="")  # the annotation counts for the Lease's making only
     assert w.reconcile().actions == ()
     assert w.lease is not None
-    w.lease = filled(w.lease, "r1")
+    w.lease = mark_restored(w.lease, "r1")
     assert [a for a in w.reconcile().actions if isinstance(a, CreatePod)] == [CreatePod(n) for n in names(3)]
 
 
@@ -98,7 +98,7 @@ def test_what_a_restore_in_place_brought_takes_the_place_of_everybody_s(stop: in
     while w.pods:
         w.reconcile()
         w.tick()
-    w.lease = filled(w.lease, "r1")
+    w.lease = mark_restored(w.lease, "r1")
     assert {type(a) for a in decide(w.facts(), w.now).actions} == {CreatePod}
     w.reconcile(stop)
     assert w.settle().verdict.standing is Readiness.READY
@@ -111,7 +111,7 @@ def test_what_a_restore_in_place_brought_takes_the_place_of_everybody_s(stop: in
 def test_restored_data_that_is_lost_before_anybody_ran_on_it_is_said_and_no_empty_volume_made() -> None:
     w = ready(3)
     assert w.lease is not None
-    w.lease = filled(suspended(w.lease, "r1"), "r1")
+    w.lease = mark_restored(suspended(w.lease, "r1"), "r1")
     w.pods.clear()
     kept = w.claims.pop("orders-1")
     plan = decide(w.facts(), w.now)

@@ -97,8 +97,10 @@ def test_a_primary_that_others_copy_from_stays_however_long_that_takes() -> None
         one = replace(one, agent=replace(one.agent, ready=False, door_open=False))
         return replace(w.facts(), instances=(one, replace(two, agent=replace(two.agent, state=state)), three))
 
-    assert [a.instance for a in rollout.broken(facts("running"), later) if isinstance(a, DeletePod)] == ["orders-1"]
-    assert rollout.broken(facts("cloning"), later) == []
+    assert [a.instance for a in rollout.replace_broken_pods(facts("running"), later) if isinstance(a, DeletePod)] == [
+        "orders-1"
+    ]
+    assert rollout.replace_broken_pods(facts("cloning"), later) == []
 
 
 def locked_out(w: World) -> World:
@@ -133,7 +135,7 @@ def test_a_primary_that_was_fenced_for_want_of_a_token_is_replaced_at_once() -> 
     w = locked_out(ready(3))
     w.unready.add("orders-1")
     w.pods["orders-1"] = replace(w.pods["orders-1"], ready=False, ready_changed=w.now)
-    (cure,) = rollout.broken(w.facts(), w.now)
+    (cure,) = rollout.replace_broken_pods(w.facts(), w.now)
     assert isinstance(cure, DeletePod)
     assert cure.instance == "orders-1"
 
@@ -295,9 +297,11 @@ def test_a_container_that_restarts_is_not_given_to_an_image_that_cannot_start() 
         w.reconcile()
         w.tick()
     w.pods["orders-1"] = replace(w.pods["orders-1"], running=False, ready=False, ready_changed=w.now)  # out of memory
-    assert rollout.broken(w.facts(), w.now) == []
+    assert rollout.replace_broken_pods(w.facts(), w.now) == []
     later = w.now + rollout.GIVEN_UP_AFTER  # it does not start again: then the new spec may help all the same
-    assert [a.instance for a in rollout.broken(w.facts(), later) if isinstance(a, DeletePod)] == ["orders-1"]
+    assert [a.instance for a in rollout.replace_broken_pods(w.facts(), later) if isinstance(a, DeletePod)] == [
+        "orders-1"
+    ]
 
 
 def test_a_volume_that_became_read_only_is_mounted_anew() -> None:
@@ -307,7 +311,7 @@ def test_a_volume_that_became_read_only_is_mounted_anew() -> None:
     assert one.agent is not None
     one = replace(one, agent=replace(one.agent, ready=False, read_only=True))
     facts = replace(w.facts(), instances=(one, *others))
-    assert rollout.broken(facts, w.now) == [], "it may come up yet"
+    assert rollout.replace_broken_pods(facts, w.now) == [], "it may come up yet"
     (cure,) = decide(facts, w.now + rollout.REMOUNTED_AFTER).actions
     assert isinstance(cure, DeletePod)
     assert (cure.instance, "read-only" in cure.why) == ("orders-1", True)
@@ -399,7 +403,7 @@ def test_a_killed_instance_does_not_wait_for_the_kubelet(
         }
     )  # fmt: skip
     w.pods["orders-2"], w.unready = found, {"orders-2"}
-    taken = [a.instance for a in rollout.broken(w.facts(), w.now) if isinstance(a, DeletePod)]
+    taken = [a.instance for a in rollout.replace_broken_pods(w.facts(), w.now) if isinstance(a, DeletePod)]
     assert taken == (["orders-2"] if replaced else [])
     w.pods["orders-1"] = replace(found, uid="1")  # nobody leads now, and a new Pod may find no node
-    assert rollout.broken(w.facts(), w.now) == []
+    assert rollout.replace_broken_pods(w.facts(), w.now) == []

@@ -9,9 +9,9 @@ import pytest
 
 from matriarch.decide.cluster.actions import Action, BeginSwitchover, DeletePod
 from matriarch.decide.cluster.plan import decide
-from matriarch.decide.cluster.terminating_pvcs import needed
-from matriarch.decide.conditions import of_cluster
-from matriarch.decide.ha.lease_changes import suspended, voters_set
+from matriarch.decide.cluster.terminating_pvcs import must_keep_pod
+from matriarch.decide.conditions import cluster_conditions
+from matriarch.decide.ha.lease_changes import set_voters, suspended
 from matriarch.decide.verdict import Readiness
 from tests.unit.support.cluster_world import World, names, world
 
@@ -40,7 +40,7 @@ def test_a_single_instance_says_so_although_all_is_well() -> None:
     assert plan.actions == ()
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "VolumeBeingDeleted")
     assert "raise spec.instances to 2 (one more with durability: required)" in plan.verdict.message
-    stands = {c.type: c.status for c in of_cluster(w.facts(), plan.verdict, w.now)}
+    stands = {c.type: c.status for c in cluster_conditions(w.facts(), plan.verdict, w.now)}
     assert (stands["Ready"], stands["Available"]) == ("False", "True")
 
 
@@ -76,12 +76,12 @@ def test_a_claim_whose_finalizer_was_taken_away_leaves_its_volume_to_the_pod() -
     w.lease = replace(w.lease, mode="alone", voters=())  # it led alone for a while, and only what it has counts
     old = w.claims.pop("orders-1")
     one, two = w.facts().instances
-    assert needed(w.facts(), one)
-    assert not needed(w.facts(), two)
+    assert must_keep_pod(w.facts(), one)
+    assert not must_keep_pod(w.facts(), two)
     assert one.agent is not None
     w.claims["orders-1"] = replace(old, uid="new")
     empty = replace(w.facts().instances[0], agent=replace(one.agent, claim=old.uid))
-    assert needed(replace(w.facts(), instances=(empty, two)), empty)
+    assert must_keep_pod(replace(w.facts(), instances=(empty, two)), empty)
 
 
 @pytest.mark.parametrize("count", [1, 2, 3])
@@ -201,7 +201,7 @@ def test_a_primary_that_went_alone_before_it_leaves_takes_voters_again(outdated:
     w.settle()
     scale(w, 1)
     assert w.lease is not None
-    w.lease = voters_set(w.lease, "alone", (), 0)
+    w.lease = set_voters(w.lease, "alone", (), 0)
     w.image = "v2" if outdated else w.image
     assert w.pods["orders-1"].ready
     w.pods["orders-1"] = replace(w.pods["orders-1"], ready_changed=w.now)
@@ -221,7 +221,7 @@ def test_a_primary_hands_over_first() -> None:
 def test_a_primary_that_leads_alone_waits_for_a_replica_that_has_caught_up() -> None:
     w = ready(2, "orders-1", required=False)
     assert w.lease is not None
-    w.lease = voters_set(w.lease, "alone", (), 0)
+    w.lease = set_voters(w.lease, "alone", (), 0)
     w.image = "v2"
     plan = decide(w.facts(), w.now)
     assert ended(plan.actions) == []

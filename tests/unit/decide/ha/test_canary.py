@@ -90,7 +90,7 @@ async def test_who_hangs_in_mode_async_is_started_again(monkeypatch: pytest.Monk
 
     monkeypatch.setattr(demotion, "enough_voters", lambda _: True)
     monkeypatch.setattr(demotion, "fence", fence)
-    monkeypatch.setattr(demotion, "postgres_ended", postgres_ended)
+    monkeypatch.setattr(demotion, "handle_postgres_exit", postgres_ended)
     canary = Canary(SimpleNamespace(warnings={}, stuck="", lease=SimpleNamespace(mode=mode)))  # type: ignore[arg-type]
     for _ in range(2):
         canary._failed = 2
@@ -108,8 +108,8 @@ async def test_a_disk_that_hangs_lets_the_lease_run_out(monkeypatch: pytest.Monk
         raise Unavailable("its processes wait for the disk")
 
     monkeypatch.setattr(demotion, "enough_voters", lambda _: True)
-    monkeypatch.setattr(demotion, "fall_silent", fall_silent)
-    monkeypatch.setattr(demotion, "postgres_ended", postgres_ended)
+    monkeypatch.setattr(demotion, "stop_heartbeats", fall_silent)
+    monkeypatch.setattr(demotion, "handle_postgres_exit", postgres_ended)
     canary = Canary(SimpleNamespace(warnings={}, stuck="", lease=SimpleNamespace(mode="async")))  # type: ignore[arg-type]
     canary._failed = 2
     await canary._act(canary._succeeded + 3 * S)

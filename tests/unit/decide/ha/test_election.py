@@ -12,7 +12,7 @@ from matriarch.decide.ha.election import (
     ASYNC_FENCE,
     ASYNC_LEASE,
     LEASE,
-    MOST_BEHIND,
+    MAX_ASYNC_LAG,
     SECOND,
     SUSPECT,
     T_FENCE,
@@ -20,9 +20,9 @@ from matriarch.decide.ha.election import (
     LeaderLiveness,
     PreVoteReply,
     Voter,
-    best,
-    door_waits_until,
-    may_stand,
+    choose_winner,
+    gate_opens_at,
+    may_start_election,
     next_epoch,
     no_quorum,
     shortfall,
@@ -98,7 +98,7 @@ def standing(sight: LeaderLiveness, lease: LeaseState = LEASED, *, renewed: int 
     ],
 )
 def test_may_stand(candidate: Candidate, yes: bool) -> None:
-    assert may_stand(candidate).yes is yes
+    assert may_start_election(candidate).yes is yes
 
 
 ASYNC = replace(LEASED, mode="async", k=0, wal=WalPosition(2, 1000), lineage=(Switch(2, 1, 500),), claimed=2)
@@ -121,7 +121,7 @@ FENCED = replace(FRESH, fenced=5)
 def test_in_mode_async_the_lease_decides_alone(sight: LeaderLiveness, lease: LeaseState, age: int, yes: bool) -> None:
     who = voter(sight, lease=lease, renewal_seen=NOW - age)
     assert would_promise(who, 6).yes is yes
-    assert may_stand(Candidate(who)).yes is yes
+    assert may_start_election(Candidate(who)).yes is yes
     assert lease.election_quorum == 1
 
 
@@ -139,8 +139,8 @@ def test_in_mode_async_two_holders_never_overlap(in_flight: int, kill: int) -> N
     [
         pytest.param(ASYNC, WalPosition(2, 1000), True, id="all that was told of"),
         pytest.param(ASYNC, WalPosition(2, 2000), True, id="more"),
-        pytest.param(replace(ASYNC, wal=WalPosition(2, MOST_BEHIND)), WalPosition(2, 0), True, id="a little less"),
-        pytest.param(replace(ASYNC, wal=WalPosition(2, MOST_BEHIND + 1)), WalPosition(2, 0), False, id="far less"),
+        pytest.param(replace(ASYNC, wal=WalPosition(2, MAX_ASYNC_LAG)), WalPosition(2, 0), True, id="a little less"),
+        pytest.param(replace(ASYNC, wal=WalPosition(2, MAX_ASYNC_LAG + 1)), WalPosition(2, 0), False, id="far less"),
         pytest.param(ASYNC, WalPosition(1, 500), True, id="it has not come to the new timeline, and is on its way"),
         pytest.param(ASYNC, WalPosition(1, 501), False, id="an old primary with writes of its own"),
         pytest.param(ASYNC, WalPosition(0, 0), False, id="it does not say what it holds"),
@@ -199,10 +199,10 @@ def test_why_nobody_is_elected(need: int, replies: list[PreVoteReply], said: str
 
 
 def test_the_timeline_counts_before_the_lsn_and_priority_only_breaks_ties() -> None:
-    assert best({B: WalPosition(2, 10), C: WalPosition(1, 900)}, {"orders-3": 1000}) == B
-    assert best({B: WalPosition(2, 10), C: WalPosition(2, 10)}, {"orders-3": 101}) == C
-    assert best({B: WalPosition(2, 10), C: WalPosition(2, 10)}, {"orders-3": 99}) == B  # the others have 100
-    assert best({B: WalPosition(2, 10), C: WalPosition(2, 10)}, {}) == B
+    assert choose_winner({B: WalPosition(2, 10), C: WalPosition(1, 900)}, {"orders-3": 1000}) == B
+    assert choose_winner({B: WalPosition(2, 10), C: WalPosition(2, 10)}, {"orders-3": 101}) == C
+    assert choose_winner({B: WalPosition(2, 10), C: WalPosition(2, 10)}, {"orders-3": 99}) == B  # the others have 100
+    assert choose_winner({B: WalPosition(2, 10), C: WalPosition(2, 10)}, {}) == B
 
 
 positions = st.builds(WalPosition, st.integers(1, 3), st.integers(0, 50))
@@ -213,7 +213,7 @@ positions = st.builds(WalPosition, st.integers(1, 3), st.integers(0, 50))
     st.dictionaries(st.just("orders-3"), st.integers()),
 )
 def test_nobody_who_promised_holds_more_than_the_winner(found: dict[Member, WalPosition], rank: dict[str, int]) -> None:
-    assert found[best(found, rank)] == max(found.values())
+    assert found[choose_winner(found, rank)] == max(found.values())
 
 
 @given(st.integers(0, 99), st.integers(0, 99), st.integers(0, 99))
@@ -235,13 +235,13 @@ def test_an_epoch_is_above_all_that_was_promised(lease: int, promised: int, hear
 )
 def test_the_door_waits_while_the_old_holder_may_serve_reads(facts: dict[str, object], until: int) -> None:
     given_ = {"clean": False, "strict": True, "renewal_seen": 0, "last_grant": 0, "swapped": NOW, **facts}
-    assert door_waits_until(**given_) == until  # type: ignore[arg-type]
+    assert gate_opens_at(**given_) == until  # type: ignore[arg-type]
 
 
 @given(st.integers(0, 5 * SECOND), st.integers(0, 5 * SECOND))
 def test_strict_reads_never_overlap(last_answer_age: int, renewal_age: int) -> None:
     """The holder ends itself T_fence + 0.2 s after the newest answer or renewal that it sent for."""
-    door = door_waits_until(
+    door = gate_opens_at(
         evidence="silent", clean=False, strict=True, renewal_seen=NOW - renewal_age,
         last_grant=NOW - last_answer_age, swapped=NOW,
     )  # fmt: skip

@@ -8,10 +8,10 @@ import pytest
 
 from matriarch.agent.clock import SECOND
 from matriarch.agent.election.renewals import ALONE as OFTEN
-from matriarch.agent.election.renewals import ASYNC, CALM, period
+from matriarch.agent.election.renewals import ASYNC, CALM, renewal_interval
 from matriarch.agent.heartbeat.clock_jump import jumped
 from matriarch.decide.ha.election import ASYNC_FENCE, ASYNC_LEASE
-from matriarch.decide.ha.guard import RESTART, Guard, gives_way, guard_during, guard_of
+from matriarch.decide.ha.guard import RESTART, Guard, guard_during, guard_of, should_yield
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import VoterChange
@@ -48,22 +48,22 @@ def test_what_must_hold_before_the_first_step(lease: LeaseState, change: VoterCh
 
 
 def test_renewals_come_often_enough_for_the_fence() -> None:
-    assert period(ASYNCHRONOUS, 0, by_lease=True) == ASYNC
+    assert renewal_interval(ASYNCHRONOUS, 0, by_lease=True) == ASYNC
     assert 4 * ASYNC * SECOND < ASYNC_FENCE
-    assert period(QUORUM, 2) == CALM
-    assert period(QUORUM, 0) == OFTEN
-    assert period(replace(ALONE, k=1), 0) == OFTEN, "on the way to quorum no voter answers yet"
-    assert period(replace(ASYNCHRONOUS, k=1), 0, by_lease=True) == OFTEN, "nor one that is lost on the way"
+    assert renewal_interval(QUORUM, 2) == CALM
+    assert renewal_interval(QUORUM, 0) == OFTEN
+    assert renewal_interval(replace(ALONE, k=1), 0) == OFTEN, "on the way to quorum no voter answers yet"
+    assert renewal_interval(replace(ASYNCHRONOUS, k=1), 0, by_lease=True) == OFTEN, "nor one that is lost on the way"
 
 
 def test_what_cannot_start_leaves_the_lease_alone_for_longer_than_others_wait() -> None:
-    assert not gives_way(ASYNCHRONOUS, RESTART - 1), "a start loses nothing"
-    assert gives_way(ASYNCHRONOUS, RESTART)
-    assert gives_way(ASYNCHRONOUS, 2 * RESTART - 1)
+    assert not should_yield(ASYNCHRONOUS, RESTART - 1), "a start loses nothing"
+    assert should_yield(ASYNCHRONOUS, RESTART)
+    assert should_yield(ASYNCHRONOUS, 2 * RESTART - 1)
     assert ASYNC_LEASE < RESTART
-    assert not gives_way(ASYNCHRONOUS, 2 * RESTART), "where nobody else is elected it tries again"
-    assert gives_way(QUORUM, RESTART)
-    assert not gives_way(ALONE, RESTART), "nobody else is elected there"
+    assert not should_yield(ASYNCHRONOUS, 2 * RESTART), "where nobody else is elected it tries again"
+    assert should_yield(QUORUM, RESTART)
+    assert not should_yield(ALONE, RESTART), "nobody else is elected there"
 
 
 def test_a_pause_of_the_machine_is_seen_and_a_small_step_is_not() -> None:

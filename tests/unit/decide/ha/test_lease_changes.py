@@ -60,8 +60,8 @@ def test_in_mode_async_a_takeover_says_what_it_may_have_lost() -> None:
 
 
 def test_in_mode_async_nothing_is_lost_by_a_hand_over() -> None:
-    named = lease_changes.heir_named(ASYNC, B, CleanStop(2, 600))
-    assert lease_changes.heir_takes(named, 6, WalPosition(2, 700), "n").loss is None
+    named = lease_changes.set_switchover_target(ASYNC, B, CleanStop(2, 600))
+    assert lease_changes.complete_switchover(named, 6, WalPosition(2, 700), "n").loss is None
     assert lease_changes.taken_over(named, C, 6, WalPosition(2, 700), "n").loss is None, (
         "it holds the last record as well"
     )
@@ -70,14 +70,14 @@ def test_in_mode_async_nothing_is_lost_by_a_hand_over() -> None:
 
 def test_candidates_are_no_voters() -> None:
     with pytest.raises(ValueError, match="at least one candidate and k = 0"):
-        lease_changes.voters_set(QUORUM, "async", (B,), 1)
+        lease_changes.set_voters(QUORUM, "async", (B,), 1)
     with pytest.raises(ValueError, match="at least one candidate and k = 0"):
-        lease_changes.voters_set(QUORUM, "async", (), 0)
-    assert lease_changes.voters_set(ASYNC, "quorum", (B,), 1).wal is None
+        lease_changes.set_voters(QUORUM, "async", (), 0)
+    assert lease_changes.set_voters(ASYNC, "quorum", (B,), 1).wal is None
 
 
 def test_reclaim_goes_above_every_promise_and_changes_nothing_else() -> None:
-    state = lease_changes.heir_named(QUORUM, B, CleanStop(2, 900))
+    state = lease_changes.set_switchover_target(QUORUM, B, CleanStop(2, 900))
     again = lease_changes.reclaimed(state, [9, 7], "n")
     assert again.epoch == 10
     assert (again.holder, again.voters, again.k, again.claimed) == (A, (B, C), 1, 2)
@@ -92,9 +92,9 @@ def test_preferred_winner_without_answers_leads_alone() -> None:
 
 def test_the_heir_takes_over_only_when_it_was_named() -> None:
     with pytest.raises(ValueError, match="no switchover target"):
-        lease_changes.heir_takes(QUORUM, 6, WalPosition(2, 1000), "n")
-    named = lease_changes.heir_named(QUORUM, C, CleanStop(2, 900))
-    assert lease_changes.heir_takes(named, 6, WalPosition(2, 1000), "n").holder == C
+        lease_changes.complete_switchover(QUORUM, 6, WalPosition(2, 1000), "n")
+    named = lease_changes.set_switchover_target(QUORUM, C, CleanStop(2, 900))
+    assert lease_changes.complete_switchover(named, 6, WalPosition(2, 1000), "n").holder == C
 
 
 def test_the_whole_line_replaces_the_lineage_so_that_a_dead_winner_is_remembered() -> None:
@@ -151,10 +151,10 @@ def test_a_restore_fills_the_first_volume_before_the_first_epoch() -> None:
     with pytest.raises(ValueError, match="has not finished"):
         lease_changes.bootstrapped(held, A, "8", "n")
     with pytest.raises(ValueError, match="another restore"):
-        lease_changes.filled(held, "r2")
+        lease_changes.mark_restored(held, "r2")
     with pytest.raises(ValueError, match="another restore"):
-        lease_changes.filled(lease_changes.initial("orders-1"), "r1")
-    filled = lease_changes.filled(held, "r1")
+        lease_changes.mark_restored(lease_changes.initial("orders-1"), "r1")
+    filled = lease_changes.mark_restored(held, "r1")
     assert not filled.held
     assert lease_codec.decode(lease_codec.encode(filled)) == filled
     line = (Switch(2, 1, 100), Switch(5, 2, 300))
@@ -163,7 +163,7 @@ def test_a_restore_fills_the_first_volume_before_the_first_epoch() -> None:
     assert begun.filling is None
     assert "filling" not in lease_codec.encode(begun), "what no older agent knows is gone as soon as it is over"
     with pytest.raises(ValueError, match="another restore"):
-        lease_changes.filled(begun, "r1")
+        lease_changes.mark_restored(begun, "r1")
 
 
 def test_a_cluster_that_is_held_up_goes_on_as_if_nothing_had_been() -> None:
@@ -183,9 +183,11 @@ def test_nobody_is_elected_and_nothing_handed_over_while_it_is_held_up() -> None
     with pytest.raises(ValueError, match="a restore is replacing"):
         lease_changes.taken_over(held, B, 6, WalPosition(2, 500), "n")
     with pytest.raises(ValueError, match="a restore is replacing"):
-        lease_changes.heir_takes(replace(held, heir=B, clean_stop=CleanStop(2, 900)), 6, WalPosition(2, 1000), "n")
+        lease_changes.complete_switchover(
+            replace(held, heir=B, clean_stop=CleanStop(2, 900)), 6, WalPosition(2, 1000), "n"
+        )
     with pytest.raises(ValueError, match="a restore is replacing"):
-        lease_changes.heir_named(held, B, CleanStop(2, 900))
+        lease_changes.set_switchover_target(held, B, CleanStop(2, 900))
 
 
 @pytest.mark.parametrize(
@@ -207,18 +209,18 @@ def test_a_hold_is_taken_back_by_its_own_restore_and_never_after_its_data_counts
     with pytest.raises(ValueError, match="another restore"):
         lease_changes.resumed(held, "r2")
     with pytest.raises(ValueError, match="another restore"):
-        lease_changes.filled(held, "r2")
+        lease_changes.mark_restored(held, "r2")
     with pytest.raises(ValueError, match="no restore"):
         lease_changes.resumed(QUORUM, "r1")
     with pytest.raises(ValueError, match="no restore"):
-        lease_changes.resumed(lease_changes.filled(held, "r1"), "r1")
+        lease_changes.resumed(lease_changes.mark_restored(held, "r1"), "r1")
     with pytest.raises(ValueError, match="no restore"):
         lease_changes.resumed(lease_changes.initial("orders-1", "r1"), "r1")
 
 
 def test_other_data_in_place_begins_an_epoch_above_all_with_nobody_of_before() -> None:
     led = replace(ASYNC, loss=Loss(4, B, WalPosition(1, 9), WalPosition(1, 5)), leaving=("orders-4",), claimed=9)
-    ready = lease_changes.filled(lease_changes.suspended(led, "r1"), "r1")
+    ready = lease_changes.mark_restored(lease_changes.suspended(led, "r1"), "r1")
     new = Member("orders-1", "f" * 12)
     line = (Switch(3, 1, 100),)
     begun = lease_changes.bootstrapped(ready, new, "8", "n", line, [7, 2])
@@ -245,11 +247,11 @@ def test_other_data_in_place_begins_an_epoch_above_all_with_nobody_of_before() -
 
 
 def test_what_a_restore_brought_and_lost_gives_way_to_another() -> None:
-    lost = lease_changes.filled(lease_changes.suspended(QUORUM, "r1"), "r1")
+    lost = lease_changes.mark_restored(lease_changes.suspended(QUORUM, "r1"), "r1")
     again = lease_changes.suspended(lost, "r2", "orders-3")
     assert (again.bootstrap, again.suspended) == ("orders-3", True)
     on_another = Member("orders-3", "e" * 12)
-    begun = lease_changes.bootstrapped(lease_changes.filled(again, "r2"), on_another, "8", "n")
+    begun = lease_changes.bootstrapped(lease_changes.mark_restored(again, "r2"), on_another, "8", "n")
     assert (begun.epoch, begun.holder) == (6, on_another)
     assert replace(lease_changes.resumed(again, "r2"), bootstrap="orders-1") == QUORUM
 
@@ -257,6 +259,6 @@ def test_what_a_restore_brought_and_lost_gives_way_to_another() -> None:
 def test_replaced_systems_are_remembered_and_not_without_end() -> None:
     state = QUORUM
     for number in range(20):
-        ready = lease_changes.filled(lease_changes.suspended(state, "r"), "r")
+        ready = lease_changes.mark_restored(lease_changes.suspended(state, "r"), "r")
         state = lease_changes.bootstrapped(ready, A, f"9{number}", "n")
     assert state.replaced == tuple(f"9{n}" for n in range(3, 19))

@@ -51,7 +51,7 @@ def test_an_agent_that_does_not_know_the_hold_makes_it_void() -> None:
     assert held["filling"] == ["r1", False, 5]
     assert lease_codec.decode(json.dumps(held | {"filling": ["r1", False]})).filling is None
     assert lease_codec.decode(json.dumps(held | {"epoch": 6})).filling is None
-    lifted = json.loads(lease_codec.encode(lease_changes.filled(lease_changes.suspended(QUORUM, "r1"), "r1")))
+    lifted = json.loads(lease_codec.encode(lease_changes.mark_restored(lease_changes.suspended(QUORUM, "r1"), "r1")))
     assert lease_codec.decode(json.dumps(lifted | {"epoch": 6})).filling is None
     reclaimed = lease_changes.reclaimed(lease_changes.suspended(QUORUM, "r1"), [], "n")
     assert lease_codec.decode(lease_codec.encode(reclaimed)).filling is None

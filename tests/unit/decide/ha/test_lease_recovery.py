@@ -14,7 +14,7 @@ from matriarch.decide.cluster.facts import Agent, Claim, Instance
 from matriarch.decide.ha import lease_changes, lease_codec
 from matriarch.decide.ha.lease import LeaseState, is_older
 from matriarch.decide.ha.lease_changes import revised
-from matriarch.decide.ha.lease_recovery import LeaseUnrecoverable, RecoveredLease, is_behind, mend
+from matriarch.decide.ha.lease_recovery import LeaseUnrecoverable, RecoveredLease, is_behind, recover_lease
 from matriarch.decide.ha.member import Member
 from matriarch.decide.verdict import Readiness
 from matriarch.postgres.timeline import WalPosition
@@ -82,7 +82,7 @@ ASYNC = replace(KNOWN, mode="async", k=0)
     ],
 )
 def test_mend(found: LeaseState | None, instances: tuple[Instance, ...], source: str | None) -> None:
-    result = mend(found, instances)
+    result = recover_lease(found, instances)
     if source is None:
         assert isinstance(result, LeaseUnrecoverable)
         assert result.why
@@ -115,7 +115,7 @@ def test_what_is_void(state: LeaseState, than: LeaseState, older: bool) -> None:
 
 def test_renewals_are_not_counted_and_every_change_is() -> None:
     assert revised(KNOWN, replace(KNOWN, no_voters=True)).revision == 20
-    assert revised(KNOWN, lease_changes.opened_set(replace(KNOWN, opened=False))).revision == 20, "it says the same"
+    assert revised(KNOWN, lease_changes.mark_opened(replace(KNOWN, opened=False))).revision == 20, "it says the same"
     assert revised(KNOWN, lease_changes.reclaimed(KNOWN, [], "n")).revision == 21
 
 
@@ -160,14 +160,14 @@ class Herd:
                 if lease.mode == "alone" or self.random.random() < 0.2:
                     others = [m for m in self.members if m != holder]
                     if lease.mode == "quorum":
-                        self.write(holder, lease_changes.voters_set(lease, "alone", (), 0))
+                        self.write(holder, lease_changes.set_voters(lease, "alone", (), 0))
                     else:
-                        self.write(holder, lease_changes.voters_set(lease, "quorum", others, 1))
+                        self.write(holder, lease_changes.set_voters(lease, "quorum", others, 1))
                     return
                 member = self.random.choice([m for m in self.members if m != holder])
                 voters = set(lease.voters) ^ {member}
                 if len(voters) >= lease.k:
-                    self.write(holder, lease_changes.voters_set(lease, "quorum", voters, lease.k))
+                    self.write(holder, lease_changes.set_voters(lease, "quorum", voters, lease.k))
 
 
 @settings(max_examples=400, deadline=None)
@@ -185,7 +185,7 @@ def test_whoever_answers_the_newest_holder_stays_and_so_do_its_voters(seed: int)
         instances.append(told(m, lease, leads=leads, promised=herd.promised[m]) if answers else silent(m))
     if found is not None and not is_behind(found, instances):
         return
-    result = mend(found, instances)
+    result = recover_lease(found, instances)
     if isinstance(result, RecoveredLease):
         newest = herd.lease
         assert (result.state.holder, result.state.claimed) == (newest.holder, newest.claimed)
@@ -225,8 +225,8 @@ def test_volumes_without_a_lease_get_their_pods_so_that_they_can_tell() -> None:
 
 def test_what_a_restore_in_place_brought_counts_also_in_a_lease_that_was_written_again() -> None:
     """Its volume may hold the other data already: by a Lease that has forgotten it nobody could run on either."""
-    lifted = lease_changes.filled(lease_changes.suspended(KNOWN, "r1"), "r1")
-    mended = mend(None, (told(A, lifted), told(B, lifted), told(C, lifted)))
+    lifted = lease_changes.mark_restored(lease_changes.suspended(KNOWN, "r1"), "r1")
+    mended = recover_lease(None, (told(A, lifted), told(B, lifted), told(C, lifted)))
     assert isinstance(mended, RecoveredLease)
     filling = mended.state.filling
     assert filling is not None
@@ -237,6 +237,6 @@ def test_what_a_restore_in_place_brought_counts_also_in_a_lease_that_was_written
 
 def test_a_restore_in_place_that_still_prepares_begins_anew() -> None:
     held = lease_changes.suspended(KNOWN, "r1")
-    mended = mend(None, (told(A, held), told(B, held), told(C, held)))
+    mended = recover_lease(None, (told(A, held), told(B, held), told(C, held)))
     assert isinstance(mended, RecoveredLease)
     assert mended.state.filling is None

@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.lease_changes import taken_over
 from matriarch.decide.ha.logical_slots import (
-    ends_consumers,
     missing_slots,
-    waited_for,
-    waited_for_after,
-    waited_for_if_elected,
+    must_disconnect_consumers,
+    synchronized_after,
+    synchronized_if_elected,
+    synchronized_voters,
 )
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import VoterChange
@@ -37,7 +37,7 @@ _SOME = st.sets(st.sampled_from(MEMBERS))
 def test_every_set_that_can_elect_holds_what_a_consumer_saw(
     lease: LeaseState, streaming: set[Member], present: set[Member]
 ) -> None:
-    waited = waited_for(lease, streaming, tuple(present))
+    waited = synchronized_voters(lease, streaming, tuple(present))
     assert len(waited) == lease.k
     assert set(waited) <= set(lease.voters)
     for electing in combinations(lease.voters, lease.election_quorum):
@@ -48,24 +48,24 @@ def test_every_set_that_can_elect_holds_what_a_consumer_saw(
 def test_who_streams_comes_first_and_who_is_waited_for_already_stays(
     lease: LeaseState, streaming: set[Member], present: set[Member]
 ) -> None:
-    waited = set(waited_for(lease, streaming, tuple(present)))
+    waited = set(synchronized_voters(lease, streaming, tuple(present)))
     live = set(lease.voters) & streaming
     assert waited <= live or live <= waited
     kept = live & present
     assert waited <= kept or kept <= waited
-    assert set(waited_for(lease, streaming, tuple(waited))) == waited, "it does not change for nothing"
+    assert set(synchronized_voters(lease, streaming, tuple(waited))) == waited, "it does not change for nothing"
 
 
 @given(leases())
 def test_a_voter_runs_with_what_its_election_will_bring(lease: LeaseState) -> None:
     for voter in lease.voters:
         elected = taken_over(lease, voter, 6, WalPosition(1, 100), "n")
-        assert waited_for_if_elected(lease, voter) == waited_for(elected)
-    assert waited_for_if_elected(lease, Member("orders-1", "a")) == ()
+        assert synchronized_if_elected(lease, voter) == synchronized_voters(elected)
+    assert synchronized_if_elected(lease, Member("orders-1", "a")) == ()
 
 
 def test_nobody_is_waited_for_where_nobody_can_be_elected() -> None:
-    assert waited_for(LeaseState(1, MEMBERS[0], "orders-1", "alone")) == ()
+    assert synchronized_voters(LeaseState(1, MEMBERS[0], "orders-1", "alone")) == ()
 
 
 def _change(voters: tuple[Member, ...], k: int) -> VoterChange:
@@ -74,13 +74,13 @@ def _change(voters: tuple[Member, ...], k: int) -> VoterChange:
 
 def test_consumers_end_when_what_they_saw_may_be_unknown_to_the_new_voters() -> None:
     two, three, four = MEMBERS[:3]
-    assert not ends_consumers(_change((two, three), 1), {two}, 1)
-    assert ends_consumers(_change((two, three), 1), {two, four}, 1), "four leaves, and was waited for"
-    assert ends_consumers(_change((two, three), 2), {two}, 1), "two must have it now"
-    assert ends_consumers(_change((two, three), 1), {two}, 0), "nothing was waited for before"
-    assert not ends_consumers(VoterChange("to-alone", "alone", (), 0), {two}, 1)
-    assert waited_for_after(_change((two, three), 1), {three}, (two,)) == (three,)
-    assert waited_for_after(VoterChange("to-alone", "alone", (), 0), {three}, (two,)) == ()
+    assert not must_disconnect_consumers(_change((two, three), 1), {two}, 1)
+    assert must_disconnect_consumers(_change((two, three), 1), {two, four}, 1), "four leaves, and was waited for"
+    assert must_disconnect_consumers(_change((two, three), 2), {two}, 1), "two must have it now"
+    assert must_disconnect_consumers(_change((two, three), 1), {two}, 0), "nothing was waited for before"
+    assert not must_disconnect_consumers(VoterChange("to-alone", "alone", (), 0), {two}, 1)
+    assert synchronized_after(_change((two, three), 1), {three}, (two,)) == (three,)
+    assert synchronized_after(VoterChange("to-alone", "alone", (), 0), {three}, (two,)) == ()
 
 
 def test_missing_copies_are_named() -> None:

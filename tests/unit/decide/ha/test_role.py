@@ -9,9 +9,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.decide.ha.lease import CleanStop, LeaseState, Promotion
-from matriarch.decide.ha.lease_changes import bootstrapped, filled, initial, suspended
+from matriarch.decide.ha.lease_changes import bootstrapped, initial, mark_restored, suspended
 from matriarch.decide.ha.member import Member
-from matriarch.decide.ha.role import ELECTION_GRACE, HEIR_GRACE, LISTEN, PROMOTION_FIRST, UNHEARD, RoleFacts, next_step
+from matriarch.decide.ha.role import (
+    ELECTION_GRACE,
+    LISTEN,
+    PROMOTION_FIRST,
+    SWITCHOVER_GRACE,
+    UNHEARD,
+    RoleFacts,
+    next_step,
+)
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 HELD = LeaseState(
@@ -30,9 +38,9 @@ def facts(**given_: object) -> RoleFacts:
 
 NEW = initial("orders-1")
 HELD_BACK = initial("orders-1", "r1")
-FILLED = filled(HELD_BACK, "r1")
+FILLED = mark_restored(HELD_BACK, "r1")
 SUSPENDED = suspended(HELD, "r1")
-REPLACED = filled(SUSPENDED, "r1")
+REPLACED = mark_restored(SUSPENDED, "r1")
 NEWER = bootstrapped(REPLACED, Member("orders-1", "f" * 12), "9", "n")
 ELECTED = replace(HELD, promoting=Promotion(2, 1, 100))
 ASYNC = replace(HELD, mode="async", k=0)
@@ -126,7 +134,7 @@ HEIR = replace(HELD, heir=A, holder=B, voters=(A, C), clean_stop=CleanStop(1, 10
         pytest.param(facts(server="stopped", fenced=5), "reclaim", id="said fenced, and nobody took over"),
         pytest.param(facts(server="stopped", fenced=4), "start-primary", id="fenced in an older epoch"),
         pytest.param(
-            facts(server="stopped", fenced=5, lease=replace(HELD, heir=B), quiet_since=LATE - HEIR_GRACE),
+            facts(server="stopped", fenced=5, lease=replace(HELD, heir=B), quiet_since=LATE - SWITCHOVER_GRACE),
             "reclaim",
             id="the heir is silent",
         ),

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.agent.postgres.wal_files import reaches
+from matriarch.agent.postgres.wal_files import contains_lsn
 from matriarch.decide.ha.lease import LeaseState, Promotion
 from matriarch.decide.ha.member import Member
-from matriarch.decide.ha.stale_volume import VolumeFacts, why
+from matriarch.decide.ha.stale_volume import VolumeFacts, stale_reason
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch, WalPosition
 
@@ -38,7 +38,7 @@ GONE = VolumeFacts(LEASE, timeline=3, reaches=False)
     ],
 )
 def test_who_must_not_start(facts: VolumeFacts, said: str) -> None:
-    found = why(facts)
+    found = stale_reason(facts)
     assert said in found
     assert bool(said) == bool(found)
 
@@ -51,8 +51,8 @@ def test_a_file_that_waits_to_be_written_anew_reaches_nowhere(tmp_path: Path) ->
         return b"\x16\xd1\0\0" + (1).to_bytes(4, "little") + address.to_bytes(8, "little") + bytes(8192 - 16)
 
     file = tmp_path / segment_name(1, lsn)
-    assert not reaches(tmp_path, lsn)
+    assert not contains_lsn(tmp_path, lsn)
     file.write_bytes(b"".join(page(2 * SEGMENT_SIZE + n * 8192) for n in range(5)))
-    assert not reaches(tmp_path, lsn)
+    assert not contains_lsn(tmp_path, lsn)
     file.write_bytes(b"".join(page(7 * SEGMENT_SIZE + n * 8192) for n in range(5)))
-    assert reaches(tmp_path, lsn)
+    assert contains_lsn(tmp_path, lsn)

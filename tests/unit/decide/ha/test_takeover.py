@@ -13,7 +13,7 @@ from matriarch.controller.agent_client import AgentTimeout
 from matriarch.controller.cluster.execute import execute
 from matriarch.decide.cluster.actions import Announce, CreateClaim, CreatePod, TakeOver
 from matriarch.decide.cluster.plan import decide
-from matriarch.decide.conditions import of_cluster
+from matriarch.decide.conditions import cluster_conditions
 from matriarch.decide.ha import attach, lease_changes, lease_codec, takeover
 from matriarch.decide.ha.lease import UNKNOWN, LeaseState, Loss, Promotion
 from matriarch.decide.ha.member import Member
@@ -77,7 +77,7 @@ def test_when_it_may_be(facts: TakeoverFacts, why: str) -> None:
 
 @pytest.mark.parametrize(("state", "wal"), [(ALONE, WalPosition(3, 900)), (QUORUM, UNKNOWN)])
 def test_what_it_writes(state: LeaseState, wal: WalPosition) -> None:
-    forced = lease_changes.forced_over(state, B, 9, AT, "n")
+    forced = lease_changes.force_takeover(state, B, 9, AT, "n")
     assert (forced.epoch, forced.holder, forced.mode, forced.voters, forced.k) == (9, B, "alone", (), 0)
     assert forced.claimed == 5, "above every claim, real or not (I6)"
     assert forced.loss == Loss(9, A, wal, AT, forced=True)
@@ -89,14 +89,14 @@ def test_what_it_writes(state: LeaseState, wal: WalPosition) -> None:
         )
     for wrong in (7, 6):
         with pytest.raises(ValueError, match="not above"):
-            lease_changes.forced_over(state, B, wrong, AT, "n")
-    again = lease_changes.forced_over(state, A, 9, AT, "n")  # its volume was put back
+            lease_changes.force_takeover(state, B, wrong, AT, "n")
+    again = lease_changes.force_takeover(state, A, 9, AT, "n")  # its volume was put back
     assert (again.holder, again.voters, again.promoting) == (A, (), Promotion(5, 3, 500))
     assert lease_event(LeaseSnapshot.of(state), LeaseSnapshot.of(again)) == "force"
 
 
 def test_clients_wait_where_replicas_are_required_and_not_where_they_are_preferred() -> None:
-    forced = lease_changes.forced_over(QUORUM, B, 9, AT, "n")
+    forced = lease_changes.force_takeover(QUORUM, B, 9, AT, "n")
     wish = DesiredQuorum(("orders-1", "orders-2"), 1, required=True)
     assert standby_names(forced, wish) == NOBODY
     assert standby_names(forced, replace(wish, required=False)) == ""
@@ -105,7 +105,7 @@ def test_clients_wait_where_replicas_are_required_and_not_where_they_are_preferr
 @pytest.mark.parametrize("state", [ALONE, QUORUM])
 def test_the_lost_primary_comes_back_as_a_replica_that_is_rewound(state: LeaseState) -> None:
     forced = lease_changes.history_recorded(
-        lease_changes.forced_over(state, B, 9, AT, "n"), (Switch(3, 1, 100), Switch(5, 3, 500))
+        lease_changes.force_takeover(state, B, 9, AT, "n"), (Switch(3, 1, 100), Switch(5, 3, 500))
     )
     with pytest.raises(ValueError, match="no elections in mode alone"):
         lease_changes.taken_over(forced, A, 10, WalPosition(3, 900), "n")
@@ -131,7 +131,7 @@ def dead_end() -> World:
     w = world(2, number=1, required=False)
     assert w.settle().verdict.standing is Readiness.READY
     assert w.lease is not None
-    w.lease = lease_changes.voters_set(w.lease, "alone", (), 0)
+    w.lease = lease_changes.set_voters(w.lease, "alone", (), 0)
     del w.pods["orders-1"], w.claims["orders-1"], w.members["orders-1"]
     w.log.clear()
     return w
@@ -158,7 +158,7 @@ def test_the_way_out_is_said_in_mode_async_once_nobody_took_over() -> None:
     w = dead_end()
     assert w.lease is not None
     voter = Member("orders-2", w.members["orders-2"])
-    w.lease = lease_changes.voters_set(w.lease, "async", (voter,), 0)
+    w.lease = lease_changes.set_voters(w.lease, "async", (voter,), 0)
     w.memory = replace(w.memory, down_since=w.now)
     assert "--force" not in decide(w.facts(), w.now).verdict.message
     assert "--force" in decide(w.facts(), w.now + timedelta(minutes=2)).verdict.message
@@ -171,14 +171,14 @@ def test_a_request_is_handed_on_once_and_the_cluster_heals() -> None:
     ask(w, f"orders-2@{epoch}")
     assert w.reconcile().actions == (TakeOver("orders-2", epoch),)
     assert not any(isinstance(a, TakeOver) for a in w.reconcile().actions)
-    w.lease = lease_changes.forced_over(w.lease, Member("orders-2", w.members["orders-2"]), epoch + 1, AT, "n")
+    w.lease = lease_changes.force_takeover(w.lease, Member("orders-2", w.members["orders-2"]), epoch + 1, AT, "n")
     plan = w.settle()
     assert plan.verdict.standing is Readiness.READY, plan.verdict
     assert CreateClaim("orders-1") in w.log
     assert w.memory.switchover is not None
     assert w.memory.switchover.state == "done"
     assert w.memory.failed_over is None, "somebody asked for it"
-    lost = next(c for c in of_cluster(w.facts(), plan.verdict, w.now) if c.type == "PossibleLoss")
+    lost = next(c for c in cluster_conditions(w.facts(), plan.verdict, w.now) if c.type == "PossibleLoss")
     assert lost.reason == "ForcedTakeover"
     assert "orders-1 was replaced by force" in lost.message
 
@@ -210,7 +210,7 @@ def test_a_cluster_that_serves_refuses_it_and_does_not_remember_it_for_a_worse_d
     (said,) = w.reconcile().actions
     assert isinstance(said, Announce)
     assert "accepts writes" in said.message
-    w.lease = lease_changes.voters_set(w.lease, "alone", (), 0)
+    w.lease = lease_changes.set_voters(w.lease, "alone", (), 0)
     del w.pods["orders-1"], w.claims["orders-1"], w.members["orders-1"]
     assert not any(isinstance(a, TakeOver) for _ in range(5) for a in w.reconcile().actions)
     ask(w, f"orders-2@{w.lease.epoch}@again")
@@ -222,7 +222,7 @@ def test_the_volume_of_who_led_alone_under_a_new_claim_leads_again_when_somebody
     w = world(count, required=False)
     assert w.settle().verdict.standing is Readiness.READY
     assert w.lease is not None
-    w.lease = lease_changes.voters_set(w.lease, "alone", (), 0)
+    w.lease = lease_changes.set_voters(w.lease, "alone", (), 0)
     w.claims["orders-1"] = replace(w.claims["orders-1"], uid="new")
     w.members["orders-1"] = BACK.incarnation
     for _ in range(3):
@@ -237,7 +237,7 @@ def test_the_volume_of_who_led_alone_under_a_new_claim_leads_again_when_somebody
     w.reconcile()
     assert w.memory.switchover is not None
     assert w.memory.switchover.state == "running", "the Lease names the lost volume still"
-    w.lease = lease_changes.forced_over(w.lease, BACK, epoch + 1, AT, "n")
+    w.lease = lease_changes.force_takeover(w.lease, BACK, epoch + 1, AT, "n")
     assert w.settle().verdict.standing is Readiness.READY
     assert w.memory.switchover.state == "done"
     ask(w, f"orders-1@{epoch + 1}")

@@ -169,21 +169,21 @@ class Herd:
         voters = set(lease.voters)
         if not lease.voters:
             mode = self.random.choice(("quorum", "quorum", "async"))
-            self.swap(holder, lease_changes.voters_set(lease, mode, others[:2], 1 if mode == "quorum" else 0))
+            self.swap(holder, lease_changes.set_voters(lease, mode, others[:2], 1 if mode == "quorum" else 0))
         elif self.random.random() < 0.2:
             mode = "async" if lease.mode == "quorum" else "quorum"
-            self.swap(holder, lease_changes.voters_set(lease, mode, others[:2], 1 if mode == "quorum" else 0))
+            self.swap(holder, lease_changes.set_voters(lease, mode, others[:2], 1 if mode == "quorum" else 0))
         elif lease.mode == "async":
             if voters ^ {member}:
-                self.swap(holder, lease_changes.voters_set(lease, "async", voters ^ {member}, 0))
+                self.swap(holder, lease_changes.set_voters(lease, "async", voters ^ {member}, 0))
         elif self.random.random() < 0.2:
-            self.swap(holder, lease_changes.voters_set(lease, "alone", (), 0))
+            self.swap(holder, lease_changes.set_voters(lease, "alone", (), 0))
         elif len(voters) > 1 and self.random.random() < 0.4:
-            self.swap(holder, lease_changes.voters_set(lease, "quorum", voters, 2 if lease.k == 1 else 1))
+            self.swap(holder, lease_changes.set_voters(lease, "quorum", voters, 2 if lease.k == 1 else 1))
         elif member in voters and len(voters) > lease.k:
-            self.swap(holder, lease_changes.voters_set(lease, "quorum", voters - {member}, lease.k))
+            self.swap(holder, lease_changes.set_voters(lease, "quorum", voters - {member}, lease.k))
         elif member not in voters:
-            self.swap(holder, lease_changes.voters_set(lease, "quorum", voters | {member}, lease.k))
+            self.swap(holder, lease_changes.set_voters(lease, "quorum", voters | {member}, lease.k))
 
     def restart(self) -> None:
         member = self.random.choice(MEMBERS)
@@ -206,11 +206,13 @@ class Herd:
         self.role[holder], self.fenced[holder] = "stopped", lease.epoch
         self.note(holder, "fence")
         heir = self.random.choice(lease.voters)
-        self.swap(holder, lease_changes.heir_named(lease, heir, CleanStop(lease.claimed, 7)))
+        self.swap(holder, lease_changes.set_switchover_target(lease, heir, CleanStop(lease.claimed, 7)))
         if self.role[heir] == "standby" and self.random.random() < 0.7:
             epoch = max(self.lease.epoch, self.promised[heir]) + 1
             self.promise(heir, epoch)
-            self.swap(heir, lease_changes.heir_takes(self.lease, epoch, WalPosition(self.lease.claimed, 7), "h"))
+            self.swap(
+                heir, lease_changes.complete_switchover(self.lease, epoch, WalPosition(self.lease.claimed, 7), "h")
+            )
 
 
 def history(seed: int, steps: int = 60) -> list[LoggedTransition]:

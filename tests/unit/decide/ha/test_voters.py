@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from matriarch.decide.ha.election import ASYNC_FENCE, MOST_BEHIND, T_FENCE
+from matriarch.decide.ha.election import ASYNC_FENCE, MAX_ASYNC_LAG, T_FENCE
 from matriarch.decide.ha.guard import guard_during, guard_of
 from matriarch.decide.ha.lease import LeaseState, Mode
-from matriarch.decide.ha.lease_changes import voters_set
+from matriarch.decide.ha.lease_changes import set_voters
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import (
     DEGRADE_AFTER,
@@ -177,7 +177,7 @@ ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
         pytest.param(
             state("async", (B, C), 0),
             ASYNC_WISH,
-            [*stream(B), *stream(C, lag=MOST_BEHIND + 1)],
+            [*stream(B), *stream(C, lag=MAX_ASYNC_LAG + 1)],
             {},
             "candidates",
             (B,),
@@ -186,7 +186,7 @@ ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
         pytest.param(
             state("async", (B,), 0),
             ASYNC_WISH,
-            [*stream(B), *stream(C, lag=MOST_BEHIND)],
+            [*stream(B), *stream(C, lag=MAX_ASYNC_LAG)],
             {},
             None,
             (),
@@ -328,7 +328,7 @@ def test_at_every_step_of_every_change_acknowledging_and_electing_sets_meet(
             if i >= broken_after:
                 break
             if step == "lease":
-                lease = voters_set(lease, change.mode, change.voters, change.k)
+                lease = set_voters(lease, change.mode, change.voters, change.k)
             elif step == "postgres":
                 postgres = (change.voters, change.k)
             elif step == "barrier" and sum(v in streaming for v in change.voters) < change.k:
@@ -353,7 +353,7 @@ def test_preferred_waits_for_as_many_as_are_there_and_for_all_when_they_are_back
     for streaming, away in (((C,), DEGRADE_AFTER), ((C,), REMOVE_AFTER), ((B, C), 0), ((B, C), 0), ((B, C), 0)):
         change = next_change(lease, TWO_OF_THREE, stream(*streaming), {B: away})
         if change is not None:
-            lease = voters_set(lease, change.mode, change.voters, change.k)
+            lease = set_voters(lease, change.mode, change.voters, change.k)
             seen.append(change.kind)
     assert seen == ["lower-k", "remove", "add", "raise-k"]
     assert (lease.voters, lease.k) == ((B, C), 2)
@@ -364,7 +364,7 @@ def test_preferred_counts_on_each_replica_that_comes() -> None:
     for streaming in ((B,), (B,), (B, C), (B, C), (B, C), (B, C, D), (B, C, D), (B, C, D)):
         change = next_change(lease, wish, stream(*streaming), {})
         if change is not None:
-            lease = voters_set(lease, change.mode, change.voters, change.k)
+            lease = set_voters(lease, change.mode, change.voters, change.k)
             seen.append((change.kind, change.k))
     assert seen == [("to-quorum", 1), ("add", 1), ("raise-k", 2), ("add", 2), ("raise-k", 3)]
 
@@ -396,7 +396,7 @@ def test_while_the_mode_changes_the_holder_obeys_the_rules_of_both(
     if change is None:
         return
     guard = guard_during(lease, change) or guard_of(lease)
-    known = voters_set(lease, change.mode, change.voters, change.k) if landed else lease
+    known = set_voters(lease, change.mode, change.voters, change.k) if landed else lease
     by_peers, by_renewals = weakest(known)
     if by_renewals:
         assert guard is not None

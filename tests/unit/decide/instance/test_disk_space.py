@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.decide.instance import disk_space
-from matriarch.decide.instance.disk_space import GB, MB, Space, seen
+from matriarch.decide.instance.disk_space import GB, MB, Space, update_space
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
 SIZES = st.integers(200 * MB, 20000 * GB)
@@ -24,7 +24,7 @@ def test_the_limits_leave_each_other_room_on_every_volume(total: int) -> None:
 def test_writes_stop_when_full_and_go_on_only_with_room_to_spare(total: int, shares: list[float]) -> None:
     now = Space()
     for share in shares:
-        before, now = now, seen(now, total, int(total * share), disk_space.ballast(total))
+        before, now = now, update_space(now, total, int(total * share), disk_space.ballast(total))
         if now.free_bytes < disk_space.full_below(total):
             assert now.writes_stopped
         if now.free_bytes >= disk_space.enough_above(total):
@@ -37,23 +37,23 @@ def test_writes_stop_when_full_and_go_on_only_with_room_to_spare(total: int, sha
 
 @given(SIZES, st.floats(0, 1), st.booleans())
 def test_the_ballast_is_not_made_and_released_in_turn(total: int, share: float, ended: bool) -> None:
-    without = seen(Space(), total, int(total * share), 0)
-    if disk_space.remakes(without):
+    without = update_space(Space(), total, int(total * share), 0)
+    if disk_space.should_recreate_ballast(without):
         wanted = disk_space.ballast(total)
-        made = seen(without, total, without.free_bytes - wanted, wanted)
-        assert not disk_space.releases(made, ended=ended, leads=True)
+        made = update_space(without, total, without.free_bytes - wanted, wanted)
+        assert not disk_space.should_release_ballast(made, ended=ended, leads=True)
         assert not made.writes_stopped
-        assert not disk_space.remakes(made)
+        assert not disk_space.should_recreate_ballast(made)
 
 
 @given(SIZES, st.floats(0, 0.5))
 def test_a_released_ballast_is_no_room_to_write(total: int, share: float) -> None:
     """It is what PostgreSQL starts by when the volume is full to the last byte."""
     wanted = disk_space.ballast(total)
-    full = seen(Space(), total, SEGMENT_SIZE - 1, wanted)
+    full = update_space(Space(), total, SEGMENT_SIZE - 1, wanted)
     assert full.writes_stopped
     free = SEGMENT_SIZE - 1 + wanted + int(total * share)
-    assert seen(full, total, free, 0).writes_stopped is (free - wanted < disk_space.enough_above(total))
+    assert update_space(full, total, free, 0).writes_stopped is (free - wanted < disk_space.enough_above(total))
 
 
 @pytest.mark.parametrize(
@@ -69,20 +69,22 @@ def test_a_released_ballast_is_no_room_to_write(total: int, share: float) -> Non
     ],
 )
 def test_when_the_ballast_goes(free: int, ended: bool, leads: bool, gone: bool) -> None:
-    now = seen(Space(), 300 * MB, free * MB, 32 * MB)
-    assert disk_space.releases(now, ended=ended, leads=leads) is gone
-    assert not disk_space.releases(seen(Space(), 300 * MB, free * MB, 0), ended=ended, leads=leads)
+    now = update_space(Space(), 300 * MB, free * MB, 32 * MB)
+    assert disk_space.should_release_ballast(now, ended=ended, leads=leads) is gone
+    assert not disk_space.should_release_ballast(
+        update_space(Space(), 300 * MB, free * MB, 0), ended=ended, leads=leads
+    )
 
 
 @given(SIZES, st.floats(0, 1))
 def test_a_standby_goes_on_for_longer_than_a_primary_writes(total: int, share: float) -> None:
-    now = seen(Space(), total, int(total * share), 0)
-    if not disk_space.takes_wal(True, now):
+    now = update_space(Space(), total, int(total * share), 0)
+    if not disk_space.should_receive_wal(True, now):
         assert now.writes_stopped
-        assert not disk_space.takes_wal(False, now)
+        assert not disk_space.should_receive_wal(False, now)
     if not now.writes_stopped:
-        assert disk_space.takes_wal(True, now)
-        assert disk_space.takes_wal(False, now)
+        assert disk_space.should_receive_wal(True, now)
+        assert disk_space.should_receive_wal(False, now)
 
 
 @pytest.mark.parametrize(
@@ -99,25 +101,25 @@ def test_a_standby_goes_on_for_longer_than_a_primary_writes(total: int, share: f
     ],
 )
 def test_a_volume_that_gets_full_is_looked_at_more_often(total: int, free: int, seconds: float) -> None:
-    assert disk_space.next_look(Space(total, free)) == seconds
+    assert disk_space.poll_interval(Space(total, free)) == seconds
 
 
 def test_an_unseen_volume_changes_nothing() -> None:
-    assert not disk_space.releases(Space(), ended=True, leads=True)
-    assert disk_space.takes_wal(True, Space())
-    assert disk_space.takes_wal(False, Space())
-    assert not disk_space.remakes(Space())
+    assert not disk_space.should_release_ballast(Space(), ended=True, leads=True)
+    assert disk_space.should_receive_wal(True, Space())
+    assert disk_space.should_receive_wal(False, Space())
+    assert not disk_space.should_recreate_ballast(Space())
     assert not Space().writes_stopped
 
 
 def test_the_replica_with_the_most_room_takes_over_if_that_is_enough() -> None:
-    full = seen(Space(), 300 * MB, 20 * MB, 0)
-    some = seen(Space(), 300 * MB, 130 * MB, 0)
-    more = seen(Space(), 1000 * MB, 600 * MB, 0)
+    full = update_space(Space(), 300 * MB, 20 * MB, 0)
+    some = update_space(Space(), 300 * MB, 130 * MB, 0)
+    more = update_space(Space(), 1000 * MB, 600 * MB, 0)
     assert disk_space.successor({"orders-2": full, "orders-3": None}) is None
     assert disk_space.successor({"orders-2": some, "orders-3": full}) == "orders-2"
     assert disk_space.successor({"orders-2": some, "orders-3": more}) == "orders-3"
-    assert disk_space.successor({"orders-2": seen(Space(), 300 * MB, 100 * MB, 0)}) is None, (
+    assert disk_space.successor({"orders-2": update_space(Space(), 300 * MB, 100 * MB, 0)}) is None, (
         "it would be full soon, too"
     )
     assert disk_space.successor({"orders-2": Space()}) is None
@@ -125,13 +127,15 @@ def test_the_replica_with_the_most_room_takes_over_if_that_is_enough() -> None:
 
 
 def test_people_are_told_what_to_do() -> None:
-    assert disk_space.advice(seen(Space(), 300 * MB, 200 * MB, 0), leads=True) == ""
-    stopped = disk_space.advice(seen(Space(), 300 * MB, 20 * MB, 0), leads=True)
+    assert disk_space.advice(update_space(Space(), 300 * MB, 200 * MB, 0), leads=True) == ""
+    stopped = disk_space.advice(update_space(Space(), 300 * MB, 20 * MB, 0), leads=True)
     assert "280 of 300 MiB" in stopped
     assert "spec.storage.size" in stopped
     assert "default_transaction_read_only" in stopped
-    assert "default_transaction_read_only" not in disk_space.advice(seen(Space(), 300 * MB, 20 * MB, 0), leads=False)
-    assert "soon" in disk_space.advice(seen(Space(), 300 * MB, 50 * MB, 0), leads=True)
+    assert "default_transaction_read_only" not in disk_space.advice(
+        update_space(Space(), 300 * MB, 20 * MB, 0), leads=False
+    )
+    assert "soon" in disk_space.advice(update_space(Space(), 300 * MB, 50 * MB, 0), leads=True)
 
 
 @pytest.mark.parametrize(
@@ -141,7 +145,7 @@ def test_people_are_told_what_to_do() -> None:
 def test_wal_of_former_timelines_goes_where_it_takes_a_sixteenth_of_the_volume(
     former: int, total: int, sheds: bool
 ) -> None:
-    assert disk_space.sheds(former, total) is sheds
+    assert disk_space.should_drop_old_wal(former, total) is sheds
 
 
 @given(SIZES, st.floats(0, 1), st.floats(0, 1), st.booleans())
@@ -151,12 +155,12 @@ def test_a_primary_waits_only_for_room_with_which_writes_would_go_on(
     kept = 0 if released else disk_space.ballast(total)
     now = Space(total, int(free * 2 * disk_space.ballast(total)), kept, "ok", writes_stopped=True)
     gone = int(temporary * 2 * disk_space.enough_above(total))
-    goes_on = not seen(now, total, now.free_bytes + gone, kept).writes_stopped
-    assert disk_space.passes(now, gone, 0.0) == goes_on
+    goes_on = not update_space(now, total, now.free_bytes + gone, kept).writes_stopped
+    assert disk_space.recovers_by_itself(now, gone, 0.0) == goes_on
 
 
 def test_the_room_of_a_released_ballast_does_not_put_off_the_hand_over() -> None:
     total = 4 * GB
-    now = seen(seen(Space(), total, 0, disk_space.ballast(total)), total, disk_space.ballast(total), 0)
+    now = update_space(update_space(Space(), total, 0, disk_space.ballast(total)), total, disk_space.ballast(total), 0)
     assert now.writes_stopped
-    assert not disk_space.passes(now, 0, 0.0)
+    assert not disk_space.recovers_by_itself(now, 0, 0.0)

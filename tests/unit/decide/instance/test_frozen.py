@@ -114,10 +114,10 @@ async def test_readers_are_led_elsewhere_until_it_says_otherwise(monkeypatch: py
     await _told(readers, *streams)
     assert readers.among(streams) == {"orders-2", "orders-3"}
     for ends in ("it says so", "it is silent"):
-        await upstream.tell(holder, "orders-2", frozen=True)
+        await upstream.report_upstream(holder, "orders-2", frozen=True)
         assert readers.among(streams) == {"orders-3"}
         if ends == "it says so":
-            await upstream.tell(holder, "orders-2")
+            await upstream.report_upstream(holder, "orders-2")
         else:
             now += BELIEVED_FOR
         assert readers.among(streams) == {"orders-2", "orders-3"}
@@ -125,7 +125,7 @@ async def test_readers_are_led_elsewhere_until_it_says_otherwise(monkeypatch: py
 
 async def test_it_is_no_heir() -> None:
     with pytest.raises(Refused, match="orders-2 does not accept connections"):
-        await demotion.check_heir(primary([sender(END)], frozen=["orders-2"]), "orders-2")
+        await demotion.check_switchover_target(primary([sender(END)], frozen=["orders-2"]), "orders-2")
 
 
 @pytest.mark.parametrize("more", [0, 8])
@@ -160,5 +160,5 @@ async def test_while_the_api_server_refuses_the_holder_a_new_pod_says_itself_whe
             slots=nothing, replication=nothing, oldest_wal=AsyncMock(return_value=0), has_tablespaces=nothing
         ),
     )  # fmt: skip
-    await upstream.tell(holder, "orders-2", address="10.0.0.22")
+    await upstream.report_upstream(holder, "orders-2", address="10.0.0.22")
     assert holder.addresses == {"orders-2": "10.0.0.22" if away else "10.0.0.2"}

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.decide.instance.routing import PUT_OFF, SECOND, Joined, joined
+from matriarch.decide.instance.routing import PUT_OFF, SECOND, Joined, read_endpoints
 
 T = 1000 * SECOND
 ONE, TWO, ALL = frozenset("a"), frozenset("ab"), frozenset("abc")
@@ -29,7 +29,7 @@ ONE, TWO, ALL = frozenset("a"), frozenset("ab"), frozenset("abc")
     ],
 )
 def test_who_joins_when(before: Joined | None, wanted: frozenset[str], busy: bool, then: Joined) -> None:
-    assert joined(before, wanted, now=T, busy=busy) == then
+    assert read_endpoints(before, wanted, now=T, busy=busy) == then
 
 
 SETS = st.frozensets(st.sampled_from("abcd")).map(lambda s: s | {"a"})
@@ -42,7 +42,7 @@ def test_nobody_who_is_gone_is_led_to_and_nobody_waits_for_long(rounds: list[tup
     for wanted, busy, passes in rounds:
         now += passes
         there_since = {i: there_since.get(i, now) for i in wanted}
-        state = joined(state, wanted, now=now, busy=busy)
+        state = read_endpoints(state, wanted, now=now, busy=busy)
         assert state.members <= wanted
         for i in wanted - state.members:
             assert now - there_since[i] < PUT_OFF

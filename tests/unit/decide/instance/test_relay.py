@@ -19,9 +19,9 @@ from matriarch.decide.instance.relay import (
     RelayObservation,
     RelayState,
     RelayStatus,
-    after,
-    chosen,
+    choose_relay,
     follows,
+    update_relay_state,
 )
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
@@ -37,7 +37,7 @@ BY_RELAY = RelayState(A, relay=B, seen=B, since=START)
 def walk(way: RelayState, look: RelayObservation, seconds: int) -> RelayState:
     """A look a second."""
     for second in range(seconds + 1):
-        way = after(way, replace(look, now=look.now + second * SECOND))
+        way = update_relay_state(way, replace(look, now=look.now + second * SECOND))
     return way
 
 
@@ -80,7 +80,7 @@ BY_OTHERS = replace(LEASE, epoch=6, holder=C, voters=(A, B))
     ],
 )
 def test_a_relay_is_left(look: RelayObservation, *, at_once: bool) -> None:
-    assert (after(BY_RELAY, look).relay is None) is at_once
+    assert (update_relay_state(BY_RELAY, look).relay is None) is at_once
     assert walk(BY_RELAY, look, PATIENCE // SECOND).relay is None
 
 
@@ -95,7 +95,7 @@ def test_a_relay_is_left(look: RelayObservation, *, at_once: bool) -> None:
     ],
 )
 def test_a_relay_is_kept(look: RelayObservation) -> None:
-    assert after(BY_RELAY, look).relay == B
+    assert update_relay_state(BY_RELAY, look).relay == B
 
 
 def test_a_relay_that_starts_its_agent_again_is_kept() -> None:
@@ -106,7 +106,7 @@ def test_a_relay_that_starts_its_agent_again_is_kept() -> None:
 
 def _seconds_until_back(way: RelayState, now: int) -> tuple[RelayState, int]:
     for second in range(1, 2000):
-        way = after(way, replace(LOOK, now=now + second * SECOND))
+        way = update_relay_state(way, replace(LOOK, now=now + second * SECOND))
         if way.relay is not None:
             return way, second
     raise AssertionError("it never goes back")
@@ -115,14 +115,14 @@ def _seconds_until_back(way: RelayState, now: int) -> tuple[RelayState, int]:
 def test_who_fails_again_and_again_is_gone_back_to_ever_later_within_a_bound() -> None:
     way, now, waited = BY_RELAY, START, []
     for _ in range(8):
-        way = after(way, replace(LOOK, now=now, silent_since=now - PATIENCE))
+        way = update_relay_state(way, replace(LOOK, now=now, silent_since=now - PATIENCE))
         assert way.relay is None
         way, seconds = _seconds_until_back(way, now)
         now += seconds * SECOND
         waited.append(seconds)
     assert waited == [61, 121, 241, 481, 601, 601, 601, 601]
     assert max(waited) <= LONGEST // SECOND + 1
-    way = after(way, replace(LOOK, now=now + CALM_FOR))
+    way = update_relay_state(way, replace(LOOK, now=now + CALM_FOR))
     assert way.left == 0, "it was well for long"
 
 
@@ -130,7 +130,7 @@ def test_a_relay_that_comes_and_goes_is_not_well() -> None:
     way = RelayState()
     for second in range(0, 600, 20):
         way = walk(way, replace(LOOK, now=START + second * SECOND), 18)
-        way = after(way, replace(LOOK, now=START + (second + 19) * SECOND, told=None))
+        way = update_relay_state(way, replace(LOOK, now=START + (second + 19) * SECOND, told=None))
         assert way.relay is None
 
 
@@ -147,7 +147,7 @@ def test_a_relay_that_comes_and_goes_is_not_well() -> None:
     ],
 )
 def test_whose_turn_it_is(wanted: str, own: str, voters: tuple[Member, ...], before: str, relay: str) -> None:
-    assert chosen(wanted, own, replace(LEASE, voters=voters), before) == relay
+    assert choose_relay(wanted, own, replace(LEASE, voters=voters), before) == relay
 
 
 SAYS = Cascading(epoch=5, timeline=3, upstream="orders-2", lsn=LSN, lets_in=True)

@@ -19,8 +19,8 @@ from matriarch.decide.instance.replica_repair import (
     PrimaryReport,
     RepairHistory,
     StandbyObservation,
+    choose_repair,
     diagnose,
-    treat,
 )
 
 NOW = 1000 * SECOND
@@ -115,10 +115,10 @@ def test_diagnosis(what: str, signs: StandbyObservation, ailment: str | None) ->
 def test_remedies_go_from_light_to_heavy_each_once_and_get_their_time(ailment: replica_repair.Ailment) -> None:
     found, case, now, begun = Diagnosis(ailment, "why"), RepairHistory(), 1e9, []
     for _ in range(40):
-        treatment = treat(found, case, replace(WELL, frozen_since=_ago(20)), now)
+        treatment = choose_repair(found, case, replace(WELL, frozen_since=_ago(20)), now)
         if treatment.remedy != "wait":
             begun.append((treatment.remedy, now))
-            case = replica_repair.noted(case, found, treatment.remedy, now)
+            case = replica_repair.record_repair(case, found, treatment.remedy, now)
             if treatment.remedy == "clone":
                 case = replica_repair.clone_finished(replica_repair.clone_begun(case, now), now)
         now += 10
@@ -141,11 +141,11 @@ def test_each_raise_on_the_primary_is_answered_with_a_restart() -> None:
     assert found.why == "its replay is paused because the primary has a higher max_connections"
     case, now = RepairHistory(), 1e9
     for _ in range(4):
-        assert treat(found, case, signs, now).remedy == "restart"
-        case = replica_repair.noted(case, found, "restart", now)
-        assert treat(found, case, signs, now + 59).remedy == "wait", "it gets its time"
+        assert choose_repair(found, case, signs, now).remedy == "restart"
+        case = replica_repair.record_repair(case, found, "restart", now)
+        assert choose_repair(found, case, signs, now + 59).remedy == "wait", "it gets its time"
         now += 61
-    assert treat(found, case, replace(signs, lacks=()), now).remedy == "resume-replay"
+    assert choose_repair(found, case, replace(signs, lacks=()), now).remedy == "resume-replay"
 
 
 def test_a_standby_that_crashes_is_started_with_growing_pauses_until_it_is_a_loop() -> None:
@@ -163,27 +163,27 @@ def test_a_standby_that_crashes_is_started_with_growing_pauses_until_it_is_a_loo
 
 def test_one_that_takes_no_connections_gets_a_moment_and_each_time_the_same() -> None:
     found, case = Diagnosis("NoConnections", ""), RepairHistory()
-    assert treat(found, case, replace(WELL, frozen_since=_ago(19)), 1e9).remedy == "wait"
+    assert choose_repair(found, case, replace(WELL, frozen_since=_ago(19)), 1e9).remedy == "wait"
     for _ in range(2):
-        assert treat(found, case, replace(WELL, frozen_since=_ago(20)), 1e9).remedy == "carry-on"
-        case = replica_repair.noted(case, found, "carry-on", 1e9)
-        assert treat(found, case, replace(WELL, frozen_since=_ago(30)), 1e9 + 10).remedy == "restart"
-        case = replica_repair.well(case, 1e9 + 11)
+        assert choose_repair(found, case, replace(WELL, frozen_since=_ago(20)), 1e9).remedy == "carry-on"
+        case = replica_repair.record_repair(case, found, "carry-on", 1e9)
+        assert choose_repair(found, case, replace(WELL, frozen_since=_ago(30)), 1e9 + 10).remedy == "restart"
+        case = replica_repair.record_healthy(case, 1e9 + 11)
 
 
 def test_another_ailment_begins_at_the_light_end() -> None:
-    case = replica_repair.noted(RepairHistory(), Diagnosis("NoStream", ""), "restart", 1e9)
-    assert treat(Diagnosis("ReplayStuck", ""), case, WELL, 1e9 + 1).remedy == "end-readers"
+    case = replica_repair.record_repair(RepairHistory(), Diagnosis("NoStream", ""), "restart", 1e9)
+    assert choose_repair(Diagnosis("ReplayStuck", ""), case, WELL, 1e9 + 1).remedy == "end-readers"
 
 
 def test_who_was_well_for_long_begins_anew_but_copies_are_remembered() -> None:
     case = replica_repair.clone_finished(
-        replica_repair.noted(RepairHistory(), Diagnosis("NoStream", ""), "attach", 1e9), 1e9
+        replica_repair.record_repair(RepairHistory(), Diagnosis("NoStream", ""), "attach", 1e9), 1e9
     )
-    case = replica_repair.well(case, 1e9 + 10)
+    case = replica_repair.record_healthy(case, 1e9 + 10)
     assert case.tried == ("attach",)
-    assert replica_repair.well(case, 1e9 + 11) == case
-    assert replica_repair.well(case, 1e9 + 10 + replica_repair.CLOSED_AFTER) == RepairHistory(clones=(1e9,))
+    assert replica_repair.record_healthy(case, 1e9 + 11) == case
+    assert replica_repair.record_healthy(case, 1e9 + 10 + replica_repair.CLOSED_AFTER) == RepairHistory(clones=(1e9,))
 
 
 def test_copies_have_pauses_and_a_limit_a_day() -> None:
@@ -202,14 +202,16 @@ def test_a_clock_that_was_ahead_holds_nothing_up() -> None:
     """What was written by it lies in the future once the clock is right."""
     year = 365 * replica_repair.DAY
     found = Diagnosis("NoStream", "")
-    case = replica_repair.clone_begun(replica_repair.noted(RepairHistory(), found, "attach", 1e9 + year), 1e9 + year)
-    assert treat(found, case, WELL, 1e9 + 15).remedy == "wait"
-    case = replica_repair.by_now(case, 1e9)
-    assert treat(found, case, WELL, 1e9 + 15).remedy == "restart-receiver"
+    case = replica_repair.clone_begun(
+        replica_repair.record_repair(RepairHistory(), found, "attach", 1e9 + year), 1e9 + year
+    )
+    assert choose_repair(found, case, WELL, 1e9 + 15).remedy == "wait"
+    case = replica_repair.clamp_timestamps(case, 1e9)
+    assert choose_repair(found, case, WELL, 1e9 + 15).remedy == "restart-receiver"
     assert replica_repair.clone_pause(case, 1e9) == 10
-    made = replica_repair.by_now(replica_repair.clone_finished(case, 1e9 + year), 1e9)
+    made = replica_repair.clamp_timestamps(replica_repair.clone_finished(case, 1e9 + year), 1e9)
     assert replica_repair.clone_pause(made, 1e9) == 300
-    assert replica_repair.by_now(made, 1e9 + 5) == made, "what is past stays as it is"
+    assert replica_repair.clamp_timestamps(made, 1e9 + 5) == made, "what is past stays as it is"
 
 
 def test_copies_that_fail_are_tried_with_growing_pauses_and_do_not_count_as_made() -> None:
@@ -227,10 +229,10 @@ def test_the_only_voter_that_streams_is_not_taken_away() -> None:
     alone = replace(WELL, source=replace(SOURCE, others=0), replay_still_since=_ago(400))
     case = RepairHistory("ReplayStuck", ("end-readers", "restart"), 1.0)
     found = Diagnosis("ReplayStuck", "")
-    assert treat(found, case, alone, 1e9).remedy == "wait"
-    assert treat(found, case, replace(alone, no_stream_since=_ago(1)), 1e9).remedy == "clone"
-    assert treat(found, case, replace(alone, voter=False), 1e9).remedy == "clone"
-    assert treat(found, case, WELL, 1e9).remedy == "clone"
+    assert choose_repair(found, case, alone, 1e9).remedy == "wait"
+    assert choose_repair(found, case, replace(alone, no_stream_since=_ago(1)), 1e9).remedy == "clone"
+    assert choose_repair(found, case, replace(alone, voter=False), 1e9).remedy == "clone"
+    assert choose_repair(found, case, WELL, 1e9).remedy == "clone"
 
 
 @pytest.mark.parametrize(
@@ -247,8 +249,8 @@ def test_nor_is_it_restarted_while_it_acknowledges(ailment: replica_repair.Ailme
     case = RepairHistory(ailment, LADDERS[ailment][:1], 1.0)
     ill = replace(WELL, frozen_since=_ago(60))
     alone = replace(ill, source=replace(SOURCE, others=0))
-    assert treat(Diagnosis(ailment, ""), case, alone, 1e9).remedy == remedy
-    assert treat(Diagnosis(ailment, ""), case, ill, 1e9).remedy == "restart"
+    assert choose_repair(Diagnosis(ailment, ""), case, alone, 1e9).remedy == remedy
+    assert choose_repair(Diagnosis(ailment, ""), case, ill, 1e9).remedy == "restart"
 
 
 def test_a_voter_that_the_primary_cannot_give_up_is_not_stopped_for_a_copy() -> None:
@@ -258,24 +260,28 @@ def test_a_voter_that_the_primary_cannot_give_up_is_not_stopped_for_a_copy() -> 
         replace(WELL, no_stream_since=_ago(300)),
     )
     alone = replace(ill, rest=1, source=replace(SOURCE, others=0))
-    assert treat(Diagnosis("NoStream", ""), case, alone, 1e9).remedy == "wait"
-    assert treat(Diagnosis("NoStream", ""), case, replace(alone, source=SOURCE), 1e9).remedy == "clone"
-    assert treat(Diagnosis("RewindFailed", ""), RepairHistory(), alone, 1e9).remedy == "clone", "it can't vote as it is"
+    assert choose_repair(Diagnosis("NoStream", ""), case, alone, 1e9).remedy == "wait"
+    assert choose_repair(Diagnosis("NoStream", ""), case, replace(alone, source=SOURCE), 1e9).remedy == "clone"
+    assert choose_repair(Diagnosis("RewindFailed", ""), RepairHistory(), alone, 1e9).remedy == "clone", (
+        "it can't vote as it is"
+    )
 
 
 def test_no_copy_from_a_primary_that_does_not_answer() -> None:
-    treatment = treat(Diagnosis("CrashLoop", ""), RepairHistory(), replace(WELL, server="stopped", source=None), 1e9)
+    treatment = choose_repair(
+        Diagnosis("CrashLoop", ""), RepairHistory(), replace(WELL, server="stopped", source=None), 1e9
+    )
     assert treatment.remedy == "wait"
     assert "does not answer" in treatment.why
 
 
 def test_one_copy_at_a_time_in_the_cluster() -> None:
-    permits = replica_repair.permitted({}, "orders-2", NOW, NOW + 60)
+    permits = replica_repair.grant_clone_permit({}, "orders-2", NOW, NOW + 60)
     assert permits == {"orders-2": NOW + 60}
     assert isinstance(permits, dict)
-    assert replica_repair.permitted(permits, "orders-3", NOW + 1, NOW + 61) == "orders-2"
-    assert replica_repair.permitted(permits, "orders-2", NOW + 1, NOW + 61) == {"orders-2": NOW + 61}
-    assert replica_repair.permitted(permits, "orders-3", NOW + 60, NOW + 120) == {"orders-3": NOW + 120}
+    assert replica_repair.grant_clone_permit(permits, "orders-3", NOW + 1, NOW + 61) == "orders-2"
+    assert replica_repair.grant_clone_permit(permits, "orders-2", NOW + 1, NOW + 61) == {"orders-2": NOW + 61}
+    assert replica_repair.grant_clone_permit(permits, "orders-3", NOW + 60, NOW + 120) == {"orders-3": NOW + 120}
 
 
 _INSTANT = st.one_of(st.just(0), st.integers(1, NOW))
@@ -318,7 +324,7 @@ def test_a_voter_that_commits_wait_for_is_never_copied_and_nobody_without_a_prim
     if found is None:
         return
     case = RepairHistory(found.ailment, LADDERS[found.ailment], now - 1e6)
-    if treat(found, case, signs, now).remedy == "clone":
+    if choose_repair(found, case, signs, now).remedy == "clone":
         assert not signs.needed
         assert signs.source is not None
 

@@ -16,7 +16,14 @@ from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space
-from matriarch.decide.instance.replication_stall import RENEWED_WITHIN, SECOND, STARVED_FOR, StallFacts, since, starves
+from matriarch.decide.instance.replication_stall import (
+    RENEWED_WITHIN,
+    SECOND,
+    STARVED_FOR,
+    StallFacts,
+    is_stalled,
+    stall_start,
+)
 from matriarch.postgres.timeline import WalPosition
 
 NOW = 1000 * SECOND
@@ -36,14 +43,14 @@ LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voter
     ],
 )
 def test_only_a_primary_that_serves_leaves_a_standby_out(seen: StallFacts, left_out: bool) -> None:
-    assert since(0, seen) == (NOW if left_out else 0)
-    assert since(7, seen) == (7 if left_out else 0)
+    assert stall_start(0, seen) == (NOW if left_out else 0)
+    assert stall_start(7, seen) == (7 if left_out else 0)
 
 
 def test_it_takes_a_minute() -> None:
-    assert not starves(0, NOW)
-    assert not starves(NOW, NOW + STARVED_FOR - 1)
-    assert starves(NOW, NOW + STARVED_FOR)
+    assert not is_stalled(0, NOW)
+    assert not is_stalled(NOW, NOW + STARVED_FOR - 1)
+    assert is_stalled(NOW, NOW + STARVED_FOR)
 
 
 class _Standby:

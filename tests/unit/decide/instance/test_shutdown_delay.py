@@ -15,7 +15,7 @@ from matriarch.agent.clock import boottime
 from matriarch.agent.main import Agent
 from matriarch.agent.primary import shutdown
 from matriarch.decide.instance import routing
-from matriarch.decide.instance.routing import AFTER_MOVE, LONGEST, SECOND, ShutdownFacts, stays
+from matriarch.decide.instance.routing import AFTER_MOVE, LONGEST, SECOND, ShutdownFacts, should_delay_exit
 
 T = 1000 * SECOND
 
@@ -38,12 +38,12 @@ T = 1000 * SECOND
     ],
 )
 def test_it_stays(facts: ShutdownFacts, wanted: bool) -> None:
-    assert stays(facts) is wanted
+    assert should_delay_exit(facts) is wanted
 
 
 @given(st.integers(0, 20 * SECOND), st.integers(0, 20 * SECOND), st.integers(0, 5))
 def test_staying_has_an_end(since: int, led: int, others: int) -> None:
-    if stays(ShutdownFacts(now=T + since, ended=T, led_here=T + led, others=others)):
+    if should_delay_exit(ShutdownFacts(now=T + since, ended=T, led_here=T + led, others=others)):
         assert since < LONGEST
 
 
@@ -59,7 +59,7 @@ async def test_the_pod_of_a_former_primary_ends_after_the_service_left_it(monkey
     def led_here(now: int) -> int:
         return left if moved.is_set() else now
 
-    leaving = asyncio.create_task(shutdown.see_clients_off(_instance(led_here), 2))
+    leaving = asyncio.create_task(shutdown.drain_clients(_instance(led_here), 2))
     await asyncio.sleep(0.3)
     assert not leaving.done()
     left = boottime()
@@ -71,7 +71,7 @@ async def test_the_pod_of_a_former_primary_ends_after_the_service_left_it(monkey
 
 async def test_the_pod_of_a_replica_ends_at_once() -> None:
     async with asyncio.timeout(1):
-        await shutdown.see_clients_off(_instance(lambda now: 0), 2)
+        await shutdown.drain_clients(_instance(lambda now: 0), 2)
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ async def test_the_pod_of_a_replica_ends_at_once() -> None:
 def test_who_could_take_over(lease: Any, heirs: int) -> None:
     made = _instance(lambda now: now)
     made.lease = lease
-    assert shutdown.heirs(made) == heirs
+    assert shutdown.count_successors(made) == heirs
 
 
 async def test_clients_are_seen_off_after_the_handover_and_while_the_watches_run(
@@ -152,7 +152,7 @@ async def test_clients_are_seen_off_after_the_handover_and_while_the_watches_run
     monkeypatch.setattr(Agent, "_certificates", forever)
     monkeypatch.setattr(Agent, "_events", lambda _: events())
     monkeypatch.setattr(shutdown, "step_down", lambda _: hand_over())
-    monkeypatch.setattr(shutdown, "see_clients_off", lambda _, others: see_off(others))
+    monkeypatch.setattr(shutdown, "drain_clients", lambda _, others: see_off(others))
     running = asyncio.create_task(made.run())
     await asyncio.sleep(0.05)
     ended.set()

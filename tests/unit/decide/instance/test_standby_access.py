@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.decide.instance.routing import AFTER_SILENCE, CLOSE_AFTER_MOVE, SECOND, StandbyAccessFacts, door
+from matriarch.decide.instance.routing import AFTER_SILENCE, CLOSE_AFTER_MOVE, SECOND, StandbyAccessFacts, gate_state
 
 T = 1000 * SECOND
 
@@ -41,7 +41,7 @@ T = 1000 * SECOND
     ],
 )
 def test_door(facts: StandbyAccessFacts, wanted: str) -> None:
-    assert door(facts) == wanted
+    assert gate_state(facts) == wanted
 
 
 instants = st.integers(0, 200 * SECOND)
@@ -50,11 +50,13 @@ instants = st.integers(0, 200 * SECOND)
 @given(instants, instants, instants, instants, st.booleans())
 def test_it_opens_by_itself(now: int, led: int, away: int, expected: int, follows: bool) -> None:
     facts = StandbyAccessFacts(now=now, follows=follows, clients_expected_until=expected, led_here=led, api_away=away)
-    if door(facts) == "open":
+    if gate_state(facts) == "open":
         assert follows
         assert now >= led + CLOSE_AFTER_MOVE or not led
     late = max(led, expected) + AFTER_SILENCE
     assert (
-        door(StandbyAccessFacts(now=late, follows=True, clients_expected_until=expected, led_here=led, api_away=away))
+        gate_state(
+            StandbyAccessFacts(now=late, follows=True, clients_expected_until=expected, led_here=led, api_away=away)
+        )
         == "open"
     )

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.common.pki import make_authority
+from matriarch.common.pki import create_ca
 from matriarch.decide.ha import lease_changes, lease_codec
 from matriarch.decide.ha.lease import LeaseState, Promotion
 from matriarch.decide.ha.member import Member
@@ -45,7 +45,7 @@ def test_a_token_is_read_back_from_a_copy_and_never_from_a_part_of_one(made: Tok
 
 
 def test_a_cluster_is_known_by_its_authority_and_not_by_a_public_one() -> None:
-    one, two = (make_authority(name, "prod", datetime.now(UTC)).certificate for name in ("a", "b"))
+    one, two = (create_ca(name, "prod", datetime.now(UTC)).certificate for name in ("a", "b"))
     assert len(token.authorities(one)) == 1
     assert token.authorities(one.replace("\n", "\r\n")) == token.authorities(one)
     assert set(token.authorities(one + two)) == {*token.authorities(one), *token.authorities(two)}
@@ -151,7 +151,7 @@ DOWN = following.demoted(PRIMARY, 6, TOKEN, "n")
         (following.initial("dr-1"), FOLLOWS, "bootstrap"),
         (FOLLOWS, following.designated(FOLLOWS, B, 2, "n"), "designate"),
         (FOLLOWS, following.line_followed(FOLLOWS, (*LINE, Switch(3, 2, 300))), "line"),
-        (FOLLOWS, lease_changes.leaving_set(FOLLOWS, ["dr-3"]), "other"),
+        (FOLLOWS, lease_changes.set_leaving(FOLLOWS, ["dr-3"]), "other"),
         (FOLLOWS, UP, "site-promote"),
         (PRIMARY, DOWN, "site-demote"),
         (UP, lease_changes.reclaimed(UP, [4], "n"), "reclaim"),

@@ -14,7 +14,7 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.role import RoleFacts, next_step
 from matriarch.decide.replica_cluster import designation, promotion, source, token
-from matriarch.decide.replica_cluster.designation import AWAY, TURN
+from matriarch.decide.replica_cluster.designation import REPLACE_AFTER, TURN
 from matriarch.decide.replica_cluster.following import bootstrapped, demoted, initial, promoted
 from matriarch.decide.replica_cluster.promotion import PromotionRequest
 from matriarch.decide.replica_cluster.site import Site
@@ -187,20 +187,20 @@ AT = {A: WalPosition(2, 100), B: WalPosition(2, 90), C: WalPosition(2, 95)}
 
 def designated(me: Member, silent: int, **given_: object) -> bool:
     base = designation.DesignationFacts(me, FOLLOWS, silent, {B: AT[B], C: AT[C]})
-    return designation.stands(replace(base, **given_))  # type: ignore[arg-type]
+    return designation.should_take_over(replace(base, **given_))  # type: ignore[arg-type]
 
 
 def test_the_one_with_most_goes_first_and_the_others_after_it() -> None:
-    assert not designated(C, AWAY - 1)
-    assert designated(C, AWAY)
-    assert not designated(B, AWAY)
-    assert designated(B, AWAY + TURN)
-    assert designated(B, AWAY, standbys={B: AT[B]})
-    assert designated(B, AWAY, standbys={B: AT[C], C: AT[C]}, priorities={"dr-2": 101})
+    assert not designated(C, REPLACE_AFTER - 1)
+    assert designated(C, REPLACE_AFTER)
+    assert not designated(B, REPLACE_AFTER)
+    assert designated(B, REPLACE_AFTER + TURN)
+    assert designated(B, REPLACE_AFTER, standbys={B: AT[B]})
+    assert designated(B, REPLACE_AFTER, standbys={B: AT[C], C: AT[C]}, priorities={"dr-2": 101})
 
 
 def test_who_must_not_stand() -> None:
-    late = 100 * AWAY
+    late = 100 * REPLACE_AFTER
     assert not designated(A, late, standbys=AT)  # holds it
     assert not designated(B, late, standbys={C: AT[C]})  # cannot follow
     assert not designated(B, late, lease=replace(FOLLOWS, leaving=("dr-2",)))
@@ -210,9 +210,9 @@ def test_who_must_not_stand() -> None:
 @given(st.dictionaries(st.sampled_from([A, B, C]), st.builds(WalPosition, st.integers(1, 3), st.integers(0, 9))))
 def test_somebody_stands_in_the_end(at: dict[Member, WalPosition]) -> None:
     free = {m: p for m, p in at.items() if m != A}
-    ready = [m for m in free if designated(m, AWAY, standbys=free)]
+    ready = [m for m in free if designated(m, REPLACE_AFTER, standbys=free)]
     assert len(ready) == (1 if free else 0)
-    assert all(designated(m, AWAY + 2 * TURN, standbys=free) for m in free)
+    assert all(designated(m, REPLACE_AFTER + 2 * TURN, standbys=free) for m in free)
 
 
 # --- promotion ----------------------------------------------------------------------------------------------------

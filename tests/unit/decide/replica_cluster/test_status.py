@@ -22,7 +22,7 @@ from matriarch.decide.cluster.facts import (
     Stream,
 )
 from matriarch.decide.cluster.plan import decide
-from matriarch.decide.conditions import of_cluster
+from matriarch.decide.conditions import cluster_conditions
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.replica_cluster import status as replica_cluster_status
@@ -86,7 +86,10 @@ def test_it_is_ready_when_all_stream_and_takes_no_writes() -> None:
         "dr-1 follows orders-rw, 1 replica is ready.",
     )
     assert plan.actions == ()
-    said = {c.type: c for c in [*of_cluster(facts(), plan.verdict, NOW), *replica_cluster_status.conditions(facts())]}
+    said = {
+        c.type: c
+        for c in [*cluster_conditions(facts(), plan.verdict, NOW), *replica_cluster_status.conditions(facts())]
+    }
     assert (said["Available"].status, said["Available"].reason) == ("False", "ReplicaCluster")
     assert (said["FollowsSource"].status, said["FollowsSource"].reason) == ("True", "Streaming")
     assert said["ReplicasHealthy"].status == "True"

@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 
 from matriarch.decide.jobs import JobState, Phase
-from matriarch.decide.restore.application import keeps_out
+from matriarch.decide.restore.application import refuses_clients
 from matriarch.decide.restore.facts import STEPS, ClientAccess, Mode, RestoreFacts, SafetyFacts, Step, StepState
 from matriarch.decide.restore.plan import plan_restore
 from tests.unit.support.restore_world import (
@@ -112,7 +112,7 @@ def test_whoever_does_not_stop_ends_the_restore_and_nothing_was_changed(given: R
     plan = plan_restore(given)
     assert (plan.phase, plan.verdict.reason, acts(plan)) == (Phase.FAILED, reason, False)
     assert plan.finished
-    assert not keeps_out({s: st for s, st in plan.steps.items() if st is not StepState.FAILED}) or plan.phase.over
+    assert not refuses_clients({s: st for s, st in plan.steps.items() if st is not StepState.FAILED}) or plan.phase.over
 
 
 @pytest.mark.parametrize("mode", IN_PLACE)
@@ -158,7 +158,7 @@ def test_clients_and_the_application_come_back(mode: Mode) -> None:
 
 @pytest.mark.parametrize("mode", list(Mode))
 def test_clients_are_kept_out_from_before_the_safety_backup_until_the_data_is_replaced(mode: Mode) -> None:
-    out = {step for step in STEPS[mode] if keeps_out(before(mode, step))}
+    out = {step for step in STEPS[mode] if refuses_clients(before(mode, step))}
     steps = STEPS[mode]
     if mode.in_place:
         assert out == set(steps[steps.index(Step.CLOSE) : steps.index(Step.OPEN)])
@@ -166,4 +166,4 @@ def test_clients_are_kept_out_from_before_the_safety_backup_until_the_data_is_re
         assert Step.RESTORE in out
     else:
         assert out == set()
-    assert not keeps_out({})
+    assert not refuses_clients({})

@@ -14,7 +14,7 @@ from matriarch.controller.backup import objectives
 from matriarch.controller.backup.context import BackupContext, gather
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
-from matriarch.controller.schedule.drill_status import KEPT, drill_status, figures
+from matriarch.controller.schedule.drill_status import KEPT, drill_gauges, drill_status
 from matriarch.controller.schedule.reconcile import reconcile_schedule
 from matriarch.decide.cron import Fires
 from matriarch.decide.jobs import JobFacts, JobState, Result
@@ -267,7 +267,7 @@ def test_the_newest_drill_that_passed_is_remembered_through_any_number_of_failur
             drills = schedule["status"]["drills"]
             assert len(drills) <= KEPT
             assert next(d["backupId"] for d in drills if d["result"] == "Passed") == "id1"
-            assert "matriarch_drill_last_success_timestamp_seconds" in figures(
+            assert "matriarch_drill_last_success_timestamp_seconds" in drill_gauges(
                 schedule["status"], asked=True, overdue=False
             )
 
@@ -304,7 +304,7 @@ async def test_a_failed_drill_is_forgotten_when_drills_are_given_up_but_one_by_h
     assert status["lastDrill"] == last
     assert ("Restorable" in {c["type"] for c in status["conditions"]}) == told
     assert ("matriarch_drill_failed" in METRICS.schedules["prod", "orders", "nightly"]) == told
-    (met,) = objectives.look(await gather("prod", "orders", there.env())).conditions
+    (met,) = objectives.evaluate_objectives(await gather("prod", "orders", there.env())).conditions
     assert met.reason == ("DrillFailed" if told else "NotDrilled")
 
 

@@ -11,7 +11,7 @@ from matriarch.controller.backup.status import rfc3339
 from matriarch.controller.restore.gather import _safety
 from matriarch.controller.restore.status import restore_status
 from matriarch.decide.jobs import JobState, Phase
-from matriarch.decide.restore.application import keeps_out
+from matriarch.decide.restore.application import refuses_clients
 from matriarch.decide.restore.facts import Mode, RestoreFacts, RestorePlan, SafetyFacts, Step
 from matriarch.decide.restore.plan import READY_WITHIN, plan_restore
 from tests.unit.support.restore_world import (
@@ -177,7 +177,7 @@ def test_a_full_volume_is_found_before_anybody_is_stopped_or_refused(room: int, 
     if step is Step.VERIFY:
         assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "NoRoom")
         assert "keeps its existing data" in plan.verdict.message
-        assert not keeps_out(plan.steps)
+        assert not refuses_clients(plan.steps)
         assert Step.STOP_APPLICATION not in plan.steps
 
 

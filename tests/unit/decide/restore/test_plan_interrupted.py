@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from matriarch.decide.jobs import JobFacts, JobState, Phase, Result
-from matriarch.decide.restore.application import keeps_out
+from matriarch.decide.restore.application import refuses_clients
 from matriarch.decide.restore.facts import (
     STEPS,
     HoldFacts,
@@ -135,7 +135,7 @@ class World:
     def happens(self, event: str) -> None:
         if event == "agents hear":
             over = self.phase is not None and self.phase.over
-            self.closed = self.mode.in_place and not over and keeps_out(self.steps)
+            self.closed = self.mode.in_place and not over and refuses_clients(self.steps)
             if over:  # the controller looks at what is over, too
                 self.start_again()
         if event == "application ends":

@@ -23,7 +23,7 @@ from matriarch.decide.restore.recovery_target import PATIENCE, SETTLED, is_settl
 from matriarch.engines.postgresql.recovery import plan as recovery_plan
 from matriarch.engines.postgresql.recovery.plan import RecoveryPlan
 from matriarch.engines.postgresql.recovery.replay import NotReached, Replayed
-from matriarch.engines.postgresql.recovery.volume import _or_to_its_end
+from matriarch.engines.postgresql.recovery.volume import _replay_to_target_or_end
 from matriarch.jobs.spec import RecoverTask, RecoveryTarget, VerifyTask, WalPoint
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository.stores.base import Store
@@ -90,9 +90,9 @@ async def test_the_end_is_that_of_the_first_replay(tmp_path: Path, ends: int) ->
     known = cast("RecoveryPlan", type("Known", (), {"whole": 5 * SEGMENT_SIZE, "route": route}))
     if ends < 5:
         with pytest.raises(Unavailable, match="a WAL file in between"):
-            await _or_to_its_end(TIME, known, tmp_path, run)
+            await _replay_to_target_or_end(TIME, known, tmp_path, run)
     else:
-        assert (await _or_to_its_end(TIME, known, tmp_path, run)).timeline == 3
+        assert (await _replay_to_target_or_end(TIME, known, tmp_path, run)).timeline == 3
     assert "restore_command = 'false'" in runs[1]
     assert "recovery_target_timeline = '2'" in runs[1]
     assert "recovery_target_time = ''" in runs[1]
@@ -104,7 +104,7 @@ async def test_without_the_source_s_word_it_is_not_taken_for_reached(tmp_path: P
 
     known = cast("RecoveryPlan", type("Unknown", (), {"whole": None, "route": None}))
     with pytest.raises(NotReached):
-        await _or_to_its_end(TIME, known, tmp_path, run)
+        await _replay_to_target_or_end(TIME, known, tmp_path, run)
 
 
 @pytest.mark.parametrize("comes", [True, False])
@@ -141,11 +141,11 @@ def test_the_newest_without_later_wal_is_said_to_be_the_backup_s_end(
     origin = SimpleNamespace(system_identifier="7")
     body = SimpleNamespace(id="b", physical=physical, finished="2026-03-01T02:00:00.000Z", suspect=False, origin=origin)
     monkeypatch.setattr(recovery_plan.physical_restore, "find", lambda *_: SimpleNamespace(body=body))
-    monkeypatch.setattr(recovery_plan.unpacking, "merged", lambda *_: None)
+    monkeypatch.setattr(recovery_plan.unpacking, "merge_chain", lambda *_: None)
     monkeypatch.setattr(recovery_plan, "_same_version", lambda _: None)
     there = Archive(histories={}, segments={(1, number): NOW for number in archived})
     monkeypatch.setattr(recovery_plan, "read_archive", lambda *_: there)
-    found = recovery_plan.find_way(cast("Store", MemoryStore()), "b", (), RecoveryTarget(kind="latest"))
+    found = recovery_plan.plan_recovery(cast("Store", MemoryStore()), "b", (), RecoveryTarget(kind="latest"))
     assert says in found.choice
     assert bool(found.choice) == bool(says)
 

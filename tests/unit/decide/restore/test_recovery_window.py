@@ -15,7 +15,7 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailabl
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.recovery import system_identifier
 from matriarch.engines.postgresql.recovery.plan import target_of
-from matriarch.engines.postgresql.recovery.replay import NotReached, _settings, _why
+from matriarch.engines.postgresql.recovery.replay import NotReached, _error_from_log, _settings
 from matriarch.engines.postgresql.recovery.volume import RecoveryRequest, _archive
 from matriarch.jobs.result import RecoverResult, Result, exit_code
 from matriarch.jobs.runner import reason_of
@@ -83,7 +83,7 @@ LAST = "LOG:  last completed transaction was at log time 2026-03-01 14:05:00.123
     ],
 )  # fmt: skip
 def test_what_postgresql_s_end_means(said: list[str], kind: type[MatriarchError], word: str) -> None:
-    error = _why(deque(said))
+    error = _error_from_log(deque(said))
     assert type(error) is kind
     assert word in str(error)
 

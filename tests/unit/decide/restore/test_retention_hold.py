@@ -11,7 +11,7 @@ from matriarch.common.reasons import Reason
 from matriarch.controller.queue import Key
 from matriarch.controller.schedule.reconcile import reconcile_schedule
 from matriarch.decide.restore.drill import LastDrill
-from matriarch.decide.restore.retention_hold import doubted, frozen_by
+from matriarch.decide.restore.retention_hold import blocking_drill, hold_message
 from matriarch.engines.postgresql.drill import physical
 from matriarch.engines.postgresql.wal_archive.fetcher import FetchResult
 from matriarch.kube.client import Object
@@ -40,20 +40,20 @@ def last(reason: str, message: str = "It is so.") -> LastDrill:
     ],
 )
 def test_the_newest_drill_that_tells_of_a_backup_counts(newest_first: tuple[str, ...], doubt: str | None) -> None:
-    found = doubted(last(reason) for reason in newest_first)
+    found = blocking_drill(last(reason) for reason in newest_first)
     assert (found.reason if found else None) == doubt
 
 
 def test_whatever_means_damage_is_a_doubt_and_a_full_volume_is_none() -> None:
     damage = list(Reason)[list(Reason).index(Reason.OBJECT_CORRUPT) :]
-    assert {r for r in damage if doubted([last(str(r))]) is None} == {Reason.TIMED_OUT}
+    assert {r for r in damage if blocking_drill([last(str(r))]) is None} == {Reason.TIMED_OUT}
     full = 'PostgreSQL does not come up: could not write to file "x": No space left on device'
-    assert doubted([last("RestoreFailed", full)]) is None
-    assert doubted([last("RestoreFailed")]) is not None
+    assert blocking_drill([last("RestoreFailed", full)]) is None
+    assert blocking_drill([last("RestoreFailed")]) is not None
 
 
 def test_what_is_said_names_the_backup_and_the_ways_out() -> None:
-    said = frozen_by(last("ObjectCorrupt"), "nightly")
+    said = hold_message(last("ObjectCorrupt"), "nightly")
     assert len(said) <= 1024
     for word in ("Backup b1", "ObjectCorrupt", "matriarch drill nightly", "delete-backup", "spec.drill"):
         assert word in said
@@ -148,4 +148,4 @@ async def test_a_store_that_was_away_while_wal_was_replayed_is_no_damage(reason:
     with pytest.raises(kind, match="no answer") as raised:
         await physical._started(start, [FetchResult("no", "00000001: no answer", reason)])
     failed = last(str(raised.value.reason))
-    assert (doubted([failed]) is None) is (kind is Unavailable)
+    assert (blocking_drill([failed]) is None) is (kind is Unavailable)

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from matriarch.decide.restore.recovery_window import BaseBackup
-from matriarch.decide.restore.wal_gaps import SETTLED, WalGap, condition, holes
+from matriarch.decide.restore.wal_gaps import SETTLED, WalGap, condition, find_gaps
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import Switch
 
@@ -94,21 +94,21 @@ def test_holes(
     lines: dict[int, tuple[Switch, ...]],
     wanted: list[WalGap],
 ) -> None:
-    assert list(holes(bases, files, lines, NOW)) == wanted
+    assert list(find_gaps(bases, files, lines, NOW)) == wanted
 
 
 def test_what_is_on_its_way_is_not_missing() -> None:
     files = stored(range(3, 20)) | {(1, 21): NOW - SETTLED / 2}
-    assert holes([base(5)], files, {}, NOW) == ()
-    assert holes([base(5)], files, {}, NOW + SETTLED) != ()
+    assert find_gaps([base(5)], files, {}, NOW) == ()
+    assert find_gaps([base(5)], files, {}, NOW + SETTLED) != ()
     late = stored([*range(3, 19), 20]) | {(1, 19): NOW}
-    assert holes([base(5)], late, {}, NOW) == ()
+    assert find_gaps([base(5)], late, {}, NOW) == ()
 
 
 def test_what_nobody_can_tell_is_not_called_continuous() -> None:
-    unread = holes([base(5)], stored(range(3, 20), range(20, 30)), {}, NOW, unread={2: "no key was given"})
+    unread = find_gaps([base(5)], stored(range(3, 20), range(20, 30)), {}, NOW, unread={2: "no key was given"})
     for found, why in (
-        (holes([], stored([3, 9]), {}, NOW), "no good physical backup"),
+        (find_gaps([], stored([3, 9]), {}, NOW), "no good physical backup"),
         (unread, "00000002.history cannot be read (no key was given)"),
     ):
         assert isinstance(found, str)

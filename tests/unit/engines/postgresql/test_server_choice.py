@@ -9,7 +9,7 @@ import pytest
 
 from matriarch.common.errors import Unavailable
 from matriarch.engines.postgresql import server as module
-from matriarch.engines.postgresql.server import MAX_REPLAY_DELAY, Prefer, Server, ServerFacts, choose
+from matriarch.engines.postgresql.server import MAX_REPLAY_DELAY, Prefer, Server, ServerFacts, choose_server
 
 LATE = MAX_REPLAY_DELAY + 1
 
@@ -39,7 +39,7 @@ def answers(monkeypatch: pytest.MonkeyPatch) -> None:
     async def look(session: Found) -> ServerFacts:
         return ServerFacts("17.6", 170006, "7", 1, cast(Any, session.role), None, None, False, session.delay)
 
-    monkeypatch.setattr(module, "look", look)
+    monkeypatch.setattr(module, "read_server_facts", look)
 
 
 @pytest.mark.parametrize(
@@ -53,4 +53,4 @@ def answers(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 async def test_the_one_that_is_read(servers: list[Found], prefer: Prefer, read: str) -> None:
-    assert cast(Any, await choose(cast(list[Server], servers), prefer)) == read
+    assert cast(Any, await choose_server(cast(list[Server], servers), prefer)) == read

@@ -16,9 +16,9 @@ from matriarch.postgres.config.settings import (
     ServerSettings,
     StreamSettings,
     computed_sizes,
-    held_up,
     include_main,
-    lacking,
+    is_raised_by_floors,
+    lower_than_primary,
     parse_stream,
     render_main,
     render_stream,
@@ -67,19 +67,19 @@ def test_libraries_are_joined_once_each() -> None:
 
 def test_what_keeps_a_standby_above_what_is_wanted_is_seen() -> None:
     """Lowered on the primary, not yet replayed here: what is written now must be written again later."""
-    assert held_up({"max_connections": "120"}, {"max_connections": 150})
-    assert held_up({}, {"max_worker_processes": 10_000})
-    assert not held_up({"max_connections": "120"}, {"max_connections": 120})
-    assert not held_up({"max_connections": "150"}, {})
-    assert held_up({"max_replication_slots": "20"}, {"max_replication_slots": 21})
+    assert is_raised_by_floors({"max_connections": "120"}, {"max_connections": 150})
+    assert is_raised_by_floors({}, {"max_worker_processes": 10_000})
+    assert not is_raised_by_floors({"max_connections": "120"}, {"max_connections": 120})
+    assert not is_raised_by_floors({"max_connections": "150"}, {})
+    assert is_raised_by_floors({"max_replication_slots": "20"}, {"max_replication_slots": 21})
 
 
 def test_what_a_standby_has_less_of_than_its_primary_is_named() -> None:
     running = {"max_connections": 100, "max_worker_processes": 8, "max_wal_senders": 32}
-    assert lacking(running, {"max_connections": 150, "max_worker_processes": 8, "max_wal_senders": 10}) == (
+    assert lower_than_primary(running, {"max_connections": 150, "max_worker_processes": 8, "max_wal_senders": 10}) == (
         "max_connections",
     )
-    assert lacking(running, running) == lacking(running, {}) == ()
+    assert lower_than_primary(running, running) == lower_than_primary(running, {}) == ()
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ from requests.exceptions import (
 
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.repository.stores.gcs_errors import explain
-from matriarch.repository.stores.gcs_protocol import is_missing, is_taken, may_have_worked, status_of
+from matriarch.repository.stores.gcs_protocol import is_missing, is_precondition_failed, may_have_worked, status_of
 
 WHERE = "gs://backups/orders"
 
@@ -93,5 +93,5 @@ def test_a_bug_is_none_of_these() -> None:
     ],
 )
 def test_what_became_of_a_request(error: Exception, missing: bool, taken: bool, perhaps: bool) -> None:
-    assert (is_missing(error), is_taken(error), may_have_worked(error)) == (missing, taken, perhaps)
+    assert (is_missing(error), is_precondition_failed(error), may_have_worked(error)) == (missing, taken, perhaps)
     assert status_of(error) == getattr(error, "code", None)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from matriarch.api.quantities import quantity
-from matriarch.engines.postgresql.dump.backup import to_store
+from matriarch.engines.postgresql.dump.backup import estimate_stored_size
 from matriarch.repository.spec import S3Store
 from matriarch.repository.stores import s3
 from matriarch.repository.stores import s3 as stores_s3
@@ -59,7 +59,7 @@ def test_memory_has_a_bound_for_normal_sizes(stored: int) -> None:
 @pytest.mark.parametrize("size", [GIB, 205 * GIB, 480 * GIB, 1000 * GIB])
 def test_random_bytes_fit_into_the_memory_of_the_job(size: int, compression: bool, most: float) -> None:
     """`most`: bytes stored for each of a database that is all random bytea."""
-    estimate = to_store(size, compression=compression)
+    estimate = estimate_stored_size(size, compression=compression)
     left, parts = int(size * most), []
     while left > 0:
         parts.append(min(left, stores_s3.part_size(estimate, len(parts) + 1)))

@@ -21,7 +21,13 @@ from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.basebackup import wal
-from matriarch.engines.postgresql.basebackup.delta import Delta, ParentFile, cut, of_relation, unchanged
+from matriarch.engines.postgresql.basebackup.delta import (
+    Delta,
+    ParentFile,
+    find_unchanged,
+    plan_relation_delta,
+    split_into_packs,
+)
 from matriarch.engines.postgresql.basebackup.exclude import CONTROL, is_logged
 from matriarch.engines.postgresql.basebackup.file_map import INCREMENTAL, VERSION, Directory, File, FileMap, Piece
 from matriarch.engines.postgresql.basebackup.objects import Sealing, folder
@@ -33,7 +39,7 @@ from matriarch.engines.postgresql.basebackup.parent import ParentBackup, find_ba
 from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.engines.postgresql.basebackup.session import BackupStart, begin, connected, end, read_control
 from matriarch.engines.postgresql.basebackup.walk import Tree, walk
-from matriarch.engines.postgresql.databases import largest
+from matriarch.engines.postgresql.databases import describe_largest
 from matriarch.engines.postgresql.dump.backup import is_whole
 from matriarch.engines.postgresql.origin import origin_of, require_system
 from matriarch.engines.postgresql.server import ServerFacts, Session, not_the_primary
@@ -93,7 +99,7 @@ def _finished(request: PhysicalBackupRequest) -> OpenedManifest | None:
     for manifest in catalog.read_catalog(store, lambda backup: backup.startswith(chosen.id)).manifests:
         if manifest.body.kind == "physical" and names.is_attempt_of(manifest.name, chosen):
             opened = manifest_reader.open_own(store, manifest, request.key)
-            if _is_all_there(store, opened.body):
+            if _all_objects_exist(store, opened.body):
                 return opened
     return None
 
@@ -116,22 +122,22 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
         require_system(request.cluster, begun.facts)
         await asyncio.to_thread(ownership.claim, request.store, request.cluster, begun.facts.system_identifier, started)
         sealing = _sealing(request, name, begun.facts)
-        base, of_it = await _base(request, session, begun)
+        base, of_it = await _choose_parent(request, session, begun)
         async with Marker(request.store, name.id, base.parent.body.id if base else None) as marker:
-            if base is not None and not await asyncio.to_thread(lineage.is_there, request.store, base.parent):
+            if base is not None and not await asyncio.to_thread(lineage.is_parent_intact, request.store, base.parent):
                 of_it, base = Lineage(type="full", because=f"{base.parent.body.id} is being deleted."), None
             tree = await in_thread(lambda: walk(request.pgdata, request.stop.check))
             plan = await in_thread(lambda: _plan(request, tree, base, begun.segment_blocks))
             request.tracker.step("Reading", bytes_total=plan.size)
             crew = PackWorkers(request, sealing, begun, session.is_closed)
             data = await in_thread(lambda: crew.read(packs(plan.whole)))
-            pages = await in_thread(lambda: crew.read(cut(plan.deltas)))
+            pages = await in_thread(lambda: crew.read(split_into_packs(plan.deltas)))
             request.tracker.step("Completing")
             # A standby's pg_control holds the minimum recovery point. Read it after all pages and before backup mode
             # ends.
             control = await asyncio.to_thread(read_control, request.pgdata)
             ended = await end(session, begun, request.pgdata)
-            databases = await largest(session, begun.facts, format_lsn(ended.stop_lsn))
+            databases = await describe_largest(session, begun.facts, format_lsn(ended.stop_lsn))
             told = await summaries_before(session, begun, request.pgdata)
             needed = wal.segments(begun.facts.timeline, begun.start_lsn, ended.stop_lsn, begun.segment_size)
             system = begun.facts.system_identifier
@@ -152,7 +158,7 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
             body = _body(
                 request, name, started, begun, sealing, contents, stored_map, read, ended.stop_lsn, files, of_it
             )
-            body = _warned(body, [*off, *tree.skipped[:_SHOWN]], contents)
+            body = _add_warnings(body, [*off, *tree.skipped[:_SHOWN]], contents)
             details = Details(sections=(), databases=databases, role_passwords=True)
             return await in_thread(
                 lambda: complete(
@@ -162,14 +168,14 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
                     sealing.dek,
                     marker,
                     [request.key] if request.key else [],
-                    lambda b: _is_all_there(request.store, b) and _has_parent(request.store, base),
+                    lambda b: _all_objects_exist(request.store, b) and _has_parent(request.store, base),
                     next_xid=ended.next_xid,
                     summaries=told,
                 )
             )
 
 
-async def _base(
+async def _choose_parent(
     request: PhysicalBackupRequest, session: Session, begun: BackupStart
 ) -> tuple[ParentBackup | None, Lineage | None]:
     """Return the parent of an incremental backup, if there is one, and the lineage for the manifest."""
@@ -192,17 +198,17 @@ async def _base(
 
 
 def _has_parent(store: Store, base: ParentBackup | None) -> bool:
-    return base is None or lineage.is_there(store, base.parent)
+    return base is None or lineage.is_parent_intact(store, base.parent)
 
 
 def _plan(request: PhysicalBackupRequest, tree: Tree, base: ParentBackup | None, segment_blocks: int) -> _Plan:
     files = sorted(tree.files, key=order)
     if base is None:
         return _Plan(tuple(files))
-    deltas = {d.file.path: d for f in files if (d := of_relation(f, base.files, base.changes, segment_blocks))}
+    deltas = {d.file.path: d for f in files if (d := plan_relation_delta(f, base.files, base.changes, segment_blocks))}
     others = {f.path: f for f in files if f.path not in deltas}
     compared = [f for f in others.values() if not is_logged(f.path)]
-    same = unchanged(request.pgdata, compared, base.files, request.stop.check)
+    same = find_unchanged(request.pgdata, compared, base.files, request.stop.check)
     return _Plan(
         tuple(f for f in others.values() if f.path not in same),
         tuple(deltas.values()),
@@ -316,7 +322,7 @@ def _body(
     )
 
 
-def _warned(body: Body, warnings: list[str], contents: FileMap) -> Body:
+def _add_warnings(body: Body, warnings: list[str], contents: FileMap) -> Body:
     if body.encryption is None:
         warnings.append("This backup is not encrypted: anyone with read access to the store can read the data.")
     if body.physical is not None and body.physical.pages == "off":
@@ -330,5 +336,5 @@ def _warned(body: Body, warnings: list[str], contents: FileMap) -> Body:
     return replace(body, warnings=tuple(warnings))
 
 
-def _is_all_there(store: Store, body: Body) -> bool:
+def _all_objects_exist(store: Store, body: Body) -> bool:
     return catalog.is_complete(store, Manifest(body, "")) and is_whole(store, body.object)

@@ -63,7 +63,7 @@ def _digest(file: File) -> str | None:
     return None
 
 
-def of_relation(
+def plan_relation_delta(
     found: DataFile, known: Mapping[str, ParentFile], changes: Changes, segment_blocks: int
 ) -> Delta | None:
     """Return the pages to read from a relation file. Pure.
@@ -94,7 +94,7 @@ def of_relation(
     return Delta(found, pages, kept * PAGE)
 
 
-def unchanged(
+def find_unchanged(
     root: Path, files: Iterable[DataFile], known: Mapping[str, ParentFile], check: Callable[[], None]
 ) -> dict[str, ParentFile]:
     """Read `files` and return those whose content is the same as in the parent."""
@@ -123,7 +123,7 @@ def _sha256(root: Path, path: str, size: int) -> str | None:
     return digest.hexdigest() if done == size else None
 
 
-def cut(deltas: Iterable[Delta], limit: int = PACK) -> Iterator[tuple[FileRange, ...]]:
+def split_into_packs(deltas: Iterable[Delta], limit: int = PACK) -> Iterator[tuple[FileRange, ...]]:
     """Divide the pages of the deltas into packs of at most `limit` bytes, a multiple of the page size. Pure."""
     held: list[FileRange] = []
     room = limit // PAGE

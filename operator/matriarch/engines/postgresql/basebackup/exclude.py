@@ -64,12 +64,12 @@ def is_logged(path: str) -> bool:
     return part is not None and part.fork == "main"
 
 
-def enters(folder: str) -> bool:
+def includes_contents(folder: str) -> bool:
     """Return whether the backup includes the contents of this directory."""
     return folder not in EMPTIED and not folder.rpartition("/")[2].startswith("pgsql_tmp")
 
 
-def left_out(path: str, is_there: Callable[[str], bool]) -> bool:
+def is_excluded(path: str, is_there: Callable[[str], bool]) -> bool:
     """Return whether a file is excluded. `is_there` reports whether another path exists."""
     folder, _, name = path.rpartition("/")
     if not folder and (name in _FILES or name.startswith(".s.PGSQL.")):

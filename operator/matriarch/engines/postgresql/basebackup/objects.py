@@ -139,7 +139,7 @@ class _Source:
             yield opener.finish()
             assert opener.header is not None
             if opener.header.object_id != wanted.object_id:
-                raise damaged(wanted.path, "its object ID does not match the backup")
+                raise damaged_object_error(wanted.path, "its object ID does not match the backup")
 
     def read(self, size: int = -1) -> bytes:
         while self._at >= len(self._held):
@@ -168,7 +168,7 @@ def read_object(store: Store, wanted: Pack, sealing: Sealing, role: str) -> Iter
         while count := reader.readinto(buffer):
             size += count
             if size > wanted.size:
-                raise damaged(wanted.path, f"its content exceeds the expected {wanted.size} bytes")
+                raise damaged_object_error(wanted.path, f"its content exceeds the expected {wanted.size} bytes")
             yield buffer[:count]
     except (Corrupt, Refused, zstandard.ZstdError) as error:
         reason = getattr(error, "reason", None)
@@ -177,18 +177,18 @@ def read_object(store: Store, wanted: Pack, sealing: Sealing, role: str) -> Iter
         if isinstance(error, Refused) and reason not in (Reason.WRONG_KEY, Reason.VERSION_UNSUPPORTED):
             raise  # The error came from the store.
         # The map is authentic and has the right key and version, so an object that contradicts it was altered.
-        raise damaged(wanted.path, str(error)) from error
+        raise damaged_object_error(wanted.path, str(error)) from error
     if source.size != wanted.stored_size:
-        raise damaged(wanted.path, f"it has {source.size} bytes instead of {wanted.stored_size}")
+        raise damaged_object_error(wanted.path, f"it has {source.size} bytes instead of {wanted.stored_size}")
     if source.digest.hexdigest() != wanted.stored_sha256:
-        raise damaged(wanted.path, "its SHA-256 does not match the backup")
+        raise damaged_object_error(wanted.path, "its SHA-256 does not match the backup")
     if size != wanted.size:
-        raise damaged(wanted.path, f"its content has {size} bytes instead of {wanted.size}")
+        raise damaged_object_error(wanted.path, f"its content has {size} bytes instead of {wanted.size}")
 
 
 class DamagedObject(Corrupt):
     """A failed check whose message already names the object."""
 
 
-def damaged(path: str, why: str) -> DamagedObject:
+def damaged_object_error(path: str, why: str) -> DamagedObject:
     return DamagedObject(f"{path}: {why}", reason=Reason.OBJECT_CORRUPT)

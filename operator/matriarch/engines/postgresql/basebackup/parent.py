@@ -23,13 +23,13 @@ from matriarch.decide.backup.chain import (
     SourceServer,
     WalRange,
     choose_parent,
-    covering,
-    needed,
-    parted,
+    covering_summaries,
+    find_divergence,
+    required_wal_ranges,
 )
 from matriarch.engines.postgresql.basebackup import wal_summaries
 from matriarch.engines.postgresql.basebackup.delta import ParentFile, known_files
-from matriarch.engines.postgresql.basebackup.session import BackupStart, explained, patient
+from matriarch.engines.postgresql.basebackup.session import BackupStart, retry_on_conflict, translate_errors
 from matriarch.engines.postgresql.basebackup.wal_summaries import Changes
 from matriarch.engines.postgresql.recovery.unpacking import read_map
 from matriarch.engines.postgresql.server import Session
@@ -42,12 +42,12 @@ from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_body import Lineage
 from matriarch.repository.stores.base import Store
 
-_LOOKED_AT = 5  # Number of newest backups to consider, each with its whole chain.
+_MAX_CANDIDATES = 5  # Number of newest backups to consider, each with its whole chain.
 _PATIENCE = 75.0  # Seconds to wait without progress. An idle WAL summarizer sleeps for up to 30.
 _AT_MOST = 900.0
 _EVERY = 0.5
 _SOON = 5.0
-_SINCE = 170000  # The first server version with summarize_wal.
+_MIN_VERSION = 170000  # The first server version with summarize_wal.
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,14 +71,14 @@ async def find_base(
     stop: StopFlag,
 ) -> ParentBackup | FullBackup:
     """Return the parent backup, or the reason for a full backup. Raises Unavailable if the store fails."""
-    if begun.facts.version_number < _SINCE:
+    if begun.facts.version_number < _MIN_VERSION:
         return FullBackup(f"PostgreSQL {begun.facts.version} has no WAL summaries; they require version 17.")
-    with explained():
+    with translate_errors():
         reached = begun.start_lsn
         if begun.facts.role == "standby":
-            said = await patient(lambda: session.fetchval("SELECT pg_catalog.pg_last_wal_replay_lsn()::text"))
+            said = await retry_on_conflict(lambda: session.fetchval("SELECT pg_catalog.pg_last_wal_replay_lsn()::text"))
             reached = max(reached, parse_lsn(str(said)))
-    line = await asyncio.to_thread(_line, pgdata, begun.facts.timeline)
+    line = await asyncio.to_thread(_read_timeline_history, pgdata, begun.facts.timeline)
     if isinstance(line, FullBackup):
         return line
     source = SourceServer(
@@ -95,12 +95,12 @@ async def find_base(
     parent = choose_parent(found, source, max_increments)
     if isinstance(parent, FullBackup):
         return parent
-    files = await _summaries(session, pgdata, needed(parent, source), stop)
+    files = await _summaries(session, pgdata, required_wal_ranges(parent, source), stop)
     if isinstance(files, FullBackup):
         return files
     manifest = next(m for m in known.manifests if m.body.id == parent.id)
-    own = await asyncio.to_thread(wal_summaries.newest, pgdata, parent.timeline, parent.start)
-    if (other := parted(_covered(manifest.summaries), _covered(own))) is not None:
+    own = await asyncio.to_thread(wal_summaries.newest_digests, pgdata, parent.timeline, parent.start)
+    if (other := find_divergence(_covered(manifest.summaries), _covered(own))) is not None:
         return FullBackup(
             f"This server was rolled back: its WAL from {other} has changed since backup {parent.id} was made."
         )
@@ -135,7 +135,7 @@ def candidates(store: Store, known: Catalog, keys: Iterable[Kek]) -> list[Parent
     keys = tuple(keys)
     physical = [m for m in known.manifests if m.body.physical is not None]
     looks = lineage.ChainInspector(store, known, keys)
-    return [_candidate(m, looks) for m in physical[:_LOOKED_AT]]
+    return [_candidate(m, looks) for m in physical[:_MAX_CANDIDATES]]
 
 
 def _candidate(manifest: Manifest, looks: lineage.ChainInspector) -> ParentCandidate:
@@ -160,7 +160,7 @@ def _candidate(manifest: Manifest, looks: lineage.ChainInspector) -> ParentCandi
     )
 
 
-def _line(pgdata: Path, timeline: int) -> tuple[Switch, ...] | FullBackup:
+def _read_timeline_history(pgdata: Path, timeline: int) -> tuple[Switch, ...] | FullBackup:
     if timeline == 1:
         return ()
     try:
@@ -176,8 +176,8 @@ async def _summaries(
     ends, patience, last = time.monotonic() + _AT_MOST, time.monotonic() + _PATIENCE, ""
     while True:
         stop.check()
-        there = await asyncio.to_thread(wal_summaries.available, pgdata)
-        found = covering(wanted, there)
+        there = await asyncio.to_thread(wal_summaries.list_summaries, pgdata)
+        found = covering_summaries(wanted, there)
         if not isinstance(found, WalRange):
             if found and found[0].start != wanted[0].start:
                 # Summaries and backups both start at checkpoints. A mismatch means that the server was rolled back, for
@@ -187,7 +187,7 @@ async def _summaries(
                     f"This server has no checkpoint at {format_lsn(wanted[0].start)}, where the parent backup started."
                 )
             return [there[s] for s in found]
-        if await patient(lambda: session.fetchval("SELECT current_setting('summarize_wal')")) != "on":
+        if await retry_on_conflict(lambda: session.fetchval("SELECT current_setting('summarize_wal')")) != "on":
             return FullBackup(f"summarize_wal is off and no WAL summary covers {found}.")
         if any(s.timeline >= found.timeline and s.start > found.start for s in there):
             return FullBackup(
@@ -203,25 +203,29 @@ async def _summaries(
 
 
 async def summaries_before(session: Session, begun: BackupStart, pgdata: Path) -> dict[str, str]:
-    """Return the summary digests that a later backup must find again (see `wal_summaries.newest`).
+    """Return the summary digests that a later backup must find again (see `wal_summaries.newest_digests`).
 
     The result is empty if the server has no summaries. The summary that ends at the start of this backup appears
     shortly after that checkpoint, so this waits briefly for it.
     """
     ends = time.monotonic() + _SOON
     while True:
-        there = await asyncio.to_thread(wal_summaries.available, pgdata)
+        there = await asyncio.to_thread(wal_summaries.list_summaries, pgdata)
         late = there and not any(s.timeline == begun.facts.timeline and s.end >= begun.start_lsn for s in there)
         if not late or time.monotonic() > ends:
-            return await asyncio.to_thread(wal_summaries.newest, pgdata, begun.facts.timeline, begun.start_lsn)
-        with explained():
-            if await patient(lambda: session.fetchval("SELECT current_setting('summarize_wal')")) != "on":
+            return await asyncio.to_thread(wal_summaries.newest_digests, pgdata, begun.facts.timeline, begun.start_lsn)
+        with translate_errors():
+            if await retry_on_conflict(lambda: session.fetchval("SELECT current_setting('summarize_wal')")) != "on":
                 ends = 0.0
         await asyncio.sleep(_EVERY)
 
 
 def _covered(told: Mapping[str, str]) -> dict[WalRange, str]:
-    return {covered: digest for name, digest in told.items() if (covered := wal_summaries.stretch(name)) is not None}
+    return {
+        covered: digest
+        for name, digest in told.items()
+        if (covered := wal_summaries.parse_summary_name(name)) is not None
+    }
 
 
 async def _progress(session: Session) -> str:

@@ -25,7 +25,7 @@ from matriarch.engines.postgresql.basebackup import wal
 from matriarch.engines.postgresql.basebackup.control_file import SIZE, is_whole, system_identifier
 from matriarch.engines.postgresql.basebackup.exclude import CONTROL
 from matriarch.engines.postgresql.basebackup.page_checksums import PAGE
-from matriarch.engines.postgresql.server import Server, ServerFacts, Session, look
+from matriarch.engines.postgresql.server import Server, ServerFacts, Session, read_server_facts
 from matriarch.postgres.lsn import parse_lsn
 
 T = TypeVar("T")
@@ -78,15 +78,15 @@ async def begin(session: Session, pgdata: Path, label: str, waits: Callable[[], 
 
     Raises Refused (VersionUnsupported, BadSpec, PermissionDenied) or Unavailable (SourceChanged).
     """
-    with explained():
-        facts = await patient(lambda: look(session))
+    with translate_errors():
+        facts = await retry_on_conflict(lambda: read_server_facts(session))
         if facts.version_number < _OLDEST:
             raise Refused(
                 f"Physical backups need PostgreSQL 15 or later, but the server runs {facts.version}.",
                 reason=Reason.VERSION_UNSUPPORTED,
             )
-        await asyncio.to_thread(_is_its_directory, pgdata, facts.system_identifier, await _identity(session))
-        (init,) = await patient(
+        await asyncio.to_thread(_check_data_directory, pgdata, facts.system_identifier, await _identity(session))
+        (init,) = await retry_on_conflict(
             lambda: session.fetch(
                 "SELECT database_block_size AS page, blocks_per_segment AS blocks, bytes_per_wal_segment AS wal, "
                 "data_page_checksum_version AS checksums FROM pg_catalog.pg_control_init()"
@@ -99,7 +99,7 @@ async def begin(session: Session, pgdata: Path, label: str, waits: Callable[[], 
         await session.execute("SET idle_session_timeout = 0")
         if facts.version_number >= 170000:
             await session.execute("SET transaction_timeout = 0")  # The checkpoint can take arbitrarily long.
-        await patient(
+        await retry_on_conflict(
             lambda: session.fetch(
                 "SELECT pg_catalog.pg_create_physical_replication_slot($1, true, true)",
                 f"matriarch_backup_{secrets.token_hex(4)}",
@@ -108,27 +108,31 @@ async def begin(session: Session, pgdata: Path, label: str, waits: Callable[[], 
         if facts.role == "standby":
             # The restartpoint may take long. Run separately, it holds no snapshot that a recovery conflict could
             # cancel.
-            await _of_its_timeline(session, pgdata, init["wal"], waits)
-        start = await patient(lambda: session.fetchval("SELECT pg_catalog.pg_backup_start($1, true)::text", label))
+            await _await_restartpoint(session, pgdata, init["wal"], waits)
+        start = await retry_on_conflict(
+            lambda: session.fetchval("SELECT pg_catalog.pg_backup_start($1, true)::text", label)
+        )
         # Query again, because the checkpoint may have moved a standby to another timeline.
-        facts = await patient(lambda: look(session))
+        facts = await retry_on_conflict(lambda: read_server_facts(session))
     return BackupStart(facts, parse_lsn(start), init["checksums"] != 0, init["wal"], init["blocks"])
 
 
-async def _of_its_timeline(session: Session, pgdata: Path, segment_size: int, waits: Callable[[], None]) -> None:
+async def _await_restartpoint(session: Session, pgdata: Path, segment_size: int, waits: Callable[[], None]) -> None:
     """Force restartpoints until the standby has one on the timeline that it is replaying.
 
     Just after another server is promoted, a standby has only a checkpoint of the old timeline. A backup from there
     would end at the timeline switch and miss later commits. The new primary finishes its restartpoint before its first
     checkpoint, and each can take up to checkpoint_timeout.
     """
-    limit = await patient(
+    limit = await retry_on_conflict(
         lambda: session.fetchval("SELECT setting::int FROM pg_catalog.pg_settings WHERE name = 'checkpoint_timeout'")
     )
     until = time.monotonic() + 2 * limit + _PATIENCE
     while True:
-        await patient(lambda: session.execute("CHECKPOINT"))
-        of = await patient(lambda: session.fetchval("SELECT timeline_id FROM pg_catalog.pg_control_checkpoint()"))
+        await retry_on_conflict(lambda: session.execute("CHECKPOINT"))
+        of = await retry_on_conflict(
+            lambda: session.fetchval("SELECT timeline_id FROM pg_catalog.pg_control_checkpoint()")
+        )
         replayed = parse_lsn(await _replayed(session))
         follows = await asyncio.to_thread(wal.timeline_of, pgdata, replayed, segment_size)
         if follows is None or follows == of:
@@ -144,13 +148,13 @@ async def _of_its_timeline(session: Session, pgdata: Path, segment_size: int, wa
 
 
 async def _replayed(session: Session) -> str:
-    return str(await patient(lambda: session.fetchval("SELECT pg_catalog.pg_last_wal_replay_lsn()::text")))
+    return str(await retry_on_conflict(lambda: session.fetchval("SELECT pg_catalog.pg_last_wal_replay_lsn()::text")))
 
 
 async def end(session: Session, begun: BackupStart, pgdata: Path) -> BackupStop:
     """End backup mode and check that the role and timeline have not changed. Raises Unavailable (SourceChanged)."""
-    with explained():
-        (row,) = await patient(
+    with translate_errors():
+        (row,) = await retry_on_conflict(
             lambda: session.fetch(
                 "SELECT lsn::text AS lsn, labelfile, spcmapfile "
                 "FROM pg_catalog.pg_backup_stop(wait_for_archive => false)"
@@ -164,9 +168,9 @@ async def end(session: Session, begun: BackupStart, pgdata: Path) -> BackupStop:
             stop_lsn = max(stop_lsn, replayed)
             # pg_control shows a new timeline only after the first restartpoint on it. WAL files show it at once.
             follows = await asyncio.to_thread(wal.timeline_of, pgdata, replayed - 1, begun.segment_size)
-        next_xid = await patient(lambda: session.fetchval(_NEXT_XID))
-        facts = await patient(lambda: look(session))
-        kept = await patient(
+        next_xid = await retry_on_conflict(lambda: session.fetchval(_NEXT_XID))
+        facts = await retry_on_conflict(lambda: read_server_facts(session))
+        kept = await retry_on_conflict(
             lambda: session.fetchval(
                 "SELECT wal_status FROM pg_catalog.pg_replication_slots WHERE slot_name LIKE 'matriarch_backup_%' "
                 "AND active_pid = pg_catalog.pg_backend_pid()"
@@ -199,7 +203,7 @@ async def end(session: Session, begun: BackupStart, pgdata: Path) -> BackupStop:
     return BackupStop(stop_lsn, row["labelfile"], next_xid)
 
 
-async def patient(ask: Callable[[], Awaitable[T]]) -> T:
+async def retry_on_conflict(ask: Callable[[], Awaitable[T]]) -> T:
     """Run a query, retrying for a while if a standby cancels it because replay must remove rows that it can see."""
     end, pause = time.monotonic() + _PATIENCE, 0.0
     while True:
@@ -218,10 +222,10 @@ def _field(label: str, name: str) -> str:
 
 async def _identity(session: Session) -> str:
     """Return the server's postmaster.pid. Its process ID, directory and start time identify the server uniquely."""
-    return str(await patient(lambda: session.fetchval("SELECT pg_catalog.pg_read_file('postmaster.pid')")))
+    return str(await retry_on_conflict(lambda: session.fetchval("SELECT pg_catalog.pg_read_file('postmaster.pid')")))
 
 
-def _is_its_directory(pgdata: Path, system: str, lock_file: str) -> None:
+def _check_data_directory(pgdata: Path, system: str, lock_file: str) -> None:
     try:
         mine = (pgdata / "postmaster.pid").read_text()
         control = read_control(pgdata)
@@ -250,7 +254,7 @@ def read_control(pgdata: Path) -> bytes:
 
 
 @contextmanager
-def explained() -> Iterator[None]:
+def translate_errors() -> Iterator[None]:
     """Translate PostgreSQL and connection errors into Refused or Unavailable."""
     try:
         yield

@@ -29,7 +29,7 @@ def timeline_of(pgdata: Path, lsn: int, segment_size: int) -> int | None:
     return max((int(name[:8], 16) for name in found), default=None)
 
 
-def fault(head: bytes, name: str, size: int, system_identifier: str, segment_size: int) -> str | None:
+def find_segment_fault(head: bytes, name: str, size: int, system_identifier: str, segment_size: int) -> str | None:
     """Return what is wrong with a segment that starts with the bytes `head`, or None if it is valid. Pure."""
     if size != segment_size:
         return f"it has {size} bytes instead of {segment_size}"
@@ -58,9 +58,9 @@ def find(pgdata: Path, names: tuple[str, ...], system_identifier: str, segment_s
                 head = file.read(_HEADER.size)
             facts = path.stat()
         except OSError as error:
-            raise _gone(name, str(error.strerror)) from error
-        if why := fault(head, name, facts.st_size, system_identifier, segment_size):
-            raise _gone(name, why)
+            raise _unusable_wal_error(name, str(error.strerror)) from error
+        if why := find_segment_fault(head, name, facts.st_size, system_identifier, segment_size):
+            raise _unusable_wal_error(name, why)
         found.append(DataFile(f"pg_wal/{name}", facts.st_size, int(facts.st_mtime), 0o600))
     return found
 
@@ -73,11 +73,11 @@ def history(pgdata: Path, timeline: int) -> list[DataFile]:
     try:
         facts = (pgdata / "pg_wal" / name).stat()
     except OSError as error:
-        raise _gone(name, str(error.strerror)) from error
+        raise _unusable_wal_error(name, str(error.strerror)) from error
     return [DataFile(f"pg_wal/{name}", facts.st_size, int(facts.st_mtime), 0o600)]
 
 
-def _gone(name: str, why: str) -> Unavailable:
+def _unusable_wal_error(name: str, why: str) -> Unavailable:
     return Unavailable(
         f"The backup was aborted because it cannot use the WAL file {name}: {why}. Try again.",
         reason=Reason.SOURCE_CHANGED,

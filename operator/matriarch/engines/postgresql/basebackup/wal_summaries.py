@@ -6,8 +6,8 @@ The files are parsed directly because pg_wal_summary_contents() omits two cases:
 or recreated and not written to afterwards, and a database that was copied as files.
 
 Only main forks are taken from the summaries. The free space map is not fully logged, and a truncation of the visibility
-map is recorded in heap pages, so both forks are compared as whole files (see delta.py). Only `available`, `newest` and
-`read` do I/O.
+map is recorded in heap pages, so both forks are compared as whole files (see delta.py). Only `list_summaries`,
+`newest_digests` and `read` do I/O.
 """
 
 from __future__ import annotations
@@ -41,22 +41,22 @@ NO_LIMIT = 0xFFFFFFFF
 Pages = npt.NDArray[np.uint32]
 
 
-def available(pgdata: Path) -> dict[WalRange, Path]:
+def list_summaries(pgdata: Path) -> dict[WalRange, Path]:
     """Return the summary files by the WAL range they cover. The directory is missing if none was ever written."""
     found = {}
     for path in (pgdata / FOLDER).glob("*.summary"):
-        if (covered := stretch(path.stem)) is not None:
+        if (covered := parse_summary_name(path.stem)) is not None:
             found[covered] = path
     return found
 
 
-def newest(pgdata: Path, timeline: int, until: int) -> dict[str, str]:
+def newest_digests(pgdata: Path, timeline: int, until: int) -> dict[str, str]:
     """Return the SHA-256 of the newest summaries up to `until`, by name, to identify this WAL history.
 
     The same WAL produces the same summary on every server. Different WAL produces the same summary only if it has the
     same length between the same checkpoints and modifies the same pages.
     """
-    there = sorted((s, path) for s, path in available(pgdata).items() if s.timeline == timeline and s.end <= until)
+    there = sorted((s, path) for s, path in list_summaries(pgdata).items() if s.timeline == timeline and s.end <= until)
     found = {}
     for _, path in there[-_TOLD:]:
         with contextlib.suppress(FileNotFoundError):  # The server removes files after wal_summary_keep_time.
@@ -64,7 +64,7 @@ def newest(pgdata: Path, timeline: int, until: int) -> dict[str, str]:
     return found
 
 
-def stretch(name: str) -> WalRange | None:
+def parse_summary_name(name: str) -> WalRange | None:
     """Return the WAL range that a summary's name encodes, or None if the name is invalid."""
     match = _NAME.fullmatch(f"{name}.summary")
     return WalRange(int(match[1], 16), int(match[2], 16), int(match[3], 16)) if match is not None else None

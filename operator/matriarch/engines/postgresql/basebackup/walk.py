@@ -13,7 +13,7 @@ from pathlib import Path
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.basebackup.exclude import WAL_FOLDERS, enters, left_out
+from matriarch.engines.postgresql.basebackup.exclude import WAL_FOLDERS, includes_contents, is_excluded
 from matriarch.engines.postgresql.basebackup.pack_plan import DataFile
 
 
@@ -66,9 +66,9 @@ def walk(root: Path, check: Callable[[], None] = lambda: None) -> Tree:
                 if name.startswith("pgsql_tmp"):
                     continue
                 folders.append(DataSubdirectory(path, mode if stat.S_ISDIR(facts.st_mode) else 0o700))
-                if enters(path):
+                if includes_contents(path):
                     waiting.append(path)
-            elif left_out(path, lambda other: other.rpartition("/")[2] in entries):  # noqa: B023 - used at once
+            elif is_excluded(path, lambda other: other.rpartition("/")[2] in entries):  # noqa: B023 - used at once
                 continue
             elif not stat.S_ISREG(facts.st_mode):
                 skipped.append(f"{path} is not a regular file and is not in the backup.")

@@ -32,7 +32,7 @@ class ContentSummary:
     tables: int
 
 
-async def holds(place: TemporaryServer) -> ContentSummary:
+async def count_contents(place: TemporaryServer) -> ContentSummary:
     """Count the user's databases and tables.
 
     Raises Corrupt (EmptyBackup) if there is no table, because an empty server would pass every integrity check.
@@ -70,7 +70,7 @@ async def amcheck(place: TemporaryServer, how: Amcheck, stop: StopFlag) -> None:
     await pg_amcheck.amcheck(options, place.server.environment(name="matriarch drill"), "the restored data", stop)
 
 
-async def ask(place: TemporaryServer, queries: Sequence[DrillQuery]) -> None:
+async def run_queries(place: TemporaryServer, queries: Sequence[DrillQuery]) -> None:
     """Run the user's queries, each in a read-only transaction, as a role that can read everything but not write.
 
     Raises Refused (QueryFailed), naming the query.
@@ -90,10 +90,10 @@ async def ask(place: TemporaryServer, queries: Sequence[DrillQuery]) -> None:
     for query in queries:
         if query.database not in there:
             raise _failed(query, f"the backup has no database {query.database}")
-        await _one(place, role, query)
+        await _run_query(place, role, query)
 
 
-async def _one(place: TemporaryServer, role: str, query: DrillQuery) -> None:
+async def _run_query(place: TemporaryServer, role: str, query: DrillQuery) -> None:
     limit = str(round(query.timeout * 1000))
     given = {"default_transaction_read_only": "on", "statement_timeout": limit, "application_name": "matriarch drill"}
     session: Session | None = None
@@ -110,7 +110,7 @@ async def _one(place: TemporaryServer, role: str, query: DrillQuery) -> None:
             async with made.transaction(readonly=True):
                 # Override any value that ALTER DATABASE or ALTER ROLE has set.
                 await made.execute(f"SET LOCAL statement_timeout = {limit}")
-                why = await (_compare(made, query) if query.expect is not None else _true(made, query))
+                why = await (_compare(made, query) if query.expect is not None else _check_true(made, query))
     except TimeoutError:
         raise _failed(query, f"it did not finish within {query.timeout:g} s") from None
     except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
@@ -132,7 +132,7 @@ async def _compare(session: Session, query: DrillQuery) -> str | None:
     return f"it returned {shown} instead of {(query.expect or '')[:_SHOWN]!r}"
 
 
-async def _true(session: Session, query: DrillQuery) -> str | None:
+async def _check_true(session: Session, query: DrillQuery) -> str | None:
     statement = await session.prepare(query.sql.strip().rstrip(";"))
     columns = statement.get_attributes()
     boolean = len(columns) == 1 and columns[0].type.name == "bool"

@@ -14,10 +14,12 @@ async def run_drill(job: Job, task: DrillTask) -> Result:
     """Restore a backup into a temporary server and check it."""
     job.tracker = clock = Clock(throttle=job.tracker.throttle)
     done = await drill(job.spec, task, job.store, job.keys, clock, job.stop)
-    return Result(ok=True, task="drill", reason=Reason.COMPLETED, message=sentence(done, task.method), drill=done)
+    return Result(
+        ok=True, task="drill", reason=Reason.COMPLETED, message=summarize_drill(done, task.method), drill=done
+    )
 
 
-def sentence(done: DrillResult, method: str) -> str:
+def summarize_drill(done: DrillResult, method: str) -> str:
     what = "replay" if method == "physical" else "load"
     return (
         f"{done.backup_name} was restored in {duration(done.recovery)} ({duration(done.download)} to download "

@@ -27,7 +27,7 @@ from matriarch.engines.postgresql.drill.server import TemporaryServer
 from matriarch.engines.postgresql.recovery import restore, settings
 from matriarch.engines.postgresql.wal_archive.config import ArchiveConfig
 from matriarch.engines.postgresql.wal_archive.fetcher import Fetcher, FetchResult
-from matriarch.engines.postgresql.wal_archive.main import make_vault
+from matriarch.engines.postgresql.wal_archive.main import open_wal_repository
 from matriarch.engines.postgresql.wal_archive.restorable import base_of, read_archive
 from matriarch.engines.postgresql.wal_archive.socket_server import serve
 from matriarch.engines.postgresql.wal_archive.wal_directory import WalDirectory
@@ -70,7 +70,7 @@ def find_route(
     while True:
         stop.check()
         found = route(base_of(opened.body), read_archive(store, keys, system), LATEST)
-        wrong = found.message if isinstance(found, Verdict) else _too_short(found, task.archived_to)
+        wrong = found.message if isinstance(found, Verdict) else _missing_wal_message(found, task.archived_to)
         if not isinstance(found, Verdict) and wrong is None:
             return found
         if time.monotonic() >= until:
@@ -78,7 +78,7 @@ def find_route(
         stop.sleep(min(every, task.gap_patience))
 
 
-def _too_short(found: Route, archived_to: str | None) -> str | None:
+def _missing_wal_message(found: Route, archived_to: str | None) -> str | None:
     if archived_to is None or found.end >= parse_lsn(archived_to):
         return None
     missing = segment_name(found.timeline, found.end // SEGMENT_SIZE * SEGMENT_SIZE)
@@ -88,7 +88,7 @@ def _too_short(found: Route, archived_to: str | None) -> str | None:
     )
 
 
-async def lay_down(
+async def restore_files(
     place: TemporaryServer,
     spec: JobSpec,
     task: DrillTask,
@@ -144,7 +144,7 @@ async def replay(
     finally:
         if server is not None:
             server.close()
-    found = await _look(place)
+    found = await _read_recovery_end(place)
     if way is not None and way.goes_on_after(found.end):
         raise Corrupt(
             f"Replay ended at {format_lsn(found.end)} although the archive reaches {format_lsn(way.end)} on "
@@ -181,8 +181,8 @@ def _fetcher(
         max_rate=spec.max_rate,
     )
     folder = WalDirectory(place.data)
-    listening = _Listening(
-        lambda: make_vault(config, folder.own_system(), stop, keys),
+    listening = _RecordingFetcher(
+        lambda: open_wal_repository(config, folder.own_system(), stop, keys),
         folder.own_system,
         Path(config.spool),
         prefetch=config.prefetch,
@@ -191,7 +191,7 @@ def _fetcher(
     return listening
 
 
-class _Listening(Fetcher):
+class _RecordingFetcher(Fetcher):
     """A Fetcher that records why a file could not be delivered."""
 
     said: list[FetchResult]
@@ -203,7 +203,7 @@ class _Listening(Fetcher):
         return found
 
 
-async def _look(place: TemporaryServer) -> Replayed:
+async def _read_recovery_end(place: TemporaryServer) -> Replayed:
     """Query where recovery ended. The server keeps these values for as long as it runs."""
     session = await place.server.connect("postgres", name="matriarch drill")
     try:

@@ -72,7 +72,7 @@ async def drill(
     spec: JobSpec, task: DrillTask, store: Store, keys: tuple[Kek, ...], clock: Clock, stop: StopFlag
 ) -> DrillResult:
     """Run the drill and always clean up. Raises MatriarchError for a fault in the backup or in the drill itself."""
-    place = _make_place(task)  # Not in a thread, because a cancellation during the call would leak the directories.
+    place = _make_server(task)  # Not in a thread, because a cancellation during the call would leak the directories.
     end = time.monotonic() + task.timeout
     # Threads check only the stop flag, and the event loop waits for them.
     bell = asyncio.get_running_loop().call_later(task.timeout, stop.set)
@@ -89,17 +89,17 @@ async def drill(
         ) from error
     finally:
         bell.cancel()
-        await in_thread(lambda: _throw_away(place))  # This also completes if the task is cancelled right now.
+        await in_thread(lambda: _remove_server(place))  # This also completes if the task is cancelled right now.
 
 
-def _make_place(task: DrillTask) -> TemporaryServer:
+def _make_server(task: DrillTask) -> TemporaryServer:
     folder = Path(task.folder)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     # The sockets get a separate directory, because their paths must be short.
     return TemporaryServer(Path(tempfile.mkdtemp(prefix="drill-", dir=folder)), Path(tempfile.mkdtemp(prefix="drill-")))
 
 
-def _throw_away(place: TemporaryServer) -> None:
+def _remove_server(place: TemporaryServer) -> None:
     place.stop()
     for path in (place.folder, place.sockets):
         for _ in range(_SWEEPS):  # A file that was being fetched may still arrive.
@@ -125,13 +125,13 @@ async def _drill(
     )
     _check_manifest(opened, task)
     if task.method == "physical":
-        way = await physical.lay_down(place, spec, task, store, opened, keys, clock, stop)
+        way = await physical.restore_files(place, spec, task, store, opened, keys, clock, stop)
         clock.step("Replaying")
         replayed = await physical.replay(place, spec, way, keys, stop)
         newest = replayed.newest
         lsn, timeline = format_lsn(replayed.end), replayed.timeline
         clock.step("Comparing")
-        held = await checks.holds(place)
+        held = await checks.count_contents(place)
         size = opened.body.size
     else:
         newest, lsn, timeline = None, None, None
@@ -140,7 +140,7 @@ async def _drill(
     clock.step("Amcheck")
     await checks.amcheck(place, task.amcheck, stop)
     clock.step("Querying")
-    await checks.ask(place, task.queries)
+    await checks.run_queries(place, task.queries)
     clock.settle()
     # The backup holds everything committed before it began. Later commits come from the WAL.
     made = names.parse_timestamp(opened.body.started)
@@ -211,5 +211,5 @@ async def _load(
         RestoreRequest(store=store, servers=[place.server], keys=keys, task=wanted, tracker=clock, stop=stop)
     )
     clock.step("Comparing")
-    await checks.holds(place)
+    await checks.count_contents(place)
     return checks.ContentSummary(len(done.databases), done.tables)

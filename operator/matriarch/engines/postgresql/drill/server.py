@@ -16,8 +16,8 @@ import asyncpg
 
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.drill.settings import HBA, PORT, last_word, settings
-from matriarch.engines.postgresql.server import Server, undisturbed
+from matriarch.engines.postgresql.drill.settings import HBA, PORT, last_log_error, settings
+from matriarch.engines.postgresql.server import Server, restore_parameters
 from matriarch.engines.postgresql.subprocesses import find_tool
 from matriarch.postgres.controldata import parse_controldata
 from matriarch.postgres.restore_marker import unlogged_in_the_way
@@ -51,7 +51,7 @@ class TemporaryServer:
     def server(self) -> Server:
         """Return connection settings for the superuser, which override any settings restored with the data."""
         where = {"host": str(self.sockets), "port": str(PORT), "user": "postgres", "dbname": "postgres"}
-        return Server(where, parameters=undisturbed(_VERSION))
+        return Server(where, parameters=restore_parameters(_VERSION))
 
     async def create(self) -> None:
         """Create an empty data directory for a logical backup. Raises Unavailable (TargetUnavailable)."""
@@ -116,7 +116,7 @@ class TemporaryServer:
         try:
             with (self.folder / "log").open("rb") as file:
                 file.seek(max(0, file.seek(0, os.SEEK_END) - _LOG_END))
-                return last_word(file.read().decode(errors="replace"))
+                return last_log_error(file.read().decode(errors="replace"))
         except OSError:
             return "no log available"
 

@@ -64,7 +64,7 @@ HBA = "local all all trust\n"
 """Trust is safe here, because only this Pod's user can enter the socket's directory."""
 
 
-def last_word(log: str) -> str:
+def last_log_error(log: str) -> str:
     """Return the server's last FATAL and PANIC lines, or else its last line, truncated for a message."""
     lines = [line.strip() for line in log.splitlines() if line.strip()]
     ends = [line for line in lines if line.startswith(("FATAL:", "PANIC:")) and "not yet accepting" not in line]

@@ -18,12 +18,24 @@ from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.databases import DatabaseInfo, application_databases, left_out, unreadable
+from matriarch.engines.postgresql.databases import (
+    DatabaseInfo,
+    application_databases,
+    omission_warnings,
+    privilege_warnings,
+)
 from matriarch.engines.postgresql.dump import directory_objects
-from matriarch.engines.postgresql.dump.database import dump_database, explained
+from matriarch.engines.postgresql.dump.database import dump_database, translate_errors
 from matriarch.engines.postgresql.logical.roles import dump_roles
 from matriarch.engines.postgresql.origin import origin_of
-from matriarch.engines.postgresql.server import MAX_REPLAY_DELAY, NoDatabase, Server, ServerFacts, choose, look
+from matriarch.engines.postgresql.server import (
+    MAX_REPLAY_DELAY,
+    NoDatabase,
+    Server,
+    ServerFacts,
+    choose_server,
+    read_server_facts,
+)
 from matriarch.engines.postgresql.subprocesses import tool_version
 from matriarch.jobs.spec import BackupTask, Prefer
 from matriarch.repository import catalog, manifest_reader, names, ownership
@@ -35,7 +47,7 @@ from matriarch.repository.manifest_body import Body, DataObject, Details, Encryp
 from matriarch.repository.names import BackupName
 from matriarch.repository.pipeline import Packer
 from matriarch.repository.spec import ClusterIdentity
-from matriarch.repository.stores.base import PART_OF_MANY, ObjectExists, Store, beginning, clock_warnings
+from matriarch.repository.stores.base import PART_OF_MANY, ObjectExists, Store, clock_warnings, read_head
 
 _HEADER = 1 << 20  # Bytes to read, enough for any object header.
 
@@ -101,14 +113,14 @@ def _finished(request: BackupRequest, name: BackupName) -> OpenedManifest | None
     for manifest in known.manifests:
         if manifest.body.kind == "logical" and names.is_attempt_of(manifest.name, name):
             opened = manifest_reader.open_own(store, manifest, request.key)
-            if is_all_there(store, manifest.body):
+            if all_objects_exist(store, manifest.body):
                 return opened
             if manifest.body.directory is None:
                 catalog.delete_backup(store, manifest)  # A later attempt has deleted or replaced its object.
     return None
 
 
-def is_all_there(store: Store, body: Body) -> bool:
+def all_objects_exist(store: Store, body: Body) -> bool:
     """Return whether the first object is the one that was written, and the others match in number and size."""
     return is_whole(store, body.object) and (body.beside is None or catalog.is_complete(store, Manifest(body, "")))
 
@@ -119,7 +131,7 @@ def is_whole(store: Store, wanted: DataObject) -> bool:
         return False
     if wanted.object_id is None:
         return True
-    head = beginning(store, wanted.path, _HEADER)
+    head = read_head(store, wanted.path, _HEADER)
     length = int.from_bytes(head[16:20], "big")
     return Header.parse(head[:length]).object_id == wanted.object_id
 
@@ -141,14 +153,14 @@ async def _attempt(
     request: BackupRequest, name: BackupName, version: tuple[int, int], prefer: Prefer
 ) -> OpenedManifest:
     store, task, tracker = request.store, request.task, request.tracker
-    server = await choose(request.servers, prefer)
+    server = await choose_server(request.servers, prefer)
     session = await server.connect()
     try:
-        with explained():
-            facts = await look(session)
+        with translate_errors():
+            facts = await read_server_facts(session)
             known = await application_databases(session, task.databases)
-            lacks = [] if task.databases else await left_out(server, session)
-            lacks += await unreadable(server, [d.name for d in known])
+            lacks = [] if task.databases else await omission_warnings(server, session)
+            lacks += await privilege_warnings(server, [d.name for d in known])
             async with session.transaction(isolation="repeatable_read", readonly=True):
                 roles = await dump_roles(session)
     finally:
@@ -183,7 +195,7 @@ async def _attempt(
     codec: Literal["none", "gzip"] = "gzip" if task.compression else "none"
     estimate = sum(d.size for d in known)
     tracker.step("Dumping", bytes_total=estimate, tables_total=0)
-    estimate = to_store(estimate, compression=task.compression)
+    estimate = estimate_stored_size(estimate, compression=task.compression)
 
     def pack(path: str, estimate: int, part: int | None = None) -> Packer:
         context = object_context(origin=origin, backup_id=name.id, path=path, codec=codec)
@@ -271,11 +283,11 @@ async def _attempt(
         )
         keys = [request.key] if request.key else []
         return await in_thread(
-            lambda: complete(store, body, details, dek, marker, keys, lambda b: is_all_there(store, b))
+            lambda: complete(store, body, details, dek, marker, keys, lambda b: all_objects_exist(store, b))
         )
 
 
-def to_store(size: int, *, compression: bool) -> int:
+def estimate_stored_size(size: int, *, compression: bool) -> int:
     """Estimate the largest stored size of a dump of databases that take `size` bytes.
 
     bytea takes two hex digits per byte in SQL, and gzip reduces that overhead to 8%. An underestimate is harmless, but

@@ -70,7 +70,7 @@ class CopyReader:
 
         Raises Unavailable, Refused (see Server.connect) or asyncpg.PostgresError.
         """
-        await watched(self._begin(), look)
+        await await_with_check(self._begin(), look)
 
     async def _begin(self) -> None:
         self._session = session = await self._server.connect(self._database, name=self._label)
@@ -93,7 +93,7 @@ class CopyReader:
             self._session.terminate()
 
 
-async def watched(work: Awaitable[T], look: Callable[[], None]) -> T:
+async def await_with_check(work: Awaitable[T], look: Callable[[], None]) -> T:
     """Await `work` and return its result. `look` is called periodically and can raise to cancel it."""
     task = asyncio.ensure_future(work)
     try:
@@ -131,7 +131,7 @@ async def copy(
     transport.set_protocol(reader)
     query = statement.encode() + b"\0"
     transport.write(b"Q" + (len(query) + 4).to_bytes(4, "big") + query)
-    tag = await watched(reader.tag, alive)
+    tag = await await_with_check(reader.tag, alive)
     transport.set_protocol(own)
     if tag != f"COPY {rows.rows}":
         raise Unavailable(

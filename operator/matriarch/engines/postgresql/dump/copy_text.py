@@ -95,12 +95,12 @@ class CopyText:
         if self._open is not None:
             schema, name, columns = self._open
             again = (schema, name) in self.tables
-            self.tables[schema, name] = None if again else summed(columns, self._sum)
+            self.tables[schema, name] = None if again else rows_from_checksum(columns, self._sum)
         self._open = self._sum = None
         return rest
 
 
-def summed(columns: tuple[str, ...], found: RowChecksum) -> Rows:
+def rows_from_checksum(columns: tuple[str, ...], found: RowChecksum) -> Rows:
     """Build a table's Rows from its checksum."""
     return Rows(columns, found.rows, found.digest(), doubtful=found.heads > 0)
 

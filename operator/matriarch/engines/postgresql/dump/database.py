@@ -28,14 +28,14 @@ from matriarch.engines.postgresql import databases
 from matriarch.engines.postgresql.dump import large_tables
 from matriarch.engines.postgresql.dump.background_writer import BackgroundWriter
 from matriarch.engines.postgresql.dump.copy_reader import Sink
-from matriarch.engines.postgresql.dump.copy_text import BackgroundCopyText, Rows, summed
+from matriarch.engines.postgresql.dump.copy_text import BackgroundCopyText, Rows, rows_from_checksum
 from matriarch.engines.postgresql.dump.directory_objects import Parts
-from matriarch.engines.postgresql.dump.parallel import TABLES, ParallelDump, stretches
+from matriarch.engines.postgresql.dump.parallel import TABLES, ParallelDump, plan_page_ranges
 from matriarch.engines.postgresql.dump.sql_dump import CURRENCY, DumpSource, SqlDump
 from matriarch.engines.postgresql.logical import extensions, fingerprint, roles
 from matriarch.engines.postgresql.logical.fingerprint import DumpedTable
 from matriarch.engines.postgresql.logical.properties import create_section, read_properties
-from matriarch.engines.postgresql.server import Server, ServerFacts, Session, look
+from matriarch.engines.postgresql.server import Server, ServerFacts, Session, read_server_facts
 from matriarch.repository.manifest_body import Database, Table
 from matriarch.repository.pipeline import Packer
 
@@ -66,13 +66,13 @@ async def dump_database(
     label = f"matriarch backup {secrets.token_hex(6)}"
     session = await server.connect(name, name=label)
     try:
-        with explained():
-            before = await look(session)
+        with translate_errors():
+            before = await read_server_facts(session)
             async with session.transaction(isolation="repeatable_read", readonly=True):
                 await _add_roles(session, packer, roles_made, warn)
                 here = server.at(before.address)
                 database = await _dump(here, session, before, name, label, packer, tracker, stop, parts, warn)
-            after = await look(session)
+            after = await read_server_facts(session)
         if (after.role, after.timeline) != (before.role, before.timeline):
             raise Unavailable(
                 f"{server.address} changed from {before.role} on timeline {before.timeline} to {after.role} "
@@ -86,10 +86,10 @@ async def dump_database(
 
 
 async def _add_roles(session: Session, packer: Packer, made: set[int], warn: Callable[[str], None]) -> None:
-    if late := await roles.others(session, made):
+    if late := await roles.find_new_roles(session, made):
         names = list(late.values())
-        warn(roles.came_late(names))
-        await in_thread(lambda: packer.write(roles.names_only(names).encode()))
+        warn(roles.new_roles_warning(names))
+        await in_thread(lambda: packer.write(roles.placeholder_roles_sql(names).encode()))
         packer.end_section("roles")
         made.update(late)
 
@@ -122,11 +122,11 @@ async def _dump(
     skipped = [t for t in found if t.unlogged and on_standby]
     wanted = [t for t in found if not (t.unlogged and on_standby)]
     tracker.tables_total = (tracker.tables_total or 0) + len(wanted)
-    if views := await databases.of_foreign_tables(session):
-        warn(databases.without_rows(name, views))
-    if said := await extensions.lacking(session, name):
+    if views := await databases.find_foreign_matviews(session):
+        warn(databases.empty_views_warning(name, views))
+    if said := await extensions.skipped_tables_warning(session, name):
         warn(said)
-    for said in extensions.hindering(name, installed):
+    for said in extensions.unrestorable_warnings(name, installed):
         warn(said)
     await fingerprint.lock_tables(session, wanted)
     first = await fingerprint.read_sequences(session)
@@ -156,15 +156,15 @@ async def _dump(
         take(piece)
 
     most = None if parts is None else TABLES
-    apart = await large_tables.apart(session, wanted, most) if aside is not None else []
+    apart = await large_tables.find_large_tables(session, wanted, most) if aside is not None else []
     source, sink = DumpSource(server, name, label, snapshot, properties.encoding, views), Sink(look_at, take)
     text = (
         SqlDump(source, apart, sink, stop)
         if parts is None
-        else ParallelDump(source, await stretches(session, apart), parts, sink, tracker, stop)
+        else ParallelDump(source, await plan_page_ranges(session, apart), parts, sink, tracker, stop)
     )
     try:
-        await _together(asyncio.to_thread(text.write), _same_server(session, text), end=text.kill)
+        await _run_both(asyncio.to_thread(text.write), _same_server(session, text), end=text.kill)
         await asyncio.to_thread(packing.finish)
         if aside is not None:
             await asyncio.to_thread(aside.finish)
@@ -187,13 +187,16 @@ async def _dump(
         key = table.schema, table.name
         rows = None
         if key in columns:
-            rows = summed(columns[key], text.sums[key])
+            rows = rows_from_checksum(columns[key], text.sums[key])
         elif aside is not None:
             rows = aside.found(*key)
             if rows is not None and rows.doubtful and await fingerprint.count_rows(session, table) != rows.rows:
                 rows = None
-        made = in_stream(table, rows) or await fingerprint.hash_table(session, table)
-        numbers, blank = await fingerprint.nameless(session, table), await fingerprint.shortened(session, table)
+        made = table_from_stream(table, rows) or await fingerprint.hash_table(session, table)
+        numbers, blank = (
+            await fingerprint.find_dangling_oid_columns(session, table),
+            await fingerprint.find_lossy_xml_columns(session, table),
+        )
         nameless += [f"{table.schema}.{table.name}.{column}" for column in numbers]
         shortened += [f"{table.schema}.{table.name}.{column}" for column in blank]
         if left := numbers + blank:
@@ -202,9 +205,9 @@ async def _dump(
             )
         tables.append(made)
     if nameless:
-        warn(databases.not_compared(name, nameless))
+        warn(databases.dangling_oid_warning(name, nameless))
     if shortened:
-        warn(databases.shortened(name, shortened))
+        warn(databases.xml_warning(name, shortened))
     tracker.tables_done = done_before + len(wanted)
     last = await fingerprint.read_sequences(session)
     large_objects = await fingerprint.read_large_objects(session)
@@ -215,7 +218,7 @@ async def _dump(
         snapshot_lsn=lsn,
         source=facts.role,
         tables=tuple(tables),
-        sequences=fingerprint.between(first, last),
+        sequences=fingerprint.sequence_ranges(first, last),
         large_objects=large_objects,
         unlogged_skipped=tuple(f"{t.schema}.{t.name}" for t in skipped),
         extensions=tuple(installed),
@@ -223,7 +226,7 @@ async def _dump(
     )
 
 
-def in_stream(table: DumpedTable, rows: Rows | None) -> Table | None:
+def table_from_stream(table: DumpedTable, rows: Rows | None) -> Table | None:
     """Return the table's manifest entry from the dump stream, or None if the server must hash the table.
 
     The stream is unreliable if the table appeared twice (a function body can look like COPY) or not at all, or if its
@@ -234,7 +237,7 @@ def in_stream(table: DumpedTable, rows: Rows | None) -> Table | None:
     return Table(schema=table.schema, name=table.name, rows=rows.rows, hash=rows.digest, columns=rows.columns)
 
 
-async def _together(text: Awaitable[None], other: Awaitable[T], *, end: Callable[[], None]) -> T:
+async def _run_both(text: Awaitable[None], other: Awaitable[T], *, end: Callable[[], None]) -> T:
     """Run both awaitables and return the result of `other`.
 
     If one fails, the other is stopped before the error propagates. `end()` stops the work that `text` waits for.
@@ -275,7 +278,7 @@ async def _same_server(session: Session, text: SqlDump) -> None:
 
 
 @contextlib.contextmanager
-def explained() -> Iterator[None]:
+def translate_errors() -> Iterator[None]:
     """Translate the errors of our own session into the error classes that determine whether the caller can retry."""
     try:
         yield

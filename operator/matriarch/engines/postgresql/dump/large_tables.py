@@ -32,7 +32,9 @@ class LargeTable:
         return f"{self.table.identifier} ({', '.join(quote(c) for c in self.columns)})"
 
 
-async def apart(session: Session, tables: Sequence[DumpedTable], most: int | None = None) -> list[LargeTable]:
+async def find_large_tables(
+    session: Session, tables: Sequence[DumpedTable], most: int | None = None
+) -> list[LargeTable]:
     """Return the tables to read with a direct COPY, largest first, up to `most` or MOST of them.
 
     The session must have locked `tables`. The result is empty in two cases where a direct COPY could do harm:

@@ -30,7 +30,7 @@ from matriarch.engines.postgresql.server import Session
 from matriarch.repository.manifest_body import Part
 
 
-def cut(pages: int, size: int, most: int) -> tuple[tuple[int, int | None], ...]:
+def split_pages(pages: int, size: int, most: int) -> tuple[tuple[int, int | None], ...]:
     """Split a table into (first, end) page ranges of about `most` bytes. `size` includes its TOAST data.
 
     The last range is open-ended, so the ranges cover every page even if `pages` is out of date.
@@ -41,7 +41,7 @@ def cut(pages: int, size: int, most: int) -> tuple[tuple[int, int | None], ...]:
 
 
 TABLES = 1000  # Maximum number of tables with their own objects. pg_dump runs a separate query to look up each one.
-STRETCH = 512 << 20  # Approximate bytes on disk per object.
+RANGE_BYTES = 512 << 20  # Approximate bytes on disk per object.
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,14 +63,14 @@ class PageRange:
         return f"COPY ({rows}{until}) TO STDOUT"
 
 
-async def stretches(session: Session, apart: Sequence[LargeTable]) -> list[PageRange]:
+async def plan_page_ranges(session: Session, apart: Sequence[LargeTable]) -> list[PageRange]:
     """Split the tables into page ranges, largest first. Rows stay on their pages while the session holds its locks."""
     rows = await session.fetch(_SIZES, [one.table.schema for one in apart], [one.table.name for one in apart])
     sizes = {(r["schema"], r["name"]): (r["pages"], r["size"]) for r in rows}
     found = []
     for one in apart:
         pages, size = sizes[one.key]
-        pieces = cut(pages, size, STRETCH)
+        pieces = split_pages(pages, size, RANGE_BYTES)
         found += [PageRange(one, size // len(pieces), first, end) for first, end in pieces]
     return sorted(found, key=lambda s: -s.size)
 

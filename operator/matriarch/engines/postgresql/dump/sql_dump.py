@@ -27,15 +27,15 @@ from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.dump.copy_interleave import InterleavedWriter, TableRows
 from matriarch.engines.postgresql.dump.copy_reader import CopyReader, Sink, copy
 from matriarch.engines.postgresql.dump.large_tables import LargeTable
-from matriarch.engines.postgresql.dump.workers import share
+from matriarch.engines.postgresql.dump.workers import run_in_workers
 from matriarch.engines.postgresql.logical.row_checksum import RowChecksum
-from matriarch.engines.postgresql.server import PATIENT, Server, Session
+from matriarch.engines.postgresql.server import TCP_USER_TIMEOUT, Server, Session
 from matriarch.engines.postgresql.subprocesses import Subprocess
 
 # pg_dump takes these settings from the server. They must match our own sessions (server._SESSION), which read the
 # restored tables for comparison. Any server can load either form. The time zone is set through PGTZ, because libpq
 # sends that variable itself and it would override an option.
-_OPTIONS = f"-c bytea_output=hex -c lc_monetary=C -c statement_timeout=0 -c tcp_user_timeout={PATIENT}"
+_OPTIONS = f"-c bytea_output=hex -c lc_monetary=C -c statement_timeout=0 -c tcp_user_timeout={TCP_USER_TIMEOUT}"
 """pg_dump disables statement_timeout itself, but only after its first statements."""
 _ZONE = {"PGTZ": "UTC"}
 CURRENCY = b"SET lc_monetary = 'C';\n\n"
@@ -91,7 +91,7 @@ class SqlDump:
         self._waiting = deque[Callable[[Session], Awaitable[None]]](partial(self._read_table, one) for one in apart)
         self._dumps: dict[str, Subprocess] = {}
         try:
-            for number, share in enumerate(shares or _shares(apart), 1):
+            for number, share in enumerate(shares or _dump_options(apart), 1):
                 label = f"{source.label} {number}"
                 self._dumps[label] = _pg_dump(source, label, share)
         except BaseException:
@@ -112,7 +112,9 @@ class SqlDump:
         readers = iter(self._readers.values())
         with ThreadPoolExecutor(1, thread_name_prefix="readers") as pool:
             begin, count = lambda: self._begun(next(readers)), len(self._readers)
-            rows = pool.submit(share, self._waiting, count, begin, lambda session, read: read(session), self._ended)
+            rows = pool.submit(
+                run_in_workers, self._waiting, count, begin, lambda session, read: read(session), self._ended
+            )
             try:
                 self._read_dumps(rows)
             except BaseException:
@@ -198,7 +200,7 @@ class SqlDump:
             child.kill()
 
 
-def _shares(apart: Sequence[LargeTable]) -> list[list[str]]:
+def _dump_options(apart: Sequence[LargeTable]) -> list[list[str]]:
     """Return the section and exclusion options for each pg_dump process."""
     if not apart:
         return [[]]

@@ -15,7 +15,7 @@ from matriarch.engines.postgresql.server import Session
 T = TypeVar("T")
 
 
-def share(
+def run_in_workers(
     items: deque[T],
     count: int,
     connect: Callable[[], AbstractAsyncContextManager[Session]],

@@ -14,8 +14,8 @@ from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.progress import ProgressTracker
 from matriarch.engines.postgresql.dump.copy_reader import copy
 from matriarch.engines.postgresql.dump.large_tables import LargeTable
-from matriarch.engines.postgresql.dump.parallel import PageRange, stretches
-from matriarch.engines.postgresql.dump.workers import share
+from matriarch.engines.postgresql.dump.parallel import PageRange, plan_page_ranges
+from matriarch.engines.postgresql.dump.workers import run_in_workers
 from matriarch.engines.postgresql.logical.fingerprint import find_tables
 from matriarch.engines.postgresql.logical.native import NATIVE
 from matriarch.engines.postgresql.logical.row_checksum import RowChecksum
@@ -44,7 +44,9 @@ async def measure(
         for t in tables
         if t.columns and (found := there.get((t.schema, t.name))) and set(t.columns) <= set(found.columns)
     }
-    waiting = deque(await stretches(session, [LargeTable(there[key], t.columns or ()) for key, t in wanted.items()]))
+    waiting = deque(
+        await plan_page_ranges(session, [LargeTable(there[key], t.columns or ()) for key, t in wanted.items()])
+    )
     sums: defaultdict[tuple[str, str], list[RowChecksum]] = defaultdict(list)
     before = tracker.tables_done
 
@@ -55,7 +57,7 @@ async def measure(
         tracker.tables_done = before + len(sums)
 
     connect = partial(server.session, place, name="matriarch restore")
-    await in_thread(lambda: share(waiting, jobs, connect, read, StopFlag()))
+    await in_thread(lambda: run_in_workers(waiting, jobs, connect, read, StopFlag()))
     return {key: _as_measured(table, sums[key]) for key, table in wanted.items()}
 
 

@@ -24,22 +24,22 @@ _AGAIN = 30.0  # Seconds to wait for the agent to allow writes again, after an e
 
 async def refuse_full(server: Server) -> None:
     """Raise Refused (NoRoom) if writes are stopped on the server and do not resume in time."""
-    async with _onlooker(server) as session:
+    async with _client_session(server) as session:
         until = time.monotonic() + _AGAIN
         while await _stopped(session):
             if time.monotonic() > until:
-                raise _no_room()
+                raise _no_space_error()
             await asyncio.sleep(_LOOK)
 
 
 @contextlib.asynccontextmanager
-async def watched(server: Server, stop: StopFlag) -> AsyncIterator[None]:
+async def stop_when_full(server: Server, stop: StopFlag) -> AsyncIterator[None]:
     """Set `stop` if writes are stopped during the block, and raise Refused (NoRoom) instead of the block's error."""
     full = False
 
     async def watch() -> None:
         nonlocal full
-        async with _onlooker(server) as session:
+        async with _client_session(server) as session:
             while True:
                 if await _stopped(session):
                     full = True
@@ -52,16 +52,16 @@ async def watched(server: Server, stop: StopFlag) -> AsyncIterator[None]:
         yield
     except Exception as error:
         if full:
-            raise _no_room() from error
+            raise _no_space_error() from error
         raise
     finally:
         watching.cancel()
         await asyncio.gather(watching, return_exceptions=True)
     if full:
-        raise _no_room()
+        raise _no_space_error()
 
 
-def _onlooker(server: Server) -> contextlib.AbstractAsyncContextManager[Session]:
+def _client_session(server: Server) -> contextlib.AbstractAsyncContextManager[Session]:
     """Open a session without the restore's overrides, so that it sees the settings that apply to clients."""
     return replace(server, parameters={}).session("postgres", name="matriarch restore")
 
@@ -70,7 +70,7 @@ async def _stopped(session: Session) -> bool:
     return bool(await session.fetchval("SELECT current_setting('default_transaction_read_only') = 'on'"))
 
 
-def _no_room() -> Refused:
+def _no_space_error() -> Refused:
     return Refused(
         "Writes are stopped on the target (default_transaction_read_only), possibly because its volume is "
         "full. A restore needs free space for the backup in addition to the current data. Expand the volume, "

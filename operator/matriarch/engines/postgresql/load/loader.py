@@ -78,7 +78,7 @@ async def load(
             roles_sql, of_all = roles.split_settings(await asyncio.to_thread(splitter.whole, section))
             # Record the roles now. If the restore fails, other new roles may have been created by another client.
             there = await target.roles(session)
-            made |= roles.named(roles_sql) - there.keys()
+            made |= roles.created_role_names(roles_sql) - there.keys()
             if request.task.mode == "new" and await target.is_new(server, session):
                 roles_sql = roles.for_new_cluster(roles_sql, [role for role, is_super in there.items() if not is_super])
                 for_all += of_all
@@ -99,7 +99,9 @@ async def load(
                     await session.execute(f"ALTER DATABASE {quote(place.temporary)} SET timezone = {zone}")
             path = roles.assignment(f"search_path={await _path_of_rows(session, properties, for_all)}")
             await session.execute(f"ALTER DATABASE {quote(place.temporary)} SET {path}")
-            rows = search_path.for_rows(splitter.pieces(section), await search_path.currency(session, properties))
+            rows = search_path.rewrite_for_rows(
+                splitter.pieces(section), await search_path.read_lc_monetary(session, properties)
+            )
             await _feed(server, place.temporary, rows, stop, heard=heard)
         else:
             await asyncio.to_thread(splitter.skip, section)
@@ -112,8 +114,10 @@ async def load(
         for name, known in by_name.items():
             into = places[name].temporary
             left = await in_thread(partial(load.database, name, into))
-            currency = await search_path.currency(session, known.properties)
-            await _feed(server, into, search_path.for_rows(iter([memoryview(left)]), currency), stop, heard=heard)
+            currency = await search_path.read_lc_monetary(session, known.properties)
+            await _feed(
+                server, into, search_path.rewrite_for_rows(iter([memoryview(left)]), currency), stop, heard=heard
+            )
     for name, place in places.items():  # Apply settings last, because they could change how the SQL is interpreted.
         await session.execute(f"ALTER DATABASE {quote(place.temporary)} RESET ALL")
         for statement in properties_sql(by_name[name].properties, place.temporary):
@@ -123,14 +127,14 @@ async def load(
 
 
 async def _path_of_rows(session: Session, properties: Properties, for_all: Sequence[str]) -> str:
-    """Return `search_path.of_owner` as it will be once the `for_all` settings, which are loaded last, apply."""
+    """Return `search_path.owner_search_path` with the `for_all` settings applied, which are loaded last."""
     trial = session.transaction()
     await trial.start()
     try:
         for statement in for_all:
             if statement.lstrip().startswith('ALTER ROLE ALL SET "search_path" '):
                 await session.execute(statement)
-        return await search_path.of_owner(session, properties)
+        return await search_path.owner_search_path(session, properties)
     finally:
         await trial.rollback()
 

@@ -17,9 +17,9 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.dump.copy_reader import watched
+from matriarch.engines.postgresql.dump.copy_reader import await_with_check
 from matriarch.engines.postgresql.dump.directory_objects import read
-from matriarch.engines.postgresql.dump.workers import share
+from matriarch.engines.postgresql.dump.workers import run_in_workers
 from matriarch.engines.postgresql.server import Server, Session
 from matriarch.engines.postgresql.subprocesses import Subprocess, tool_version
 from matriarch.repository.manifest import OpenedManifest
@@ -89,7 +89,7 @@ class ParallelLoad:
 
     def _rows(self, parts: Sequence[Part], place: str) -> None:
         waiting = deque(parts)  # The largest table comes first, with its page ranges in order.
-        share(waiting, self._jobs, partial(self._server.session, place, name=_NAME), self._copy, self._ended)
+        run_in_workers(waiting, self._jobs, partial(self._server.session, place, name=_NAME), self._copy, self._ended)
 
     async def _copy(self, session: Session, part: Part) -> None:
         assert part.table is not None
@@ -98,7 +98,7 @@ class ParallelLoad:
         copying = session.copy_to_table(
             part.table, schema_name=part.schema, columns=part.columns, source=self._pieces(part)
         )
-        await watched(copying, self._look)
+        await await_with_check(copying, self._look)
 
     async def _pieces(self, part: Part) -> AsyncIterator[bytes]:
         """Yield the object's content. Blocking on the store is safe, because this thread loads no other object."""

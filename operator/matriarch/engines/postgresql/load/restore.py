@@ -35,7 +35,14 @@ from matriarch.engines.postgresql.load.target import TargetDatabase
 from matriarch.engines.postgresql.logical import extensions, fingerprint
 from matriarch.engines.postgresql.logical.fingerprint import Difference
 from matriarch.engines.postgresql.logical.properties import last_options
-from matriarch.engines.postgresql.server import Server, ServerFacts, Session, choose, look, undisturbed
+from matriarch.engines.postgresql.server import (
+    Server,
+    ServerFacts,
+    Session,
+    choose_server,
+    read_server_facts,
+    restore_parameters,
+)
 from matriarch.engines.postgresql.subprocesses import find_tool, tool_version
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
@@ -73,30 +80,30 @@ async def restore(request: RestoreRequest) -> RestoreResult:
             "or rolled back.",
             reason=Reason.MANIFEST_CORRUPT,
         )
-    wanted = _wanted(opened, task)
+    wanted = _select_databases(opened, task)
     await asyncio.to_thread(_check_tools, wanted, task)
     if opened.body.directory is not None:
         await asyncio.to_thread(check_tool, opened)
     server = await _target_server(request.servers)
     session = await server.connect("postgres", name="matriarch restore")
     try:
-        facts = await look(session)
+        facts = await read_server_facts(session)
         await _check_target(facts, opened)
         # The restore must be able to drop what it created, even when the volume is full.
         await session.execute("SET default_transaction_read_only = off")
         if facts.version_number >= 140000:  # This session holds the lock and is idle while other sessions load.
             await session.execute("SET idle_session_timeout = 0")
-        server = replace(server, parameters=undisturbed(facts.version_number))
+        server = replace(server, parameters=restore_parameters(facts.version_number))
         await target.lock(session)
         if (done := await target.finished(session, task.restore_id)) is not None:
-            places = await _places(session, task, wanted)
+            places = await _plan_targets(session, task, wanted)
             return await _settled(request, session, server, places, replace(done, already_done=True))
         if request.behind_door:
             await databases.refuse_unsaved(session, [d.name for d in wanted])
         else:
             await target.reopen_interrupted(session, [d.name for d in wanted])
         await _check_libraries(session, wanted)
-        places = await _places(session, task, wanted)
+        places = await _plan_targets(session, task, wanted)
         if task.mode == "new":
             await _refuse_filled(server, places)
         await asyncio.to_thread(check_object, request.store, opened, request.tracker, request.stop)
@@ -121,7 +128,7 @@ def _explain(error: Exception) -> MatriarchError:
     return Corrupt(f"The target rejected a step of the restore: {text}", reason=Reason.RESTORE_FAILED)
 
 
-def _wanted(opened: OpenedManifest, task: RestoreTask) -> list[Database]:
+def _select_databases(opened: OpenedManifest, task: RestoreTask) -> list[Database]:
     found = {d.name: d for d in opened.details.databases}
     if missing := [name for name in task.databases if name not in found]:
         raise Refused(
@@ -152,7 +159,7 @@ def _check_tools(wanted: list[Database], task: RestoreTask) -> None:
 
 async def _target_server(servers: list[Server]) -> Server:
     try:
-        return await choose(servers, "primary")
+        return await choose_server(servers, "primary")
     except Unavailable as error:
         raise Unavailable(str(error), reason=Reason.TARGET_UNAVAILABLE) from error
 
@@ -189,7 +196,7 @@ async def _check_libraries(session: Session, wanted: list[Database]) -> None:
             )
 
 
-async def _places(session: Session, task: RestoreTask, wanted: list[Database]) -> list[TargetDatabase]:
+async def _plan_targets(session: Session, task: RestoreTask, wanted: list[Database]) -> list[TargetDatabase]:
     existing = {r[0] for r in await session.fetch("SELECT datname FROM pg_catalog.pg_database")}
     places = []
     if "postgres" in (d.name for d in wanted):  # Only a backup from an older release can contain it.
@@ -207,8 +214,8 @@ async def _places(session: Session, task: RestoreTask, wanted: list[Database]) -
 
 async def _refuse_filled(server: Server, places: list[TargetDatabase]) -> None:
     for place in places:
-        if place.replaces and (thing := await target.held(server, place.name)) is not None:
-            raise target.refuse_filled(place.name, thing)
+        if place.replaces and (thing := await target.find_object_in(server, place.name)) is not None:
+            raise target.not_empty_error(place.name, thing)
 
 
 async def _fill_and_switch(
@@ -229,7 +236,7 @@ async def _fill_and_switch(
     await disk_space.refuse_full(server)
     try:
         by_name = dict(zip([d.name for d in wanted], places, strict=True))
-        async with disk_space.watched(server, request.stop):
+        async with disk_space.stop_when_full(server, request.stop):
             await load(request, server, session, opened, by_name, wanted, made)
         names = {place.temporary: name for name, place in by_name.items()}
         disabled = await subscriptions.disable(session, temporary, own=own)
@@ -251,7 +258,7 @@ async def _fill_and_switch(
             rows=sum(t.rows for d in wanted for t in d.tables),
             sequences=sum(len(d.sequences) for d in wanted),
             amcheck=task.amcheck,
-            subscriptions=subscriptions.listed([(names[place], name) for place, name in disabled]),
+            subscriptions=subscriptions.format_subscriptions([(names[place], name) for place, name in disabled]),
             own=own,
         )
         await target.switch(session, server, places, task.restore_id, result, behind_door=request.behind_door)
@@ -271,9 +278,9 @@ async def _settled(
     # A manual restore has no safety backup, and its user has chosen whether to drop the replaced databases.
     lacking = await unsaved_objects.find(session, server, old) if request.behind_door else {}
     keep_all = request.task.keep_old and request.task.mode == "in-place"  # Mode `new` replaces only empty databases.
-    kept = await target.settle(session, server, places, keep=old if keep_all else lacking)
-    left = subscriptions.listed(await subscriptions.with_slots(session, kept))
-    return replace(result, kept=kept, left=left, unsaved=unsaved_objects.listed(lacking))
+    kept = await target.drop_replaced(session, server, places, keep=old if keep_all else lacking)
+    left = subscriptions.format_subscriptions(await subscriptions.with_slots(session, kept))
+    return replace(result, kept=kept, left=left, unsaved=unsaved_objects.format_unsaved(lacking))
 
 
 async def _undo(
@@ -310,7 +317,7 @@ async def _compare(
     finally:
         await session.close(timeout=5)
     if differences:
-        raise different(database.name, differences)
+        raise difference_error(database.name, differences)
 
 
 async def compare_database(
@@ -335,7 +342,7 @@ async def compare_database(
     return [d for d in found if d.extra_table not in unlogged]
 
 
-def different(name: str, differences: list[Difference]) -> Corrupt:
+def difference_error(name: str, differences: list[Difference]) -> Corrupt:
     some = "; ".join(map(str, differences[:5]))
     more = f"; and {len(differences) - 5} more" if len(differences) > 5 else ""
     return Corrupt(f"Database {name} differs from the backup: {some}{more}.", reason=Reason.VERIFICATION_FAILED)

@@ -92,16 +92,16 @@ _SHOWN = """    BEGIN
 """
 
 
-async def of_owner(session: Session, properties: Properties) -> str:
+async def owner_search_path(session: Session, properties: Properties) -> str:
     """Return the search_path value of an application that logs in as the database's owner.
 
     `session` must be a superuser's, on a server where the owner's role exists.
     """
     ((of_role, of_all),) = await session.fetch(_ELSEWHERE, properties.owner)
-    return of_database(properties, of_role, of_all)
+    return combine_search_paths(properties, of_role, of_all)
 
 
-def of_database(properties: Properties, of_role: str | None, of_all: str | None) -> str:
+def combine_search_paths(properties: Properties, of_role: str | None, of_all: str | None) -> str:
     """Combine the search paths that apply to the owner, in PostgreSQL's order of precedence.
 
     `of_role` is the owner's setting for all databases, and `of_all` is the server-wide setting.
@@ -112,13 +112,13 @@ def of_database(properties: Properties, of_role: str | None, of_all: str | None)
     return ", ".join(dict.fromkeys(p for p in paths if p)).replace('"$user"', quote(properties.owner))
 
 
-async def currency(session: Session, properties: Properties) -> str:
+async def read_lc_monetary(session: Session, properties: Properties) -> str:
     """Return the lc_monetary of the database's clients. Materialized views may store money formatted as text."""
     own = next((s.value for s in properties.settings if s.role is None and s.name.lower() == "lc_monetary"), None)
     return own or await session.fetchval(_CURRENCY_OF_ALL) or "C"
 
 
-def for_rows(text: Iterator[memoryview], currency: str = "C") -> Iterator[bytes]:
+def rewrite_for_rows(text: Iterator[memoryview], currency: str = "C") -> Iterator[bytes]:
     """Rewrite a dump to load rows with the database's search path, and everything else with the dump's.
 
     `currency` is the lc_monetary for refreshing materialized views. See the function `currency`.

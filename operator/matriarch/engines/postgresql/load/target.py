@@ -77,7 +77,7 @@ async def finished(session: Session, restore_id: str) -> RestoreResult | None:
     return None if text is None else decode(RestoreResult, json.loads(text))
 
 
-async def holds_something(session: Session) -> str | None:
+async def find_user_object(session: Session) -> str | None:
     """Return the name of a user object in this database, for a message, or None if the database is empty."""
     found: str | None = await session.fetchval("""
         SELECT format('%s.%s', n.nspname, c.relname) FROM pg_catalog.pg_class c
@@ -137,10 +137,10 @@ async def switch(
     waited = 0.0
     while True:
         if behind_door:  # Check before any client session is terminated.
-            await _refuse_open_door(session)
+            await _require_closed_gate(session)
         try:
             async with session.transaction():
-                async with _sent_away(server, [n for p in places for n in (p.name, p.temporary)]):
+                async with _terminating_sessions(server, [n for p in places for n in (p.name, p.temporary)]):
                     await _rename(session, places, restore_id)
                 await session.execute(
                     "INSERT INTO matriarch.restores (id, result) VALUES ($1, $2::jsonb)",
@@ -148,7 +148,7 @@ async def switch(
                     json.dumps(encode(result)),
                 )
                 if behind_door:  # Check again last. No client can connect between this check and the commit.
-                    await _refuse_open_door(session)
+                    await _require_closed_gate(session)
             return
         except asyncpg.ObjectInUseError as error:
             waited += 5  # PostgreSQL waits 5 s before it reports this error.
@@ -169,7 +169,7 @@ async def _rename(session: Session, places: Sequence[TargetDatabase], restore_id
     for p in places:
         if p.replaces:
             old = quote(p.old)
-            await subscriptions.hand_over(session, p.name, p.temporary)
+            await subscriptions.disable_replaced(session, p.name, p.temporary)
             await session.execute(f"ALTER DATABASE {quote(p.name)} RENAME TO {old}")
             await session.execute(f"COMMENT ON DATABASE {old} IS {literal(REPLACED + restore_id)}")
             await session.execute(f"ALTER DATABASE {old} CONNECTION LIMIT 0 IS_TEMPLATE false")
@@ -178,7 +178,7 @@ async def _rename(session: Session, places: Sequence[TargetDatabase], restore_id
 
 
 @contextlib.asynccontextmanager
-async def _sent_away(server: Server, names: list[str]) -> AsyncIterator[None]:
+async def _terminating_sessions(server: Server, names: list[str]) -> AsyncIterator[None]:
     """Keep terminating all sessions in these databases for the duration of the block, including new ones.
 
     The block must end before the commit, because after it the names refer to live databases.
@@ -201,7 +201,7 @@ async def _sent_away(server: Server, names: list[str]) -> AsyncIterator[None]:
             await asyncio.gather(ending, return_exceptions=True)
 
 
-async def _refuse_open_door(session: Session) -> None:
+async def _require_closed_gate(session: Session) -> None:
     """Raise an error unless the connection gate is closed.
 
     The controller opens the gate when the Restore is deleted, even if this Job is still running on an unreachable node.
@@ -226,7 +226,7 @@ async def reopen_interrupted(session: Session, names: Sequence[str]) -> None:
         await session.execute(f"ALTER DATABASE {quote(row[0])} ALLOW_CONNECTIONS true")
 
 
-async def settle(
+async def drop_replaced(
     session: Session, server: Server, places: Sequence[TargetDatabase], *, keep: Collection[str]
 ) -> tuple[str, ...]:
     """Drop the replaced databases after the switch, and return the names of those that remain.
@@ -263,17 +263,17 @@ async def drop_roles(session: Session, names: set[str]) -> None:
                 await session.execute(f"DROP ROLE {quote(name)}")
 
 
-def refuse_filled(name: str, thing: str) -> Refused:
+def not_empty_error(name: str, thing: str) -> Refused:
     return Refused(
         f"Database {name} on the target is not empty (it contains {thing}); restore into a new cluster, or in place.",
         reason=Reason.TARGET_NOT_EMPTY,
     )
 
 
-async def held(server: Server, database: str) -> str | None:
+async def find_object_in(server: Server, database: str) -> str | None:
     session = await server.connect(database, name="matriarch restore")
     try:
-        return await holds_something(session)
+        return await find_user_object(session)
     finally:
         await session.close(timeout=5)
 
@@ -285,6 +285,6 @@ async def is_new(server: Server, session: Session) -> bool:
         "WHERE datname NOT IN ('postgres', 'template0', 'template1')"
     )
     for name, open_ in found:
-        if not open_ or await held(server, name) is not None:
+        if not open_ or await find_object_in(server, name) is not None:
             return False
     return True

@@ -28,7 +28,7 @@ async def find(session: Session, server: Server, names: Sequence[str]) -> dict[s
     for (name,) in there:
         try:
             async with server.session(name, name="matriarch restore") as inside:
-                lacks = await _lacks(inside)
+                lacks = await _find_unsaved(inside)
         except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, MatriarchError, OSError):
             lacks = ["could not be inspected"]  # Assume that it has unsaved data.
         if lacks:
@@ -36,25 +36,25 @@ async def find(session: Session, server: Server, names: Sequence[str]) -> dict[s
     return found
 
 
-async def _lacks(session: Session) -> list[str]:
-    lacks = [f"rows of {_some(tables)}"] if (tables := await extensions.own_rows(session)) else []
-    if views := await databases.of_foreign_tables(session):
+async def _find_unsaved(session: Session) -> list[str]:
+    lacks = [f"rows of {_some(tables)}"] if (tables := await extensions.find_skipped_tables(session)) else []
+    if views := await databases.find_foreign_matviews(session):
         lacks.append(f"rows of {_some(views)}")
     if mappings := await session.fetchval(
         "SELECT count(*) FROM pg_catalog.pg_user_mapping WHERE umoptions IS NOT NULL"
     ):
         lacks.append(f"options of user mappings ({mappings})")
     installed = [row[0] for row in await session.fetch("SELECT extname::text FROM pg_catalog.pg_extension ORDER BY 1")]
-    return lacks + [f"the extension {name}" for name in installed if name in extensions.HINDERING]
+    return lacks + [f"the extension {name}" for name in installed if name in extensions.UNRESTORABLE]
 
 
-def listed(found: dict[str, str]) -> str:
+def format_unsaved(found: dict[str, str]) -> str:
     """Format the result of `find` as a short list for a message."""
     return _some([f"{name} ({lacks})" for name, lacks in found.items()])
 
 
 def warnings(names: str) -> tuple[str, ...]:
-    """Return the warning about kept databases and what the administrator must do. `names` comes from `listed`."""
+    """Return the warning about kept databases and what to do with them. `names` comes from `format_unsaved`."""
     if not names:
         return ()
     kept = (

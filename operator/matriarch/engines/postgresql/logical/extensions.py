@@ -13,20 +13,20 @@ BY_NAME = "pg_cron"
 """pg_cron can be created only in the database named by cron.database_name, but a restore uses a temporary name."""
 
 # Extensions that can make a restore fail. TimescaleDB must be notified before and after its tables are loaded.
-HINDERING = ("timescaledb", BY_NAME)
+UNRESTORABLE = ("timescaledb", BY_NAME)
 
 
-def hindering(database: str, installed: Collection[str]) -> list[str]:
+def unrestorable_warnings(database: str, installed: Collection[str]) -> list[str]:
     """Return a warning for each installed extension that may make the backup impossible to restore."""
     return [
         f"{database} has the extension {name}, which may make a logical backup impossible to restore; use "
         "physical backups."
-        for name in HINDERING
+        for name in UNRESTORABLE
         if name in installed
     ]
 
 
-async def own_rows(session: Session) -> list[str]:
+async def find_skipped_tables(session: Session) -> list[str]:
     """Return the non-empty extension tables that pg_dump skips, such as the queues of older pgmq versions."""
     rows = await session.fetch("""
         SELECT format('%s.%s', n.nspname, c.relname) FROM pg_catalog.pg_class c
@@ -40,9 +40,9 @@ async def own_rows(session: Session) -> list[str]:
     return [row[0] for row in rows]
 
 
-async def lacking(session: Session, database: str) -> str | None:
-    """Return a warning about the tables that `own_rows` finds, or None if there are none."""
-    tables = await own_rows(session)
+async def skipped_tables_warning(session: Session, database: str) -> str | None:
+    """Return a warning about the tables that `find_skipped_tables` finds, or None if there are none."""
+    tables = await find_skipped_tables(session)
     if not tables:
         return None
     more = f" and {len(tables) - 5} more" if len(tables) > 5 else ""

@@ -168,7 +168,7 @@ async def sum_table(session: Session, wanted: Table) -> Table:
     return replace(wanted, rows=found.rows, hash=found.digest())
 
 
-async def nameless(session: Session, table: DumpedTable) -> tuple[str, ...]:
+async def find_dangling_oid_columns(session: Session, table: DumpedTable) -> tuple[str, ...]:
     """Return the OID alias columns, such as regclass, that refer to a dropped object.
 
     Such a value is dumped as a number. After a restore that OID may belong to another object, whose name is then shown.
@@ -182,7 +182,7 @@ async def nameless(session: Session, table: DumpedTable) -> tuple[str, ...]:
     return tuple(column for column, has_one in zip(table.naming, row, strict=True) if has_one)
 
 
-async def shortened(session: Session, table: DumpedTable) -> tuple[str, ...]:
+async def find_lossy_xml_columns(session: Session, table: DumpedTable) -> tuple[str, ...]:
     """Return the xml columns that have a value whose output starts with a blank line.
 
     PostgreSQL omits a redundant XML declaration and one leading line break on output, so such a value gets shorter each
@@ -203,7 +203,7 @@ async def hash_table(session: Session, table: DumpedTable) -> Table:
     return Table(schema=table.schema, name=table.name, rows=row[0], hash=_digest(row[1], row[2]))
 
 
-async def measured(session: Session, wanted: Table, there: DumpedTable) -> Table:
+async def measure_table(session: Session, wanted: Table, there: DumpedTable) -> Table:
     """Compute the row count and hash of table `there` with the method that was used for `wanted`."""
     return await (hash_table(session, there) if wanted.columns is None else sum_table(session, wanted))
 
@@ -236,7 +236,7 @@ async def read_sequences(session: Session) -> dict[tuple[str, str], tuple[int, i
     return found
 
 
-def between(
+def sequence_ranges(
     first: dict[tuple[str, str], tuple[int, int, bool]], last: dict[tuple[str, str], tuple[int, int, bool]]
 ) -> tuple[Sequence, ...]:
     """Combine the sequence values read before and after a dump into manifest entries."""
@@ -345,10 +345,14 @@ async def compare(
         if missing := sorted(set(wanted.columns or ()) - set(table.columns)):
             differences.append(Difference(label, f"has no column {missing[0]}"))
             continue
-        actual = (measured_before or {}).get((wanted.schema, wanted.name)) or await measured(session, wanted, table)
+        actual = (measured_before or {}).get((wanted.schema, wanted.name)) or await measure_table(
+            session, wanted, table
+        )
         if root := table.moves_within:
             so_far = totals.get(root)
-            totals[root] = (_both(so_far[0], wanted), _both(so_far[1], actual)) if so_far else (wanted, actual)
+            totals[root] = (
+                (_combine_tables(so_far[0], wanted), _combine_tables(so_far[1], actual)) if so_far else (wanted, actual)
+            )
         else:
             differences += _compare_rows(label, wanted, actual)
         progress(done)
@@ -362,7 +366,7 @@ async def compare(
     return differences
 
 
-def _both(one: Table, other: Table) -> Table:
+def _combine_tables(one: Table, other: Table) -> Table:
     """Combine the row counts and hashes of two tables."""
     low, high = (sum(int(t.hash[half], 16) for t in (one, other)) for half in (slice(16), slice(16, 32)))
     return replace(one, rows=one.rows + other.rows, hash=_digest(low, high))

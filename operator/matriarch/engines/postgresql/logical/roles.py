@@ -92,19 +92,19 @@ async def dump_roles(session: Session) -> RolesText:
     return RolesText(text, passwords, frozenset(name for (name,) in known))
 
 
-async def others(session: Session, known: Collection[int]) -> dict[int, str]:
+async def find_new_roles(session: Session, known: Collection[int]) -> dict[int, str]:
     """Return the roles that are not in `known`, by hash. A database dumped with a later snapshot may refer to them."""
     late = f"SELECT {_HASH}, rolname FROM pg_catalog.pg_roles WHERE {_HASH} <> ALL ($1::bigint[])"  # noqa: S608 - as above
     return {row[0]: row[1] for row in await session.fetch(f"{late} ORDER BY rolname", list(known))}
 
 
-def names_only(names: Iterable[str]) -> str:
+def placeholder_roles_sql(names: Iterable[str]) -> str:
     """Return SQL that creates missing roles without privileges, so that grants to them can be loaded."""
     made = (_if_missing(name, f"CREATE ROLE {quote(name)} NOLOGIN;") for name in names)
     return "\n".join(("-- Roles that came while the backup ran", "SET client_encoding = 'UTF8';", *made)) + "\n"
 
 
-def came_late(names: Sequence[str]) -> str:
+def new_roles_warning(names: Sequence[str]) -> str:
     """Return a warning about roles that were created while the backup ran."""
     more = f" and {len(names) - 5} more" if len(names) > 5 else ""
     return (
@@ -166,7 +166,7 @@ def for_new_cluster(text: bytes, there: Iterable[str]) -> bytes:
     return sql.encode()
 
 
-def named(text: bytes) -> set[str]:
+def created_role_names(text: bytes) -> set[str]:
     """Return the names of the roles that this SQL creates if they are missing."""
     return {name.decode().replace('""', '"') for name in _CREATE.findall(text)}
 

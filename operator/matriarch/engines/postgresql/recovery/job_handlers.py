@@ -6,8 +6,8 @@ from dataclasses import replace
 
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql import subscriptions
-from matriarch.engines.postgresql.recovery.plan import await_archived, find_way
-from matriarch.engines.postgresql.recovery.volume import RecoveryRequest, answered, recover
+from matriarch.engines.postgresql.recovery.plan import await_archived, plan_recovery
+from matriarch.engines.postgresql.recovery.volume import RecoveryRequest, describe_recovery, recover
 from matriarch.jobs.backup_result import describe
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
@@ -27,7 +27,7 @@ async def run_recovery(job: Job, task: RecoverTask) -> Result:
         stop=job.stop,
     )
     done = await recover(request)
-    message = answered(done, task.moment)
+    message = describe_recovery(done, task.moment)
     return Result(
         ok=True,
         task="recover",
@@ -49,7 +49,7 @@ def check_recovery(job: Job, task: VerifyTask) -> Result:
         # After a timeout, the check reports what is missing.
         await_archived(store, job.keys, task.written, job.stop.sleep)
         job.tracker.step("Checking")
-    way = find_way(
+    way = plan_recovery(
         store,
         task.backup,
         job.keys,

@@ -127,7 +127,7 @@ class Merge:
         return [SourcePack(sealing, contents.packs[n], by_pack[n], places[n]) for n in sorted(places)]
 
 
-def everything(sealing: Sealing, contents: FileMap) -> list[SourcePack]:
+def all_packs(sealing: Sealing, contents: FileMap) -> list[SourcePack]:
     """Return all packs of one backup with no destinations, for verification."""
     by_pack = contents.by_pack()
     return [SourcePack(sealing, pack, by_pack.get(n, ()), {}) for n, pack in enumerate(contents.packs)]

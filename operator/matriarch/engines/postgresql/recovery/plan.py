@@ -20,7 +20,7 @@ from matriarch.engines.postgresql.recovery import restore as physical_restore
 from matriarch.engines.postgresql.recovery import unpacking
 from matriarch.engines.postgresql.subprocesses import tool_version
 from matriarch.engines.postgresql.wal_archive.listing import read_listing
-from matriarch.engines.postgresql.wal_archive.restorable import base_of, look_for, newest_for, read_archive
+from matriarch.engines.postgresql.wal_archive.restorable import base_of, choose_backup, read_archive, require_route
 from matriarch.jobs.spec import RecoveryTarget, WalPoint
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn
 from matriarch.repository.crypto.keys import Kek
@@ -67,7 +67,7 @@ def target_of(moment: RecoveryTarget) -> Target:
         raise Refused(f"{error}.", reason=Reason.BAD_SPEC) from None
 
 
-def find_way(
+def plan_recovery(
     store: Store,
     wanted: str,
     keys: tuple[Kek, ...],
@@ -90,7 +90,7 @@ def find_way(
     archive, name, choice = None, wanted, ""
     if wanted == "latest":
         archive = read_archive(store, keys) if moment.kind != "backup" else None
-        found, choice = newest_for(store, keys, target, archive or Archive(histories={}, segments={}))
+        found, choice = choose_backup(store, keys, target, archive or Archive(histories={}, segments={}))
         name = found.body.file
     opened = physical_restore.find(store, name, keys, allow_unencrypted)
     if manifest_sha256 is not None and opened.manifest.sha256 != manifest_sha256:
@@ -106,18 +106,18 @@ def find_way(
             reason=Reason.SUSPECT,
         )
     _same_version(opened)
-    unpacking.merged(store, opened, keys)  # This checks the parents of an incremental backup too.
+    unpacking.merge_chain(store, opened, keys)  # This checks the parents of an incremental backup too.
     if moment.kind == "backup":
         return RecoveryPlan(opened, target, None, None)
     known, end = _written(written) if written is not None else None, time.monotonic() + HOLE_WAIT
     archive = archive or read_archive(store, keys, int(opened.body.origin.system_identifier))
-    while _is_filling(store, archive, opened, target, known) and time.monotonic() < end:
+    while _may_be_uploading(store, archive, opened, target, known) and time.monotonic() < end:
         pause(_LOOK)
         archive = read_archive(store, keys, int(opened.body.origin.system_identifier))
     led = route(base_of(opened.body), archive, target, known, torn=True)
     holds = known is not None and isinstance(led, Route) and led.holds(known, archive)
     # A live source still has the missing WAL, so do not accept losing it.
-    way = look_for(archive, opened.body, target, known, torn=known is None or holds)
+    way = require_route(archive, opened.body, target, known, torn=known is None or holds)
     if moment.kind == "latest" and known is not None and _is_behind(way, known, archive):
         raise Refused(
             f"The source has written WAL up to {format_lsn(known.lsn)}, but its archive ends at "
@@ -126,7 +126,7 @@ def find_way(
             reason=Reason.WAL_MISSING,
         )
     if moment.kind == "latest" and not holds:
-        choice = f"{choice} {ends_early(way, base_of(opened.body))}".strip()
+        choice = f"{choice} {early_end_message(way, base_of(opened.body))}".strip()
     whole = known.lsn if known is not None and holds and moment.kind == "time" else None
     return RecoveryPlan(opened, target, archive, way, choice, whole)
 
@@ -138,7 +138,7 @@ def _is_behind(way: Route, source: Written, archive: Archive) -> bool:
     return all(timeline < source.timeline for timeline, _ in archive.segments)
 
 
-def _is_filling(
+def _may_be_uploading(
     store: Store, archive: Archive, opened: OpenedManifest, target: Target, written: Written | None
 ) -> bool:
     """Return whether a needed segment is missing before the end of the archive and may still be uploading.
@@ -155,7 +155,7 @@ def _is_filling(
     return (store.now() - max(archive.segments.values())).total_seconds() < HOLE_WAIT
 
 
-def ends_early(found: Route, made: BaseBackup) -> str:
+def early_end_message(found: Route, made: BaseBackup) -> str:
     """Return a message for the user if recovery cannot reach the end of the written WAL, or else an empty string."""
     if found.lacks:
         return (

@@ -146,11 +146,11 @@ async def _replay(
         while not _is_ready(pgdata):
             if process.returncode is not None:
                 await listening
-                raise _why(said)
+                raise _error_from_log(said)
             if (at := await asyncio.to_thread(_replaying, pgdata)) is not None:
                 tracker.bytes_done = max(tracker.bytes_done, min(at - begin, tracker.bytes_total or at))
             await asyncio.sleep(_LOOK)
-        last, disabled = await _look_and_disable(run, own)
+        last, disabled = await _disable_subscriptions(run, own)
         replayed = replace(_end(pgdata, last), subscriptions=disabled)
         tracker.step("Finishing")
         process.send_signal(signal.SIGINT)
@@ -164,7 +164,7 @@ async def _replay(
         await process.wait()
         await listening
     if process.returncode != 0:
-        raise _why(said)
+        raise _error_from_log(said)
     return replayed
 
 
@@ -245,7 +245,7 @@ def _replaying(pgdata: Path) -> int | None:
     return None
 
 
-async def _look_and_disable(run: Path, own: bool) -> tuple[datetime | None, str]:
+async def _disable_subscriptions(run: Path, own: bool) -> tuple[datetime | None, str]:
     """Disable all subscriptions. Return the time of the last replayed commit and the list of those subscriptions."""
     try:
         async with asyncio.timeout(_READY):
@@ -255,7 +255,7 @@ async def _look_and_disable(run: Path, own: bool) -> tuple[datetime | None, str]
             )  # fmt: skip
             try:
                 found = await session.fetchval("SELECT pg_catalog.pg_last_xact_replay_timestamp()")
-                disabled = subscriptions.listed(await subscriptions.disable(session, own=own))
+                disabled = subscriptions.format_subscriptions(await subscriptions.disable(session, own=own))
             finally:
                 await session.close(timeout=5)
     except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, TimeoutError) as error:
@@ -280,7 +280,7 @@ def _end(pgdata: Path, last: datetime | None) -> Replayed:
     return Replayed(timeline, found[timeline][-1].lsn, last, found[timeline])
 
 
-def _why(said: deque[str]) -> MatriarchError:
+def _error_from_log(said: deque[str]) -> MatriarchError:
     text = "\n".join(said)
     if _NOT_REACHED in text:
         last = _LAST.findall(text)

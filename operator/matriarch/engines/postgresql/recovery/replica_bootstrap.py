@@ -22,7 +22,7 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.decide.restore.pitr import LATEST
 from matriarch.engines.postgresql.recovery import restore as physical_restore
-from matriarch.engines.postgresql.recovery.plan import find_way
+from matriarch.engines.postgresql.recovery.plan import plan_recovery
 from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
 from matriarch.engines.postgresql.wal_archive.wal_repository import system_of
 from matriarch.jobs.spec import RecoveryTarget
@@ -46,7 +46,9 @@ def copy(config: ArchiveConfig, system: str, directory: Path, tracker: ProgressT
             f"{store.address} belongs to database system {found}, but this cluster is a copy of {system}: "
             "correct replica.source.archive"
         )
-    way = find_way(store, "latest", keys, RecoveryTarget(kind="latest"), allow_unencrypted=not keys, pause=stop.sleep)
+    way = plan_recovery(
+        store, "latest", keys, RecoveryTarget(kind="latest"), allow_unencrypted=not keys, pause=stop.sleep
+    )
     physical_restore.restore(
         physical_restore.PhysicalRestoreRequest(
             store=store,

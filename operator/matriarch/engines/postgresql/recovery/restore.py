@@ -29,7 +29,7 @@ from matriarch.engines.postgresql.basebackup.exclude import CONTROL
 from matriarch.engines.postgresql.basebackup.file_map import FileMap
 from matriarch.engines.postgresql.recovery import file_writer, reuse, settings, standalone
 from matriarch.engines.postgresql.recovery.merge import SourcePack
-from matriarch.engines.postgresql.recovery.unpacking import merged, read_packs
+from matriarch.engines.postgresql.recovery.unpacking import merge_chain, read_packs
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_reader import find_trusted
@@ -72,7 +72,7 @@ def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
     """Restore the backup into the directory. Raises MatriarchError, leaving the directory empty."""
     request.tracker.step("Checking")
     if request.reuse is not None:
-        reuse.refuse(request.reuse, request.directory)
+        reuse.check_directories(request.reuse, request.directory)
     _refuse_filled(request.directory)
     opened = find(request.store, request.backup, request.keys, request.allow_unencrypted)
     if opened.body.suspect and not request.accept_suspect:
@@ -81,23 +81,23 @@ def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
             "another backup, or use --accept-suspect.",
             reason=Reason.SUSPECT,
         )
-    contents, sources = merged(request.store, opened, request.keys)
+    contents, sources = merge_chain(request.store, opened, request.keys)
     try:
         made = _make_directory(request.directory)
     except OSError as error:
-        raise _not_filled(request, error) from error
+        raise _write_error(request, error) from error
     try:
         _fill(request, contents, sources)
     except OSError as error:
         _empty(request.directory, made)
-        raise _not_filled(request, error) from error
+        raise _write_error(request, error) from error
     except BaseException:
         _empty(request.directory, made)
         raise
     return opened
 
 
-def _not_filled(request: PhysicalRestoreRequest, error: OSError) -> Unavailable:
+def _write_error(request: PhysicalRestoreRequest, error: OSError) -> Unavailable:
     return Unavailable(
         f"Cannot restore into the directory: {error.strerror} ({error.filename or request.directory}).",
         reason=Reason.TARGET_UNAVAILABLE,
@@ -163,12 +163,12 @@ def _fill(request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[
     with reuse.opened(request.reuse) as old:
         read_packs(request.store, sources, request.workers, tracker, request.stop, root, old)
     tracker.step("Finishing")
-    _settle(root, contents)
+    _restore_metadata(root, contents)
     how = (request.target, request.restore_command, request.timeline)
     with (root / _AUTO_CONF).open("a", encoding="utf-8") as conf:
         conf.write(standalone.settings(settings.wanted(*how)) if request.alone else settings.settings(*how))
     if request.alone:
-        standalone.let_in(root)
+        standalone.write_local_hba(root)
     (root / "recovery.signal").touch(mode=0o600)
     _sync(root, contents, request.stop)
     (root / (CONTROL + file_writer.UNFINISHED)).rename(root / CONTROL)
@@ -177,7 +177,7 @@ def _fill(request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[
     _sync_path(root.parent)
 
 
-def _settle(root: Path, contents: FileMap) -> None:
+def _restore_metadata(root: Path, contents: FileMap) -> None:
     """Restore the files' sizes, modes and modification times."""
     for file in contents.files:
         path = root / file_writer.name(file)

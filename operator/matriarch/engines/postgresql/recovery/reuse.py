@@ -42,7 +42,7 @@ _FICLONERANGE = 0x4020940D  # linux/fs.h
 _NEVER = {errno.EOPNOTSUPP, errno.ENOTTY, errno.ENOSYS, errno.EXDEV, errno.EPERM}
 
 
-def refuse(old: Path, new: Path) -> None:
+def check_directories(old: Path, new: Path) -> None:
     """Raise Refused unless `old` is a readable directory, and neither of `old` and `new` contains the other."""
     try:
         os.close(os.open(old, _ROOT))
@@ -124,7 +124,7 @@ def opened(directory: Path | None) -> Iterator[ExistingDirectory | None]:
         os.close(root)
 
 
-def take(
+def copy_pack(
     old: ExistingDirectory,
     source: SourcePack,
     writer: Callable[[Piece, Destination], Writer],

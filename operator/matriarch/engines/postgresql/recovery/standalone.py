@@ -70,7 +70,7 @@ def settings(recovery: Mapping[str, str]) -> str:
     return _BEGIN + "".join(f"{line}\n" for line in lines({**SETTINGS, **recovery})) + _END
 
 
-def let_in(root: Path) -> None:
+def write_local_hba(root: Path) -> None:
     """Write a pg_hba.conf that admits only the directory's owner, and create postgresql.conf if necessary.
 
     Both files may be missing, because Debian's packages keep them outside the data directory.

@@ -14,9 +14,9 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.common.workers import work
 from matriarch.engines.postgresql.basebackup.file_map import File, FileMap, Pack, Piece
-from matriarch.engines.postgresql.basebackup.objects import Sealing, damaged, read_object
+from matriarch.engines.postgresql.basebackup.objects import Sealing, damaged_object_error, read_object
 from matriarch.engines.postgresql.recovery import file_writer, reuse
-from matriarch.engines.postgresql.recovery.merge import Destination, Merge, SourcePack, everything, spans
+from matriarch.engines.postgresql.recovery.merge import Destination, Merge, SourcePack, all_packs, spans
 from matriarch.repository import lineage
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.keys import Kek
@@ -44,18 +44,18 @@ def verify(
     Raises Corrupt, naming the object, or Refused.
     """
     tracker.step("Checking")
-    merged(store, opened, keys, known)  # Check that the parents have everything that it inherits.
+    merge_chain(store, opened, keys, known)  # Check that the parents have everything that it inherits.
     below = []
     for link in lineage.links(store, opened, keys, known) if chain else [opened]:
         if link is not opened:
             below.append(link.body.name)
         sealing, contents = read_map(store, link)
         tracker.step("Checking", bytes_total=contents.size)
-        read_packs(store, everything(sealing, contents), workers, tracker, stop)
+        read_packs(store, all_packs(sealing, contents), workers, tracker, stop)
     return tuple(below)
 
 
-def merged(
+def merge_chain(
     store: Store, opened: OpenedManifest, keys: tuple[Kek, ...], known: Catalog | None = None
 ) -> tuple[FileMap, list[SourcePack]]:
     """Return the file map to restore and the packs to read: all of a full backup's, or the needed ones of a chain.
@@ -69,9 +69,9 @@ def merged(
         try:
             sources += merge.add(sealing, contents)
         except ValueError as error:
-            raise damaged(link.body.object.path, str(error)) from None
+            raise damaged_object_error(link.body.object.path, str(error)) from None
     if not merge.is_complete:
-        raise damaged(opened.body.object.path, "it inherits data, but does not name a parent backup")
+        raise damaged_object_error(opened.body.object.path, "it inherits data, but does not name a parent backup")
     return newest, sources
 
 
@@ -90,14 +90,14 @@ def read_map(store: Store, opened: OpenedManifest) -> tuple[Sealing, FileMap]:
     )
     text = b"".join(bytes(piece) for piece in read_object(store, pack, sealing, "map"))
     if hashlib.sha256(text).hexdigest() != wanted.text_sha256:
-        raise damaged(wanted.path, "its content does not match the manifest")
+        raise damaged_object_error(wanted.path, "its content does not match the manifest")
     contents = FileMap.from_json(text, backup=body.id)
     there = {e.key: e.size for e in store.list(wanted.path.rpartition("/")[0])}
     for pack in contents.packs:
         if pack.path not in there:
             raise Corrupt(f"The object {store.address}/{pack.path} is missing.", reason=Reason.OBJECT_MISSING)
         if there[pack.path] != pack.stored_size:
-            raise damaged(pack.path, f"it has {there[pack.path]} bytes instead of {pack.stored_size}")
+            raise damaged_object_error(pack.path, f"it has {there[pack.path]} bytes instead of {pack.stored_size}")
     return sealing, contents
 
 
@@ -126,7 +126,7 @@ def read_packs(
             read += size
             tracker.add(size)
 
-        taken = reuse.take(old, source, write, look)
+        taken = reuse.copy_pack(old, source, write, look)
         # Count the whole pack as done, or undo its progress because the download will count it.
         tracker.count((source.pack.size if taken is not None else 0) - read)
         with lock:
@@ -151,10 +151,10 @@ def read_packs(
         finally:
             flow.close()
 
-    work(apart(sources, workers), workers, lambda: one, stop)
+    work(spread_packs(sources, workers), workers, lambda: one, stop)
 
 
-def apart(sources: Sequence[T], workers: int) -> list[T]:
+def spread_packs(sources: Sequence[T], workers: int) -> list[T]:
     """Reorder the packs so that each worker starts in a different part of the list.
 
     Adjacent packs hold parts of the same file, and only one writer at a time can hold that file's lock.
@@ -179,7 +179,7 @@ class _Flow:
     def take(self, data: memoryview) -> None:
         while data:
             if self._now is None and not self._begin():
-                raise damaged(self._pack.path, "it has extra data after its last piece")
+                raise damaged_object_error(self._pack.path, "it has extra data after its last piece")
             assert self._now is not None
             _, piece = self._now
             part = data[: piece.size - self._done]
@@ -203,13 +203,13 @@ class _Flow:
         assert self._now is not None
         file, piece = self._now
         if self._digest.hexdigest() != piece.sha256:
-            raise damaged(self._pack.path, f"the SHA-256 of {file.path} does not match the backup")
+            raise damaged_object_error(self._pack.path, f"the SHA-256 of {file.path} does not match the backup")
         self.close()
         self._now = None
 
     def finish(self) -> None:
         if self._now is not None or next(self._pieces, None) is not None:
-            raise damaged(self._pack.path, "it ends before its last piece")
+            raise damaged_object_error(self._pack.path, "it ends before its last piece")
 
     def close(self) -> None:
         if self._writer is not None:

@@ -33,7 +33,7 @@ from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import LATEST
 from matriarch.engines.postgresql.recovery import restore as physical_restore
 from matriarch.engines.postgresql.recovery import system_identifier
-from matriarch.engines.postgresql.recovery.plan import RecoveryPlan, find_way
+from matriarch.engines.postgresql.recovery.plan import RecoveryPlan, plan_recovery
 from matriarch.engines.postgresql.recovery.replay import NotReached, Replayed, replay, restore_command, serving_wal
 from matriarch.engines.postgresql.recovery.settings import settings
 from matriarch.engines.postgresql.subprocesses import find_tool
@@ -86,10 +86,10 @@ async def recover(request: RecoveryRequest) -> RecoverResult:
         if (done := _done(request)) is not None:
             return done
         request.tracker.step("Checking")
-        way = await asyncio.to_thread(_look, request)
+        way = await asyncio.to_thread(_make_plan, request)
         new = request.pgdata.with_name("pgdata.new")
-        await in_thread(lambda: _begin_anew(new))
-        await in_thread(lambda: _lay_down(request, way, new))
+        await in_thread(lambda: _remove_leftovers(new))
+        await in_thread(lambda: _restore_files(request, way, new))
         replayed = await _replay(request, way, new)
         return await in_thread(lambda: _finish(request, way, new, replayed))
 
@@ -136,9 +136,9 @@ def _done(request: RecoveryRequest) -> RecoverResult | None:
     return None
 
 
-def _look(request: RecoveryRequest) -> RecoveryPlan:
+def _make_plan(request: RecoveryRequest) -> RecoveryPlan:
     task = request.task
-    return find_way(
+    return plan_recovery(
         request.store,
         task.backup,
         request.keys,
@@ -150,7 +150,7 @@ def _look(request: RecoveryRequest) -> RecoveryPlan:
     )
 
 
-def _begin_anew(new: Path) -> None:
+def _remove_leftovers(new: Path) -> None:
     """Remove what an earlier run left: a partly restored backup, or a copy that was not renamed."""
     try:
         if new.exists():
@@ -162,7 +162,7 @@ def _begin_anew(new: Path) -> None:
         ) from None
 
 
-def _lay_down(request: RecoveryRequest, way: RecoveryPlan, new: Path) -> None:
+def _restore_files(request: RecoveryRequest, way: RecoveryPlan, new: Path) -> None:
     command = restore_command(_socket(request)) if way.route is not None else None
     timeline = way.route.timeline if way.route is not None else None
     physical_restore.restore(
@@ -202,8 +202,8 @@ async def _replay(request: RecoveryRequest, way: RecoveryPlan, new: Path) -> Rep
 
     if way.route is not None:
         async with serving_wal(_archive(request, new)):
-            return await _or_to_its_end(request.task.moment, way, new, run)
-    return await _or_to_its_end(request.task.moment, way, new, run)
+            return await _replay_to_target_or_end(request.task.moment, way, new, run)
+    return await _replay_to_target_or_end(request.task.moment, way, new, run)
 
 
 def _is_own(request: RecoveryRequest, way: RecoveryPlan) -> bool:
@@ -218,7 +218,7 @@ def _is_own(request: RecoveryRequest, way: RecoveryPlan) -> bool:
     return origin.system_identifier == replaced.system_identifier or (origin.cluster_uid or None) == replaced.uid
 
 
-async def _or_to_its_end(
+async def _replay_to_target_or_end(
     moment: RecoveryTarget, way: RecoveryPlan, new: Path, run: Callable[[], Awaitable[Replayed]]
 ) -> Replayed:
     """Replay to the target. If PostgreSQL runs out of WAL first, accept the end of WAL where that is equivalent.
@@ -337,7 +337,7 @@ def _sync(path: Path) -> None:
         os.close(descriptor)
 
 
-def answered(result: RecoverResult, moment: RecoveryTarget) -> str:
+def describe_recovery(result: RecoverResult, moment: RecoveryTarget) -> str:
     """Describe the result of a recovery for the user."""
     what = "its end" if moment.kind in ("backup", "latest") else f"{moment.kind} {moment.value}".strip()
     last = f", last commit {result.last_commit}" if result.last_commit else ""

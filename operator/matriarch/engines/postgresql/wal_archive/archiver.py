@@ -28,7 +28,7 @@ from matriarch.engines.postgresql.wal_archive import plan
 from matriarch.engines.postgresql.wal_archive.names import WalName, parse
 from matriarch.engines.postgresql.wal_archive.plan import ArchiverState, Backoff, next_files, wanted_histories
 from matriarch.engines.postgresql.wal_archive.report import ArchiveReason, ArchiverReport
-from matriarch.engines.postgresql.wal_archive.segment import beginning
+from matriarch.engines.postgresql.wal_archive.segment import zero_after_record
 from matriarch.engines.postgresql.wal_archive.wal_directory import FileId, WalDirectory
 from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.postgres.lsn import format_lsn
@@ -165,7 +165,7 @@ class Archiver:
         def store() -> None:
             if not vault.has(last):
                 vault.claim()
-                vault.put(last, beginning(segment, self._folder.read(segment), lsn))
+                vault.put(last, zero_after_record(segment, self._folder.read(segment), lsn))
 
         try:
             await self._in_thread(store)

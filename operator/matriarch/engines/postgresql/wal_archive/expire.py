@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
-from matriarch.decide.backup.chain import sound
+from matriarch.decide.backup.chain import restorable_backups
 from matriarch.decide.backup.wal_retention import (
     Archive,
     ExpiryAction,
@@ -67,7 +67,7 @@ def facts(
         _fact(store, m, keys, accept_suspect=accept_suspect) for m in known.manifests if m.body.physical is not None
     ]
     parents = lineage.parents(known)
-    good = sound({f.id: f.good for f in found}, {f.id: parents[f.id] for f in found})
+    good = restorable_backups({f.id: f.good for f in found}, {f.id: parents[f.id] for f in found})
     return tuple(replace(f, good=f.id in good) for f in found)
 
 
@@ -78,7 +78,7 @@ def _fact(store: Store, manifest: Manifest, keys: tuple[Kek, ...], *, accept_sus
         start = parse_lsn(body.physical.start_lsn)
     except ValueError:
         start = 0
-    ours = manifest_reader.is_ours(store, manifest, keys)
+    ours = manifest_reader.is_authentic(store, manifest, keys)
     return PhysicalFact(
         id=body.id,
         timeline=body.physical.timeline,
@@ -90,7 +90,7 @@ def _fact(store: Store, manifest: Manifest, keys: tuple[Kek, ...], *, accept_sus
     )
 
 
-def look(
+def plan_expiry(
     store: Store,
     keys: Iterable[Kek],
     window: timedelta | None,
@@ -113,11 +113,11 @@ def look(
     running = tuple(
         e.key.removeprefix("running/").removesuffix(".json")
         for e in store.list("running")
-        if now - e.modified <= catalog.FRESH
+        if now - e.modified <= catalog.STALE_AFTER
     )
     known = catalog.read_catalog(store)
     done = {m.body.id for m in known.manifests}  # A marker can outlive its backup if the writer may not delete.
-    lost = integrity.what_is_lost(store, known, expected, listing.segment_names) if expected is not None else ()
+    lost = integrity.find_losses(store, known, expected, listing.segment_names) if expected is not None else ()
     archive = Archive(
         now=now,
         backups=facts(store, known, keys),
@@ -150,7 +150,7 @@ def _read_mark(store: Store) -> Mark | None:
         return Mark(0, entry.modified)
 
 
-def carry_out(store: Store, looked: ArchiveSnapshot) -> ExpiryAction:
+def apply_expiry(store: Store, looked: ArchiveSnapshot) -> ExpiryAction:
     """Take the step that `looked` calls for. The result's `gone` lists the deleted files, at most AT_ONCE."""
     turn = looked.turn
     if turn.step is Step.UNMARK:

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Literal
 
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
-from matriarch.decide.replica_cluster.archive_follower import carries
+from matriarch.decide.replica_cluster.archive_follower import is_in_history
 from matriarch.engines.postgresql.wal_archive.fetcher import Fetcher, FetchResult
 from matriarch.engines.postgresql.wal_archive.names import WalName, parse
 from matriarch.engines.postgresql.wal_archive.plan import Backoff
@@ -109,7 +109,7 @@ class ArchiveFollower(Fetcher):
             return await self._history(name)
         if name.kind != "segment":
             return await self._get(name)
-        if not carries(name.timeline, name.end, self._timeline, self._line):
+        if not is_in_history(name.timeline, name.end, self._timeline, self._line):
             self._errors.pop("file", None)  # The error concerns a file that is no longer needed.
             return False
         now = time.monotonic()
@@ -164,7 +164,7 @@ class ArchiveFollower(Fetcher):
         """
         self._looked = -LINE_EVERY
         await self._know_line()
-        return carries(name.timeline, name.end, self._timeline, self._line)
+        return is_in_history(name.timeline, name.end, self._timeline, self._line)
 
     async def _know_line(self) -> None:
         async with self._looking:

@@ -21,7 +21,7 @@ from matriarch.repository import catalog, ownership
 from matriarch.repository.crypto.format import Header, canonical
 from matriarch.repository.crypto.keys import Dek, Kek, open_slots
 from matriarch.repository.manifest_reader import added_slots, slot_key
-from matriarch.repository.stores.base import ObjectExists, Store, beginning
+from matriarch.repository.stores.base import ObjectExists, Store, read_head
 
 _BEGINNING = 2 << 20  # Bytes to read, enough for any header and its slots.
 
@@ -38,7 +38,7 @@ class DataKeyEntry:
     """In a rotation, the reason why the new key does not open this data key."""
 
 
-def holders(store: Store) -> Iterator[DataKeyEntry]:
+def list_data_keys(store: Store) -> Iterator[DataKeyEntry]:
     """Yield every data key in the store. This reads the start of each archived WAL file.
 
     Raises Corrupt for a damaged file, and Refused (BackupNotFound) if the prefix is not a cluster's.
@@ -105,20 +105,20 @@ def _each(store: Store, known: catalog.Catalog) -> Iterator[Each]:
         def prove(dek: Dek, manifest: Any = manifest, encryption: Any = encryption) -> None:
             # Verify the data key against the manifest's HMAC, by opening the manifest with a temporary slot.
             once = Kek.generate()
-            catalog.whole(store, manifest).open([once], [*encryption.slots, once.wrap(dek)])
+            catalog.load_full_manifest(store, manifest).open([once], [*encryption.slots, once.wrap(dek)])
 
         yield manifest.body.name, encryption.dek, encryption.slots, prove
     seen: set[str] = set()
     encrypted = [s for s in read_listing(store).files if s.key.endswith(ENCRYPTED)]
     system = system_of(store) if encrypted else 0
     for stored in encrypted:
-        peeked = objects.peek(stored.name, beginning(store, stored.key, _BEGINNING))
+        peeked = objects.peek(stored.name, read_head(store, stored.key, _BEGINNING))
         if peeked.header.dek_id in seen:
             continue
         seen.add(peeked.header.dek_id)
 
         def trust(dek: Dek, name: WalName = stored.name, header: Header = peeked.header) -> None:
-            objects.trust(name, header, dek, system)
+            objects.authenticate_header(name, header, dek, system)
 
         yield f"WAL from {stored.name}", peeked.header.dek_id, peeked.slots, trust
 

@@ -43,7 +43,7 @@ _STORE_OUTAGE = 20.0  # Seconds that one call waits for the store. The archiver'
 _FOLLOWED_OUTAGE = 5.0  # The same for a following standby, which then tries its other WAL sources.
 
 
-def make_vault(
+def open_wal_repository(
     config: ArchiveConfig, system: int, stop: StopFlag, given: tuple[Kek, ...] | None = None
 ) -> WalRepository:
     """Open the WAL repository. `given` overrides the keys that the configuration names.
@@ -65,19 +65,19 @@ def make_vault(
     outage = _FOLLOWED_OUTAGE if config.mode == "follow" else _STORE_OUTAGE
     store = open_store(_with_folder(config, system), stop, outage=outage, connections=config.parallel + 2)
     store.check()
-    pace = Throttle(config.max_rate, stop.sleep) if config.max_rate else _at_once
+    pace = Throttle(config.max_rate, stop.sleep) if config.max_rate else _no_throttle
     return WalRepository(
         store,
         Keyring(keys, time.time, None if given is not None else read_keys),
         system=system,
         cluster=config.cluster,
         level=config.level,
-        before_put=pace if config.mode == "archive" else _at_once,
-        after_get=pace if config.mode == "fetch" else _at_once,
+        before_put=pace if config.mode == "archive" else _no_throttle,
+        after_get=pace if config.mode == "fetch" else _no_throttle,
     )
 
 
-def _at_once(_: int) -> None:
+def _no_throttle(_: int) -> None:
     """Do nothing. This replaces the throttle when there is no rate limit."""
 
 
@@ -87,7 +87,7 @@ def _with_folder(config: ArchiveConfig, system: int) -> StoreSpec:
     return config.store.below(f"{config.cluster.namespace}/{config.cluster.name}-{system}")
 
 
-async def _parent_ends(parent: int) -> None:
+async def _await_parent_exit(parent: int) -> None:
     """Wait until the parent process has exited.
 
     An agent that replaces a killed one starts its own archiver. This one would keep running with a stale role.
@@ -96,7 +96,7 @@ async def _parent_ends(parent: int) -> None:
         await asyncio.sleep(_PARENT_EVERY)
 
 
-async def _other_data_comes(folder: WalDirectory) -> None:
+async def _await_data_replaced(folder: WalDirectory) -> None:
     """Wait until the data directory holds another database system.
 
     The process must then restart, because all its state belongs to the previous system: the archive prefix, the
@@ -113,7 +113,9 @@ async def _other_data_comes(folder: WalDirectory) -> None:
 
 
 async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> None:
-    """Run until the process is signalled, its parent exits or the data is replaced. For `keys`, see `make_vault`."""
+    """Run until the process is signalled, its parent exits or the data is replaced. For `keys`, see
+    `open_wal_repository`.
+    """
     parent = config.parent or os.getppid()  # getppid() is already wrong if the parent has died.
     stop, folder = StopFlag(), WalDirectory(Path(config.pgdata))
     ended = asyncio.Event()
@@ -123,13 +125,13 @@ async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> N
     if config.mode == "archive":
         archiver = Archiver(
             folder,
-            lambda system: make_vault(config, system, stop, keys),
+            lambda system: open_wal_repository(config, system, stop, keys),
             parallel=config.parallel,
             leads=config.leads,
             patience=config.patience,
         )
     fetcher = (ArchiveFollower if config.mode == "follow" else Fetcher)(
-        lambda: make_vault(config, folder.own_system(), stop, keys),
+        lambda: open_wal_repository(config, folder.own_system(), stop, keys),
         folder.own_system,
         Path(config.spool),
         prefetch=config.prefetch,
@@ -137,7 +139,7 @@ async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> N
     )
     await serve(Path(config.socket), archiver, fetcher)
     running = asyncio.create_task(archiver.run()) if archiver is not None else None
-    ends = (ended.wait(), _parent_ends(parent), _other_data_comes(folder))
+    ends = (ended.wait(), _await_parent_exit(parent), _await_data_replaced(folder))
     waits: list[asyncio.Task[object]] = [asyncio.create_task(end) for end in ends]
     waits += [running] if running is not None else []
     await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)

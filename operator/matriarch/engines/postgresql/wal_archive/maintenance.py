@@ -1,4 +1,4 @@
-"""Store maintenance (the task `tend`): check that a store lost nothing, and expire archived WAL.
+"""Store maintenance (the task `maintain_store`): check that a store lost nothing, and expire archived WAL.
 
 Each run takes one step of the expiry: inspect, mark, wait or delete. The controller records the findings in the
 cluster's status. A run can be killed at any time, and it deletes nothing while expected data is missing.
@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.wal_retention import ExpiryAction, Step
-from matriarch.decide.restore.wal_gaps import holes
+from matriarch.decide.restore.wal_gaps import find_gaps
 from matriarch.engines.postgresql.wal_archive import expire
 from matriarch.engines.postgresql.wal_archive.expire import ArchiveSnapshot
 from matriarch.engines.postgresql.wal_archive.listing import histories
@@ -29,27 +29,27 @@ GAPS = 3
 """Number of newest gaps to report, because the size of a Job's result is limited."""
 
 
-def tend(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, uid: str = "") -> MaintenanceResult:
+def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, uid: str = "") -> MaintenanceResult:
     """Inspect the store and take one expiry step for the cluster with this UID.
 
     Raises MatriarchError if the store is unavailable.
     """
     store.check()
     if store.get(ownership.OWNER) is None:
-        lost = integrity.what_is_lost(store, catalog.Catalog((), ()), task.expected)
+        lost = integrity.find_losses(store, catalog.Catalog((), ()), task.expected)
         return MaintenanceResult(backups=0, head=task.expected.head, lost=lost)
     if uid:
-        sharing.note(store, uid)
+        sharing.write_note(store, uid)
     if not task.wal:
         known = catalog.read_catalog(store)
-        lost = integrity.what_is_lost(store, known, task.expected)
+        lost = integrity.find_losses(store, known, task.expected)
         return MaintenanceResult(
             backups=len(known.manifests),
             head=integrity.head(store, known, task.expected.head),
             lost=lost,
-            other_keys=manifest_reader.other_keys(store, known, keys),
+            other_keys=manifest_reader.count_missing_keys(store, known, keys),
         )
-    looked = expire.look(
+    looked = expire.plan_expiry(
         store,
         keys,
         timedelta(days=task.window_days),
@@ -58,13 +58,13 @@ def tend(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, uid: str = 
         uid=uid,
     )
     gaps = _gaps(store, keys, looked)
-    turn = expire.carry_out(store, looked) if task.delete else looked.turn
+    turn = expire.apply_expiry(store, looked) if task.delete else looked.turn
     return MaintenanceResult(
         backups=len(looked.known.manifests),
         head=integrity.head(store, looked.known, task.expected.head),
         lost=looked.archive.lost,
         wal=_wal(looked, turn, task, gaps),
-        other_keys=manifest_reader.other_keys(store, looked.known, keys),
+        other_keys=manifest_reader.count_missing_keys(store, looked.known, keys),
     )
 
 
@@ -85,7 +85,7 @@ def _gaps(store: Store, keys: tuple[Kek, ...], looked: ArchiveSnapshot) -> tuple
     bases = [base_of(m.body) for m in looked.known.manifests if m.body.id in good]
     lines, unread = histories(store, looked.listing, keys)
     why = {timeline: str(error) for timeline, error in unread.items()}
-    found = holes(bases, looked.listing.segments, lines, looked.archive.now, why)
+    found = find_gaps(bases, looked.listing.segments, lines, looked.archive.now, why)
     if isinstance(found, str):
         return found
     return tuple(
@@ -130,7 +130,7 @@ def _rest(turn: ExpiryAction, looked: ArchiveSnapshot) -> datetime | None:
     return turn.until
 
 
-def said(found: MaintenanceResult) -> str:
+def summarize_maintenance(found: MaintenanceResult) -> str:
     """Summarize the result in one sentence."""
     if found.lost:
         return f"The store has lost data: {found.lost[0]}"
@@ -154,14 +154,14 @@ def run_maintenance(job: Job, task: MaintenanceTask) -> Result:
     owner, system = store.get(ownership.OWNER), job.spec.cluster.system_identifier
     if owner is not None and system is not None:
         ownership.check_owner(store, owner, system)
-    found = tend(store, job.keys, task, job.spec.cluster.uid)
+    found = maintain_store(store, job.keys, task, job.spec.cluster.uid)
     if task.sweep and owner is not None and not found.lost:
-        catalog.sweep(store, integrity.lacking(store, task.expected))
+        catalog.sweep(store, integrity.make_loss_check(store, task.expected))
     return Result(
         ok=True,
         task="tend",
         reason=Reason.COMPLETED,
-        message=said(found),
+        message=summarize_maintenance(found),
         tend=found,
         backups=found.backups,
     )

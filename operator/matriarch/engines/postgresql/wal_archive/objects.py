@@ -94,7 +94,9 @@ def digest(dek: Dek, data: bytes | bytearray) -> str:
 
 
 def peek(name: WalName, raw: bytes) -> ObjectHead:
-    """Parse the first bytes of an object. Raises Corrupt. The result is not authenticated until `trust` is called."""
+    """Parse the first bytes of an object. Raises Corrupt. The result is not authenticated until `authenticate_header`
+    is called.
+    """
     try:
         if not raw.startswith(MAGIC):
             raise _corrupt(name, "it does not begin with an encryption header")
@@ -113,7 +115,7 @@ def peek(name: WalName, raw: bytes) -> ObjectHead:
     return ObjectHead(header, slots, length + 4 + slots_length + packed + chunks * TAG)
 
 
-def trust(name: WalName, header: Header, dek: Dek, system: int) -> str:
+def authenticate_header(name: WalName, header: Header, dek: Dek, system: int) -> str:
     """Check that the header was made with `dek` for this file, and return the digest in it.
 
     Raises Refused (WrongKey) or Corrupt (ObjectCorrupt).
@@ -129,7 +131,7 @@ def trust(name: WalName, header: Header, dek: Dek, system: int) -> str:
 
 def unseal(name: WalName, raw: bytes, *, system: int, dek: Dek) -> bytes:
     """Decrypt, decompress and verify an object, and return the file's content. Raises Refused or Corrupt."""
-    claimed = trust(name, peek(name, raw).header, dek, system)
+    claimed = authenticate_header(name, peek(name, raw).header, dek, system)
     opener = Opener(dek)
     packed = b"".join((*opener.update(raw), opener.finish()))
     data = expand(name, packed)

@@ -76,7 +76,7 @@ def _unread(timeline: int, error: Refused | Corrupt) -> str:
     )
 
 
-def look_for(
+def require_route(
     archive: Archive, body: Body, target: Target, written: Written | None = None, *, torn: bool = False
 ) -> Route:
     """Return the WAL route from a physical backup to `target`. Raises Refused if the archive does not reach it."""
@@ -86,7 +86,7 @@ def look_for(
     return found
 
 
-def newest_for(
+def choose_backup(
     store: Store, keys: tuple[Kek, ...], target: Target, archive: Archive, *, accept_suspect: bool = False
 ) -> tuple[Manifest, str]:
     """Return the good backup to use for `target`, and a note for the user about that choice. Raises Refused.

@@ -34,7 +34,7 @@ def check(name: WalName, data: bytes | bytearray, system: int) -> None:
         raise _bad(name, "it is not a backup history file")
 
 
-def beginning(name: WalName, data: bytes | bytearray, lsn: int) -> bytes:
+def zero_after_record(name: WalName, data: bytes | bytearray, lsn: int) -> bytes:
     """Return the segment with everything after the record at `lsn` zeroed, because that part differs by member.
 
     Raises Refused (BadSegment) if no record begins at `lsn`.

@@ -17,14 +17,14 @@ from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.common.workers import work
-from matriarch.engines.postgresql.verify import UNOPENED, not_given
+from matriarch.engines.postgresql.verify import UNOPENED, describe_unreadable
 from matriarch.engines.postgresql.wal_archive import objects, segment
 from matriarch.engines.postgresql.wal_archive.keyring import Keyring
 from matriarch.engines.postgresql.wal_archive.listing import ArchivedFile
 from matriarch.engines.postgresql.wal_archive.names import ENCRYPTED
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.stores.base import Store, beginning
+from matriarch.repository.stores.base import Store, read_head
 
 WORKERS = 4  # Each holds up to three copies of a file, or 48 MiB.
 _BEGINNING = 1 << 20  # Bytes to read, enough for any header and its slots.
@@ -44,7 +44,7 @@ class ArchiveVerification:
     unproven: int
 
 
-def reread(
+def verify_files(
     store: Store,
     files: Iterable[ArchivedFile],
     keys: tuple[Kek, ...],
@@ -92,7 +92,7 @@ class _Reader:
             else:
                 self._damaged[stored.key] = str(error)
         except Unavailable as error:
-            fault = not_given(self._store, error)
+            fault = describe_unreadable(self._store, error)
             if again:  # The store may have been briefly unavailable.
                 self.read(stored, again=False)
             else:
@@ -106,7 +106,7 @@ class _Reader:
         return ArchiveVerification(listed - len(self._gone), damaged, unopened, len(self._unproven))
 
     def _read_sealed(self, stored: ArchivedFile) -> None:
-        body = self._store.get(stored.key) if self._keys else beginning(self._store, stored.key, _BEGINNING)
+        body = self._store.get(stored.key) if self._keys else read_head(self._store, stored.key, _BEGINNING)
         if body is None:  # Retention deleted it after it was listed.
             self._gone.append(stored.key)
             return

@@ -21,7 +21,7 @@ from matriarch.engines.postgresql.wal_archive.report import ArchiveReason
 from matriarch.repository import ownership
 from matriarch.repository.names import timestamp
 from matriarch.repository.spec import ClusterIdentity
-from matriarch.repository.stores.base import ObjectExists, Store, beginning
+from matriarch.repository.stores.base import ObjectExists, Store, read_head
 
 _BEGINNING = 1 << 20  # Bytes to read, enough for any header and its slots.
 
@@ -97,9 +97,9 @@ class WalRepository:
         if not self._keys.encrypts:
             found = self._store.get(key)
             return None if found is None else objects.expand(name, found) == data
-        peeked = objects.peek(name, beginning(self._store, key, _BEGINNING))
+        peeked = objects.peek(name, read_head(self._store, key, _BEGINNING))
         dek = self._keys.open(peeked.header.dek_id, peeked.slots, self._store.get)
-        claimed = objects.trust(name, peeked.header, dek, self._system)
+        claimed = objects.authenticate_header(name, peeked.header, dek, self._system)
         if size != peeked.size:
             raise Corrupt(
                 f"The archived file {name} is damaged: it has {size} bytes instead of {peeked.size}. It is "

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from matriarch.common.errors import Corrupt
-from matriarch.engines.postgresql.basebackup.delta import Delta, ParentFile, cut, of_relation
+from matriarch.engines.postgresql.basebackup.delta import Delta, ParentFile, plan_relation_delta, split_into_packs
 from matriarch.engines.postgresql.basebackup.file_map import Directory, File, FileMap, Pack, Piece, pack_runs, unpack
 from matriarch.engines.postgresql.basebackup.objects import Sealing
 from matriarch.engines.postgresql.basebackup.pack_plan import DataFile
@@ -169,7 +169,7 @@ def test_pages_to_read(
     inherits: int | None,
 ) -> None:
     known = {} if before is None else {path: ParentFile(before * PAGE, None)}
-    delta = of_relation(found(path, now), known, changed(limit, touched), SEGMENT)
+    delta = plan_relation_delta(found(path, now), known, changed(limit, touched), SEGMENT)
     if pages is None:
         assert delta is None
     else:
@@ -181,12 +181,16 @@ def test_a_new_database_and_odd_sizes_are_read_whole() -> None:
     known = {PATH: ParentFile(100 * PAGE, None), "global/1262": ParentFile(2 * PAGE, None)}
     changes = Changes()
     changes.add(summary([(1663, 5, 0, 0, 0, set())]))
-    assert of_relation(found(PATH, 100), known, changes, SEGMENT) is None
-    shared = of_relation(found("global/1262", 2), known, changes, SEGMENT)
+    assert plan_relation_delta(found(PATH, 100), known, changes, SEGMENT) is None
+    shared = plan_relation_delta(found("global/1262", 2), known, changes, SEGMENT)
     assert shared is not None
     assert not len(shared.pages)
-    assert of_relation(DataFile(PATH, 100 * PAGE - 1, 1, 0o600), known, changed(NO_LIMIT, set()), SEGMENT) is None
-    assert of_relation(found(PATH, 100), {PATH: ParentFile(77, None)}, changed(NO_LIMIT, set()), SEGMENT) is None
+    assert (
+        plan_relation_delta(DataFile(PATH, 100 * PAGE - 1, 1, 0o600), known, changed(NO_LIMIT, set()), SEGMENT) is None
+    )
+    assert (
+        plan_relation_delta(found(PATH, 100), {PATH: ParentFile(77, None)}, changed(NO_LIMIT, set()), SEGMENT) is None
+    )
 
 
 ascending = st.sets(st.integers(0, 300), min_size=1, max_size=60).map(lambda s: np.array(sorted(s), np.uint32))
@@ -215,7 +219,7 @@ def test_runs_that_can_not_be_are_refused(runs: str) -> None:
 def test_every_page_is_cut_once(sets: list[np.ndarray[tuple[int], np.dtype[np.uint32]]], limit: int) -> None:
     deltas = [Delta(found(f"base/5/{n}", 400), pages, 400 * PAGE) for n, pages in enumerate(sets)]
     seen: dict[str, list[int]] = {}
-    for pack in cut(deltas, limit * PAGE):
+    for pack in split_into_packs(deltas, limit * PAGE):
         assert sum(s.length or 0 for s in pack) <= limit * PAGE
         for part in pack:
             assert part.pages is not None

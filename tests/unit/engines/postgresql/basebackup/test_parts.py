@@ -13,13 +13,13 @@ from hypothesis import strategies as st
 from matriarch.common.errors import Corrupt
 from matriarch.decide.restore.pitr import Target
 from matriarch.engines.postgresql.basebackup import control_file, wal
-from matriarch.engines.postgresql.basebackup.exclude import enters, left_out, relation
+from matriarch.engines.postgresql.basebackup.exclude import includes_contents, is_excluded, relation
 from matriarch.engines.postgresql.basebackup.file_map import Directory, File, FileMap, Pack, Piece
 from matriarch.engines.postgresql.basebackup.pack_plan import DataFile, packs
 from matriarch.engines.postgresql.basebackup.page_checksums import PAGE, check, checksums
 from matriarch.engines.postgresql.logical.native import NATIVE
 from matriarch.engines.postgresql.recovery.settings import settings
-from matriarch.engines.postgresql.recovery.unpacking import apart
+from matriarch.engines.postgresql.recovery.unpacking import spread_packs
 
 U32 = 0xFFFFFFFF
 
@@ -101,13 +101,13 @@ def test_a_page_that_says_it_is_unused_must_be_all_zeros_whatever_its_lsn(at: in
     ],
 )  # fmt: skip
 def test_what_is_left_out(path: str, out: bool) -> None:
-    assert left_out(path, lambda other: other == "base/5/16385_init") is out
+    assert is_excluded(path, lambda other: other == "base/5/16385_init") is out
 
 
 def test_folders_and_relations() -> None:
-    assert not enters("pg_wal")
-    assert not enters("pg_replslot")
-    assert enters("base/5")
+    assert not includes_contents("pg_wal")
+    assert not includes_contents("pg_replslot")
+    assert includes_contents("base/5")
     found = relation("base/5/16386_vm.3")
     assert found is not None
     assert dataclasses.astuple(found) == ("16386", "vm", 3)
@@ -140,15 +140,15 @@ def test_wal_names() -> None:
     assert wal.segments(1, 0x1000028, 0x2000000, size) == ("000000010000000000000001",)  # ends on the border
     head = struct.pack("<HHIQIxxxxQII", 0xD116, 6, 1, 0x1000000, 0, 77, size, 8192)
     name = "000000010000000000000001"
-    assert wal.fault(head, name, size, "77", size) is None
+    assert wal.find_segment_fault(head, name, size, "77", size) is None
     # The first segment of a timeline begins as a copy of its parent's, never as a later one's.
-    assert wal.fault(head, "00000002" + name[8:], size, "77", size) is None
+    assert wal.find_segment_fault(head, "00000002" + name[8:], size, "77", size) is None
     later = struct.pack("<HHIQIxxxxQII", 0xD116, 6, 2, 0x1000000, 0, 77, size, 8192)
-    assert "timeline" in str(wal.fault(later, name, size, "77", size))
-    assert "different WAL range" in str(wal.fault(head, name[:-1] + "2", size, "77", size))
-    assert "system" in str(wal.fault(head, name, size, "78", size))
-    assert "bytes" in str(wal.fault(head, name, size - 1, "77", size))
-    assert "begin" in str(wal.fault(bytes(40), name, size, "77", size))
+    assert "timeline" in str(wal.find_segment_fault(later, name, size, "77", size))
+    assert "different WAL range" in str(wal.find_segment_fault(head, name[:-1] + "2", size, "77", size))
+    assert "system" in str(wal.find_segment_fault(head, name, size, "78", size))
+    assert "bytes" in str(wal.find_segment_fault(head, name, size - 1, "77", size))
+    assert "begin" in str(wal.find_segment_fault(bytes(40), name, size, "77", size))
 
 
 def test_pg_control_whole_or_torn() -> None:
@@ -228,7 +228,7 @@ def test_recovery_settings() -> None:
 
 @given(st.integers(0, 50), st.integers(1, 8))
 def test_workers_lay_down_packs_that_are_apart(count: int, workers: int) -> None:
-    order = apart(range(count), workers)
+    order = spread_packs(range(count), workers)
     assert sorted(order) == list(range(count))
     if count > 2 * workers * workers:  # of those that are in work at a time no two are neighbours
         at_a_time = [order[n : n + workers] for n in range(0, count - workers * workers, workers)]

@@ -10,15 +10,15 @@ from typing import Any
 
 import pytest
 
-from matriarch.cli.commands.drill import record_of
+from matriarch.cli.commands.drill import find_drill_record
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.controller.metrics.registry import Metrics
-from matriarch.controller.schedule.drill_status import figures
+from matriarch.controller.schedule.drill_status import drill_gauges
 from matriarch.engines.postgresql.drill.physical import _fetcher
 from matriarch.engines.postgresql.drill.server import TemporaryServer
-from matriarch.engines.postgresql.drill.settings import last_word, settings
+from matriarch.engines.postgresql.drill.settings import last_log_error, settings
 from matriarch.engines.postgresql.wal_archive.config import ArchiveConfig
 from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
 from matriarch.jobs.result import Result
@@ -113,7 +113,7 @@ def test_wal_is_fetched_at_the_rate_of_the_job(tmp_path: Path, monkeypatch: pyte
         told.append(config)
         raise Refused("that is all", reason=Reason.BAD_SPEC)
 
-    monkeypatch.setattr("matriarch.engines.postgresql.drill.physical.make_vault", make_vault)
+    monkeypatch.setattr("matriarch.engines.postgresql.drill.physical.open_wal_repository", make_vault)
     place = TemporaryServer(tmp_path, tmp_path)
     (place.data / "global").mkdir(parents=True)
     (place.data / "global" / "pg_control").write_bytes(struct.pack("=Q", 7))
@@ -149,7 +149,7 @@ def test_every_setting_is_one_of_postgresql_s() -> None:
     ],
 )  # fmt: skip
 def test_the_server_s_last_word(log: str, word: str) -> None:
-    assert last_word(log) == word
+    assert last_log_error(log) == word
 
 
 GOOD = {
@@ -160,8 +160,8 @@ FAILED = {"result": "Failed", "reason": "WalMissing", "finishedAt": "2026-11-26T
 
 
 def test_figures_of_a_schedule() -> None:
-    assert figures({}, asked=False, overdue=False) == {}, "no drill was asked for"
-    found = figures({"lastDrill": FAILED, "drills": [FAILED, GOOD]}, asked=True, overdue=True)
+    assert drill_gauges({}, asked=False, overdue=False) == {}, "no drill was asked for"
+    found = drill_gauges({"lastDrill": FAILED, "drills": [FAILED, GOOD]}, asked=True, overdue=True)
     metrics = Metrics(schedules={("prod", "orders", "nightly"): found})
     exported = samples(metrics.text({}, {}), namespace="prod", cluster="orders", schedule="nightly")
     wanted = {
@@ -185,16 +185,16 @@ def test_a_long_result_still_fits() -> None:
 
 def test_the_command_waits_for_its_own_drill() -> None:
     before = {"status": {"drill": {"handled": "1"}, "lastDrill": GOOD}}
-    assert record_of(before, "2") is None
+    assert find_drill_record(before, "2") is None
     at_work = {"status": {"drill": {"handled": "2", "active": {"job": "j"}}, "lastDrill": GOOD}}
-    assert record_of(at_work, "2") is None
-    assert record_of({"status": {"drill": {"handled": "2"}, "lastDrill": FAILED}}, "2") == FAILED
-    assert record_of({}, "2") is None
+    assert find_drill_record(at_work, "2") is None
+    assert find_drill_record({"status": {"drill": {"handled": "2"}, "lastDrill": FAILED}}, "2") == FAILED
+    assert find_drill_record({}, "2") is None
 
 
 def test_a_drill_proves_a_backup_to_retention() -> None:
     drills = [{"result": "Passed", "backupId": "a"}, {"result": "Failed", "backupId": "b"}, {"result": "Passed"}]
-    assert records.proven([], [], [{"status": {"drills": drills}}, {}, {"status": {}}]) == {"a"}
+    assert records.verified_backup_ids([], [], [{"status": {"drills": drills}}, {}, {"status": {}}]) == {"a"}
 
 
 def test_a_tool_that_a_stopped_drill_was_about_to_start_does_not_start(

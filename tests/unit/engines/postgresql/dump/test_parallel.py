@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.engines.postgresql.dump.parallel import cut
+from matriarch.engines.postgresql.dump.parallel import split_pages
 
 
 @pytest.mark.parametrize(
@@ -23,12 +23,12 @@ from matriarch.engines.postgresql.dump.parallel import cut
     ],
 )
 def test_stretches(pages: int, size: int, found: tuple[tuple[int, int | None], ...]) -> None:
-    assert cut(pages, size, 1000) == found
+    assert split_pages(pages, size, 1000) == found
 
 
 @given(st.integers(0, 1 << 32), st.integers(0, 1 << 45))
 def test_they_cover_every_page_once(pages: int, size: int) -> None:
-    found = cut(pages, size, 1 << 36)
+    found = split_pages(pages, size, 1 << 36)
     assert found[0][0] == 0
     assert found[-1][1] is None
     assert all(end == first for (_, end), (first, _) in pairwise(found))

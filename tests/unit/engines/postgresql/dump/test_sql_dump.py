@@ -15,11 +15,11 @@ def apart(schema: str, name: str) -> LargeTable:
 
 
 def test_one_writes_all_where_no_table_is_apart() -> None:
-    assert sql_dump._shares([]) == [[]]
+    assert sql_dump._dump_options([]) == [[]]
 
 
 def test_two_write_every_section_once_and_no_rows_that_are_apart() -> None:
-    first, second = sql_dump._shares([apart("public", "a"), apart("S", 'b"*')])
+    first, second = sql_dump._dump_options([apart("public", "a"), apart("S", 'b"*')])
     sections = [word for word in (*first, *second) if word.startswith("--section=")]
     assert sorted(sections) == ["--section=data", "--section=post-data", "--section=pre-data"]
     assert second == ["--section=post-data"]

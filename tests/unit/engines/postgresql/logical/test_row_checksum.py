@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.engines.postgresql.dump.copy_text import BackgroundCopyText, CopyText, Rows
-from matriarch.engines.postgresql.dump.database import in_stream
+from matriarch.engines.postgresql.dump.database import table_from_stream
 from matriarch.engines.postgresql.logical.fingerprint import DumpedTable
 from matriarch.engines.postgresql.logical.native import LONG, NATIVE, load
 from matriarch.engines.postgresql.logical.row_checksum import BLOCK, RowChecksum, plain
@@ -172,12 +172,12 @@ STREAMED = Rows(("b", "a"), 5, "0" * 32)
 
 
 def test_the_server_hashes_what_the_stream_leaves_in_doubt() -> None:
-    taken = in_stream(FOUND, STREAMED)
+    taken = table_from_stream(FOUND, STREAMED)
     assert taken is not None
     assert (taken.columns, taken.rows, taken.hash) == (("b", "a"), 5, "0" * 32)
-    assert in_stream(FOUND, None) is None
-    assert in_stream(DumpedTable("s", "t", ("a",), unlogged=False), STREAMED) is None
-    assert in_stream(DumpedTable("s", "t", ("a", "b"), unlogged=False, money=True), STREAMED) is None
+    assert table_from_stream(FOUND, None) is None
+    assert table_from_stream(DumpedTable("s", "t", ("a",), unlogged=False), STREAMED) is None
+    assert table_from_stream(DumpedTable("s", "t", ("a", "b"), unlogged=False, money=True), STREAMED) is None
 
 
 def test_beside_the_stream_in_a_thread() -> None:

@@ -19,7 +19,7 @@ from matriarch.engines.postgresql.basebackup.objects import Sealing
 from matriarch.engines.postgresql.basebackup.page_checksums import PAGE
 from matriarch.engines.postgresql.recovery.file_writer import Writer
 from matriarch.engines.postgresql.recovery.merge import Destination, SourcePack, Span, spans
-from matriarch.engines.postgresql.recovery.reuse import CLONE, opened, parts, refuse, take
+from matriarch.engines.postgresql.recovery.reuse import CLONE, check_directories, copy_pack, opened, parts
 
 SEALING = Sealing(backup_id="x", origin=None, dek=None, encryption=None)  # type: ignore[arg-type]  # nothing is opened
 FOLDER, FIRST, SECOND = "base/5", "base/5/16384", "base/5/16385"
@@ -73,7 +73,7 @@ class Bed:
 
         with opened(self.old) as old:
             assert old is not None
-            return take(old, source, writer, look)
+            return copy_pack(old, source, writer, look)
 
     def both(self) -> SourcePack:
         return self.source((FIRST, list(range(400)), None), (SECOND, list(range(4)), None))
@@ -242,10 +242,10 @@ def test_which_directory_can_be_read(tmp_path: Path, old: str, new: str, word: s
     (tmp_path / "data" / "PG_VERSION").write_text("17")
     (tmp_path / "link").symlink_to("data")
     if word is None:
-        refuse(tmp_path / old, tmp_path / new)
+        check_directories(tmp_path / old, tmp_path / new)
         return
     with pytest.raises(Refused, match=word):
-        refuse(tmp_path / old, tmp_path / new)
+        check_directories(tmp_path / old, tmp_path / new)
 
 
 @given(

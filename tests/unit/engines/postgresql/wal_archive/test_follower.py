@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from matriarch.common.errors import Refused
-from matriarch.decide.replica_cluster.archive_follower import FollowerProgress, carries, rest
+from matriarch.decide.replica_cluster.archive_follower import FollowerProgress, is_in_history, promotion_wait_reason
 from matriarch.engines.postgresql.wal_archive import follower as module
 from matriarch.engines.postgresql.wal_archive.follower import ArchiveFollower
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
@@ -230,12 +230,12 @@ LINE = (Switch(3, 1, 500), Switch(4, 3, 900))
     ],
 )
 def test_which_segments_are_on_the_line(timeline: int, end: int, *, yes: bool) -> None:
-    assert carries(timeline, end, 4, LINE) is yes
+    assert is_in_history(timeline, end, 4, LINE) is yes
 
 
 def test_a_first_timeline_has_no_line() -> None:
-    assert carries(1, 100, 1, ())
-    assert not carries(2, 100, 1, ())
+    assert is_in_history(1, 100, 1, ())
+    assert not is_in_history(2, 100, 1, ())
 
 
 @pytest.mark.parametrize(
@@ -259,10 +259,10 @@ def test_a_first_timeline_has_no_line() -> None:
     ],
 )
 def test_a_forced_promotion_takes_what_the_archive_has(facts: FollowerProgress, *, waits: bool) -> None:
-    assert bool(rest(facts)) is waits
+    assert bool(promotion_wait_reason(facts)) is waits
 
 
 def test_a_refusal_is_said_with_the_way_out() -> None:
-    said = rest(FollowerProgress(streams=False, asked=1.0, refusal="The key is wrong."))
+    said = promotion_wait_reason(FollowerProgress(streams=False, asked=1.0, refusal="The key is wrong."))
     assert "cannot be read: The key is wrong. Fix that or" in said
     assert said.endswith("remove replica.source.archive from the spec")

@@ -62,7 +62,7 @@ def test_a_folder_above_the_cluster_s_is_refused_and_not_called_done(tmp_path: P
         with pytest.raises(Refused, match=r"not a cluster's directory.*orders-1"):
             key_rotation.rotate(above, [] if look else [KEY], NEW, look=look)
     with pytest.raises(Refused, match="not a cluster's directory"):
-        list(key_rotation.holders(above))
+        list(key_rotation.list_data_keys(above))
 
 
 def test_a_new_key_opens_all_and_a_run_that_died_is_run_again(store: LocalDirectory) -> None:
@@ -82,7 +82,7 @@ def test_a_new_key_opens_all_and_a_run_that_died_is_run_again(store: LocalDirect
     assert runs == len(done) == 2 + 3
     assert not any(h.error for h in done)
     assert {key: store.get(key) for key in before} == before
-    assert all(set(h.keys) == {KEY.id, NEW.id} for h in key_rotation.holders(store))
+    assert all(set(h.keys) == {KEY.id, NEW.id} for h in key_rotation.list_data_keys(store))
     for manifest in made:
         assert manifest_reader.open_manifest(store, manifest, [NEW]).body == manifest.body
     assert vault(store, NEW).get(name[2]) == wal(1, 3, system=int(SYSTEM))

@@ -7,7 +7,7 @@ import struct
 import pytest
 
 from matriarch.common.errors import Refused
-from matriarch.engines.postgresql.wal_archive.segment import beginning, check
+from matriarch.engines.postgresql.wal_archive.segment import check, zero_after_record
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from tests.unit.support.archive_world import SYSTEM, named, wal
 
@@ -76,8 +76,8 @@ def test_the_beginning_of_the_last_segment_is_the_same_at_every_member() -> None
         data[40 : 40 + 114] = record
         data[9000 : 9000 + len(rest)] = rest
     assert one != two
-    made = beginning(last, one, lsn)
-    assert made == beginning(last, two, lsn)
+    made = zero_after_record(last, one, lsn)
+    assert made == zero_after_record(last, two, lsn)
     assert made[: 40 + 114] == one[: 40 + 114]
     assert not any(made[40 + 114 :])
     check(named(f"{last.text}.partial"), made, SYSTEM)
@@ -87,4 +87,4 @@ def test_the_beginning_of_the_last_segment_is_the_same_at_every_member() -> None
 def test_where_no_record_begins_nothing_is_cut(at: int) -> None:
     last = named(segment_name(1, 5 * SEGMENT_SIZE))
     with pytest.raises(Refused, match="no shutdown record begins"):
-        beginning(last, wal(1, 5), last.start + at)
+        zero_after_record(last, wal(1, 5), last.start + at)

@@ -13,7 +13,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.engines.postgresql.wal_archive import objects
 from matriarch.engines.postgresql.wal_archive.listing import read_listing
-from matriarch.engines.postgresql.wal_archive.verify import ArchiveVerification, reread
+from matriarch.engines.postgresql.wal_archive.verify import ArchiveVerification, verify_files
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.stores.base import Store
 from tests.unit.support.archive_world import KEY, SYSTEM, MemoryStore, named, vault, wal
@@ -24,7 +24,7 @@ DATA = wal(1, 5, fill=random.Random(5).randbytes(9000))  # which does not compre
 
 def read(store: MemoryStore, *keys: Kek, **how: bool) -> ArchiveVerification:
     there = cast(Store, store)
-    return reread(there, read_listing(there).files, keys, SYSTEM, ProgressTracker(), StopFlag(), **how)
+    return verify_files(there, read_listing(there).files, keys, SYSTEM, ProgressTracker(), StopFlag(), **how)
 
 
 def test_a_changed_byte_of_an_archive_in_the_clear_is_found() -> None:

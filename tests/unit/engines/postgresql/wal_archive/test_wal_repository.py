@@ -16,7 +16,7 @@ from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.engines.postgresql.wal_archive import objects
 from matriarch.engines.postgresql.wal_archive.config import ArchiveConfig
 from matriarch.engines.postgresql.wal_archive.keyring import Keyring
-from matriarch.engines.postgresql.wal_archive.main import make_vault
+from matriarch.engines.postgresql.wal_archive.main import open_wal_repository
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore, StoreSpec
@@ -236,7 +236,7 @@ def test_a_limit_is_for_what_its_process_is_for(
         mode=mode,
         max_rate=100,
     )
-    archive = make_vault(config, SYSTEM, Counting())
+    archive = open_wal_repository(config, SYSTEM, Counting())
     for name, number in ((NAME, 5), (OTHER, 6)):
         archive.put(name, wal(1, number))
     assert (len(waited) > 0) == sent
