@@ -200,7 +200,7 @@ async def test_a_database_that_no_cluster_can_name(world: World) -> None:
     await world.finish(job, replace(checked, backup=replace(checked.backup, databases=databases)))
     restore = await world.look("Restore", "back")
     said = next(s["message"] for s in restore["status"]["steps"] if s["name"] == "verify")
-    assert "no database called 'orders 2024'" in said
+    assert "does not allow the database 'orders 2024'" in said
     made = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert made is not None
     assert made["spec"]["bootstrap"] == {"owner": "keeper"}

@@ -82,7 +82,7 @@ def test_to_a_second_to_a_name_and_to_the_end(
 
     folder = place / "r"
     for moment, says in (
-        (datetime.now(UTC) + SECOND, "after the newest archived WAL: restorable is"),
+        (datetime.now(UTC) + SECOND, "after the newest archived WAL: the recovery window is"),
         (datetime.fromisoformat(opened.body.finished) - SECOND, "the first one ended at"),
     ):
         assert says in restore(folder, "--target-time", moment.isoformat(), code=1)

@@ -266,7 +266,7 @@ def test_a_primary_that_commits_nothing_is_not_available() -> None:
     assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "NotCommitting")
     available = {c.type: c for c in cluster_conditions(facts, verdict, w.now)}["Available"]
     assert (available.status, available.reason) == ("False", "NotCommitting")
-    assert available.message == "orders-1 takes no writes: its disk hangs."
+    assert available.message == "orders-1 cannot commit writes: its disk hangs."
 
 
 def test_a_volume_that_may_not_grow_is_told_with_the_way_back_and_hides_nothing() -> None:

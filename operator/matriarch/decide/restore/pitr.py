@@ -260,7 +260,7 @@ def _refusal(
         )
         gap += f"the timeline after {format_lsn(found.end)} is unknown."
     elif forks:
-        gap = f" {segment_name(missing, found.end)}, the first segment of its timeline, is not in the archive yet."
+        gap = f" {segment_name(missing, found.end)} is not in the archive yet, and its timeline begins there."
     elif found.lacks:
         gap = f" {found.lacks} is not in the archive, although later WAL is, so the later WAL "
         gap += "cannot be replayed."

@@ -91,7 +91,7 @@ def condition(found: Sequence[WalGap] | str) -> Condition:
         )
         return Condition(TYPE, "False", "WalGap", message)
     message = (
-        f"Point-in-time recovery is not possible between {hole.since:{_TIME}} and {hole.until:{_TIME}}: in "
-        f"the archive, {hole.lacking} Any later time can be restored."
+        f"Times between {hole.since:{_TIME}} and {hole.until:{_TIME}} cannot be restored from physical "
+        f"backups and WAL: in the archive, {hole.lacking} Any later time can be restored."
     )
     return Condition(TYPE, "True", "EarlierGap", message)

@@ -23,7 +23,7 @@ ALL_PLAIN = (StoreKey("a", None), StoreKey("b", None))
             "Backups are encrypted, in stores a, c with Secret k; in store b with Secret far.",
         ),
         (ALL_PLAIN, "False", "Backups are not encrypted"),
-        ((StoreKey("a", "k"), StoreKey("b", None)), "False", "Backups in store b are not encrypted for everybody"),
+        ((StoreKey("a", "k"), StoreKey("b", None)), "False", "Backups in store b are not encrypted"),
     ],
 )
 def test_what_is_encrypted_with_what(keys: tuple[StoreKey, ...], status: str, says: str) -> None:

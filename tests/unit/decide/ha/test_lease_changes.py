@@ -38,7 +38,7 @@ def test_a_timeline_number_is_never_claimed_twice() -> None:
     ("winner", "epoch", "state", "why"),
     [
         (B, 5, QUORUM, "not above"),
-        (Member("orders-2", "another"), 6, QUORUM, "no voter"),
+        (Member("orders-2", "another"), 6, QUORUM, "not a voter"),
         (B, 6, LeaseState(epoch=5, holder=A, bootstrap="orders-1"), "mode alone"),
     ],
 )

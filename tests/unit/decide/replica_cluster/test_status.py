@@ -99,9 +99,9 @@ def test_it_is_ready_when_all_stream_and_takes_no_writes() -> None:
 @pytest.mark.parametrize(
     ("f", "standing", "reason", "words"),
     [
-        (facts(initial("dr-1")), Readiness.WORKING, "Creating", "Copying orders-rw"),
+        (facts(initial("dr-1")), Readiness.WORKING, "Creating", "Cloning orders-rw"),
         (facts(site=Site(problem="no route")), Readiness.WORKING, "SourceAway", "from orders-rw: no route."),
-        (facts(site=None), Readiness.WORKING, "SourceAway", "the stream begins"),
+        (facts(site=None), Readiness.WORKING, "SourceAway", "streaming is starting"),
         (facts(replica=False), Readiness.WORKING, "Promoting", "designated primary is pending"),
         (
             facts(replica=False, site=Site(promotion="wait", message="waiting for X")),
@@ -116,7 +116,7 @@ def test_it_is_ready_when_all_stream_and_takes_no_writes() -> None:
             "t",
         ),
         (facts(source=""), Readiness.STALLED, "InvalidSpec", "spec.replica was removed"),
-        (facts(replace(FOLLOWS, mode="alone", opened=True)), Readiness.WORKING, "Demoting", "to follow orders-rw"),
+        (facts(replace(FOLLOWS, mode="alone", opened=True)), Readiness.WORKING, "Demoting", "will follow orders-rw"),
         (
             facts(replace(FOLLOWS, mode="alone", opened=True), site=Site(promotion="refuse", message="other")),
             Readiness.STALLED,

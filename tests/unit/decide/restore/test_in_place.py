@@ -206,7 +206,7 @@ def test_a_cluster_that_is_deleted_when_its_new_data_counts_is_told_so() -> None
 
 def test_what_another_restore_is_about_is_not_taken_over() -> None:
     for hold, says in (
-        (replace(SUSPENDED, restore="r0"), "holds orders up"),
+        (replace(SUSPENDED, restore="r0"), "has suspended orders"),
         (replace(COUNTS, restore="r0"), "is starting on"),
     ):
         plan = plan_restore(facts(Mode.REPLACE, Step.STOP, hold=hold))

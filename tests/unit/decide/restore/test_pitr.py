@@ -141,8 +141,8 @@ NO_SECOND_HISTORY = archive((1, range(1, 4)), (4, (4, 5, 6)), (6, (6, 7)), histo
         (LEFT, "lsn", "0/8000000", None, ""),
         (LEFT, "name", "before release", None, ""),
         (LEFT, "immediate", "", None, ""),
-        (LEFT_TWICE, "latest", "", "TargetTooLate", "timeline 2 left timeline 1 at 0/2000190"),
-        (LEFT_TWICE, "time", at(6).isoformat(), "TargetTooLate", "timeline 2 left timeline 1"),
+        (LEFT_TWICE, "latest", "", "TargetTooLate", "timeline 2 forked from timeline 1 at 0/2000190"),
+        (LEFT_TWICE, "time", at(6).isoformat(), "TargetTooLate", "timeline 2 forked from timeline 1"),
         (archive((1, range(1, 9)), (4, (1,))), "latest", "", None, ""),  # it began before the backup's end
     ],
 )
