@@ -73,7 +73,8 @@ async def run_one(key: Key, env: Env) -> None:
         log.info("%s: %s; retrying in %.1f s", key, e, queue.retry(key))
     except (Unavailable, ApiError, TimeoutError) as e:
         METRICS.reconciles[key.kind, "unavailable"] += 1
-        log.warning("%s: %s; retrying in %.1f s", key, e or f"timed out after {DEADLINE:.0f} s", queue.retry(key))
+        cause = str(e) or f"timed out after {DEADLINE:.0f} s"
+        log.warning("%s: %s; retrying in %.1f s", key, cause, queue.retry(key))
     except Exception:  # this is the outermost handler that can still log the key
         METRICS.reconciles[key.kind, "error"] += 1
         log.exception("%s: unexpected error; retrying in %.1f s", key, queue.retry(key))

@@ -192,7 +192,7 @@ async def _write_fence(instance: Instance, epoch: int) -> bool:
         async with asyncio.timeout(0.5):
             await asyncio.to_thread(instance.files.write_fenced, epoch)
     except (TimeoutError, OSError) as e:
-        log.warning("cannot write the fence to the volume: %s", e or "no response within 0.5 s")
+        log.warning("cannot write the fence to the volume: %s", str(e) or "no response within 0.5 s")
         await stop_heartbeats(instance)
         return False
     return True
