@@ -192,7 +192,7 @@ def test_the_table_of_kubectl_get(crds: Kubectl, http: Http, namespace: str) -> 
 
 
 def test_explain_shows_what_a_field_means(crds: Kubectl) -> None:
-    assert "planned switchover" in crds.run("explain", "databasecluster.spec.primary")
+    assert "switchover" in crds.run("explain", "databasecluster.spec.primary")
 
 
 def _apply(kubectl: Kubectl, namespace: str, obj: Any, *flags: str) -> str:

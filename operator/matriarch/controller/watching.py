@@ -135,7 +135,7 @@ def _kopf_settings() -> kopf.OperatorSettings:
     s.scanning.disabled = True  # avoids the need for permission to watch all namespaces and CRDs
     s.posting.enabled = False  # events are recorded by kube/events.py
     s.watching.server_timeout, s.watching.client_timeout = 290, 300
-    s.watching.connect_timeout, s.watching.chunk_size = 10, 500
+    s.watching.connect_timeout = 10
     s.watching.inactivity_timeout = 90.0  # bookmarks arrive every 60 s, with up to 25% jitter
     s.networking.request_timeout = 30
     s.process.ultimate_exiting_timeout = 25  # below the Deployment's grace period

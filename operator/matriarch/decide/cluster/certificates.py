@@ -14,7 +14,7 @@ certificates are reissued.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
@@ -119,16 +119,3 @@ def _must_be_issued(leaf: Leaf, signer: Certificate, former: Certificate | None,
         return found.old(now)
     trusted = former is not None and found.issuer_key_id == former.key_id and now < found.not_after
     return not trusted or now - signer.not_before >= PUBLISHED
-
-
-def time_until_due(
-    authority: CertificateAuthority | None, leaves: Mapping[str, Certificate], now: datetime
-) -> timedelta:
-    """Return how long it takes until something becomes due through time alone."""
-    found = [*leaves.values()]
-    if authority is not None and authority.current is not None:
-        found.append(authority.current)
-    moments = [c.not_before + (c.not_after - c.not_before) * 2 / 3 for c in found]
-    if authority is not None and authority.next is not None:
-        moments.append(authority.next.not_before + PUBLISHED)
-    return max(timedelta(minutes=1), min(moments, default=now + timedelta(days=1)) - now)
