@@ -62,7 +62,8 @@ def test_deletion_policy_delete_removes_the_volumes(kubectl: Kubectl, namespace:
         lambda: not kubectl.list("persistentvolumeclaim", namespace, "matriarch.dev/cluster=brief") or None,
         timeout=120,
     )
-    assert kubectl.get("secret", "brief-app", namespace) is None
+    # The Secret is deleted after the volumes, in a later reconcile.
+    wait("the Secret deleted", lambda: kubectl.get("secret", "brief-app", namespace) is None or None, timeout=30)
 
 
 def test_a_resource_deleted_while_the_operator_is_away(kept: Cluster, operator: Operator) -> None:
