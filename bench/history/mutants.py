@@ -32,7 +32,10 @@ MUTANTS: Mapping[str, tuple[Patch, ...]] = {
     ),
     # The winner is promoted without synchronous_standby_names, and does not set them later.
     "empty-names": (
-        Patch("instance.server.set_standby_names(names, slots=[", 'instance.server.set_standby_names("", slots=['),
+        Patch(
+            "names, slots=[slot_name(m.instance) for m in synchronized_voters(lease)]",
+            '"", slots=[slot_name(m.instance) for m in synchronized_voters(lease)]',
+        ),
         Patch(
             "named = [str(v) for v in lease.voters if v in self.whole]\n",
             'if self.fork:\n            return ""\n        named = [str(v) for v in lease.voters if v in self.whole]\n',

@@ -58,4 +58,4 @@ def test_choice_by_lsn_only_takes_the_longer_dead_branch() -> None:
     instance: Any = SimpleNamespace(config=None)
     positions = {a: WalPosition(1, 900), b: WalPosition(2, 500)}
     assert ballots.choose_winner(instance, positions) == b
-    assert mutated(ballots, "lsn-only").winner_of(instance, positions) == a
+    assert mutated(ballots, "lsn-only").choose_winner(instance, positions) == a

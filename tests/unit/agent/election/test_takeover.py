@@ -61,7 +61,7 @@ async def test_it_takes_the_lease_above_all_promises_and_says_the_loss(monkeypat
         ({"orders-3": replica(WAL + 8)}, "orders-3 has more WAL"),
         ({"orders-3": {}}, "orders-3 answers and may have more WAL"),
         ({"orders-3": replica(WAL, streaming=True)}, "streams from orders-1"),
-        ({"orders-1": {"incarnation": A.incarnation}}, "orders-1 answers"),
+        ({"orders-1": {"incarnation": A.incarnation}}, "orders-1 still answers"),
     ],
 )
 async def test_a_refusal_changes_nothing(monkeypatch: pytest.MonkeyPatch, says: dict[str, Any], why: str) -> None:

@@ -108,7 +108,7 @@ async def test_its_volume_stays_when_the_primary_went_on_alone_meanwhile(monkeyp
         kube=SimpleNamespace(get=nothing, list=none, delete=delete), recorder=SimpleNamespace(record=nothing)
     )
     lease = replace(lease, mode="alone", voters=(), k=0)
-    with pytest.raises(Unavailable, match="stays for now"):
+    with pytest.raises(Unavailable, match="kept for now"):
         await actions._delete_claim("orders-3", "uid", view, env)
     lease = replace(lease, mode="quorum", voters=(B,), k=1)
     await actions._delete_claim("orders-3", "uid", view, env)

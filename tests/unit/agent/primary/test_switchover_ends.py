@@ -92,9 +92,14 @@ async def test_nothing_is_stopped_when_the_api_server_went_away_meanwhile(monkey
         raise AssertionError("PostgreSQL was stopped")
 
     for module, name in (
-        (demotion, "quiet"), (last_segment, "prepare"), (demotion, "await_copies"), (poolers, "pause"),
-        (poolers, "resume"), (switchover_routing, "send_clients"), (demotion, "check_heir"),
-    ):  # fmt: skip
+        (demotion, "disable_for_shutdown"),
+        (last_segment, "prepare"),
+        (demotion, "await_copies"),
+        (poolers, "pause"),
+        (poolers, "resume"),
+        (switchover_routing, "route_to_target"),
+        (demotion, "check_switchover_target"),
+    ):
         monkeypatch.setattr(module, name, done)
     monkeypatch.setattr(demotion, "_names", lambda *_: "")
     monkeypatch.setattr(demotion, "_fast_stop", stop)
@@ -119,7 +124,7 @@ async def test_poolers_are_not_paused_by_one_that_leads_no_more(monkeypatch: pyt
     async def pause(_: object) -> None:
         raise AssertionError("the poolers were paused")
 
-    for module, name in ((demotion, "quiet"), (last_segment, "prepare"), (demotion, "await_copies")):
+    for module, name in ((demotion, "disable_for_shutdown"), (last_segment, "prepare"), (demotion, "await_copies")):
         monkeypatch.setattr(module, name, done)
     monkeypatch.setattr(demotion, "_names", lambda *_: "")
     monkeypatch.setattr(poolers, "pause", pause)
@@ -175,12 +180,19 @@ async def test_postgresql_exits_by_itself_once_the_heir_is_named_and_no_deadline
         order.append("free")
 
     for module, name, fake in (
-        (demotion, "quiet", step("")), (last_segment, "prepare", step("")), (demotion, "await_copies", step("")),
-        (poolers, "pause", step("")), (poolers, "resume", step("")), (switchover_routing, "send_clients", step("")),
-        (demotion, "check_heir", step("", B)), (demotion, "_fast_stop", step("stop", result=True)),
-        (demotion, "_write_fence", step("", result=True)), (demotion, "_clean_end", step("", CleanStop(1, 1))),
-        (demotion, "_persist_fence", step("fence")), (demotion, "end_postgres", step("killed", result=True)),
-    ):  # fmt: skip
+        (demotion, "disable_for_shutdown", step("")),
+        (last_segment, "prepare", step("")),
+        (demotion, "await_copies", step("")),
+        (poolers, "pause", step("")),
+        (poolers, "resume", step("")),
+        (switchover_routing, "route_to_target", step("")),
+        (demotion, "check_switchover_target", step("", B)),
+        (demotion, "_fast_stop", step("stop", result=True)),
+        (demotion, "_write_fence", step("", result=True)),
+        (demotion, "_read_clean_stop", step("", CleanStop(1, 1))),
+        (demotion, "_persist_fence", step("fence")),
+        (demotion, "kill_postgres", step("killed", result=True)),
+    ):
         monkeypatch.setattr(module, name, fake)
     monkeypatch.setattr(demotion, "_names", lambda *_: "")
     instance: Any = SimpleNamespace(

@@ -120,7 +120,7 @@ async def test_clients_are_seen_off_after_the_handover_and_while_the_watches_run
         "Ballast",
     ):
         monkeypatch.setattr(main, name, lambda *_: part)
-    for name in ("watch_lease", "watch_config", "read_lease_sometimes", "keep_renewing", "watch_clock"):
+    for name in ("watch_lease", "watch_config", "poll_lease", "keep_renewing", "watch_clock"):
         monkeypatch.setattr(main, name, forever)
     monkeypatch.setattr(main, "watch_slices", watch)
     monkeypatch.setattr(main.role_changes, "keep_designated", forever)
