@@ -18,7 +18,7 @@ from dev.testing.retry import MAX_RETRIED_TESTS
 
 HELM = CACHE / "bin" / "helm"
 PYTHON = (sys.executable, "-m")
-LINTED_FOLDERS = ("operator", "dev", "bench", "model", "tests")
+LINTED_FOLDERS = ("operator", "dev", "bench", "model", "tests", "docs/recovery")
 
 
 @dataclass(frozen=True, slots=True)
