@@ -289,7 +289,7 @@ def test_a_job_whose_store_never_answers_tells_its_end_before_it_is_killed(
                 process.kill()
     found = result(tmp_path / "job")
     assert (found.ok, found.reason, found.retryable) == (False, "Cancelled", True)
-    assert "did not answer" in found.message
+    assert "was not responding" in found.message
 
 
 def test_the_second_run_of_a_finished_job_tells_the_first_ones_result(
