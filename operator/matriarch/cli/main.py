@@ -11,8 +11,9 @@ from typing import Annotated
 import typer
 
 from matriarch import __version__
-from matriarch.cli.commands import backup, import_settings, restore
+from matriarch.cli.commands import backup, import_settings, move, restore
 from matriarch.cli.commands.keys import keys_app
+from matriarch.cli.commands.migrate import migrate_app
 from matriarch.cli.options import Json, Namespace, wants_json
 from matriarch.cli.terminal import fail, usage
 from matriarch.common.errors import MatriarchError
@@ -28,6 +29,7 @@ app = typer.Typer(
 )
 
 app.add_typer(keys_app, name="keys")
+app.add_typer(migrate_app, name="migrate")
 for _command in (
     backup.backup,
     backup.backups,
@@ -37,6 +39,7 @@ for _command in (
     restore.restore,
     restore.drill,
     restore.wal,
+    move.move,
     import_settings.import_settings,
 ):
     app.command()(_command)

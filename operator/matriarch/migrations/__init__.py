@@ -1,0 +1,1 @@
+"""Schema migrations for PostgreSQL and SQLite: history, checks, deployment and rehearsal."""
