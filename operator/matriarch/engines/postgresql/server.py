@@ -21,6 +21,7 @@ import asyncpg
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql import prisma_url
 from matriarch.jobs.spec import Prefer, ServerSpec
 from matriarch.postgres.conninfo import render_conninfo
 
@@ -127,20 +128,33 @@ class Server:
     pin: bool = False  # Whether the address that the server reports is reachable from this process.
     # PostgreSQL parameters for every session and subprocess. Values must not contain spaces.
     parameters: Mapping[str, str] = field(default_factory=dict)
+    schema: str | None = None  # Prisma's `?schema=`. It does not change the search path or narrow a backup.
+    session_options: str = ""  # The `?options=` of a Prisma URL, which apply to asyncpg's sessions too.
 
     @classmethod
     def from_url(cls, url: str) -> Self:
-        """Parse `postgresql://user:password@host:port/database?sslmode=…` as libpq does. Raises Refused (BadSpec)."""
+        """Parse `postgresql://user:password@host:port/database?sslmode=…` as libpq or Prisma does.
+
+        Raises Refused (BadSpec).
+        """
         scheme, _, rest = url.partition("://")
+        if scheme in prisma_url.PROXY_SCHEMES:
+            raise Refused(
+                f"A {scheme}:// URL points to Prisma's HTTP proxy, not to PostgreSQL. "
+                "Use the database's direct postgresql:// URL, which projects often keep in DIRECT_URL.",
+                reason=Reason.BAD_SPEC,
+            )
         # As in libpq, everything before the `@` is user and password. They may contain any character except `/`.
         userinfo, at, places = rest.partition("/")[0].rpartition("@")
         try:
             if scheme not in ("postgresql", "postgres"):
                 raise ValueError("it does not begin with postgresql://")
             parts = urlsplit(f"{scheme}://{rest[len(userinfo) + len(at) :]}")
-            settings = dict(parse_qsl(parts.query, keep_blank_values=True, strict_parsing=bool(parts.query)))
+            pairs_text = parts.query.strip("&")
+            query = dict(parse_qsl(pairs_text, keep_blank_values=True, strict_parsing=bool(pairs_text)))
         except ValueError as error:
             raise Refused(f"The database URL is invalid: {error}.", reason=Reason.BAD_SPEC) from None
+        settings = prisma_url.to_libpq(query)
         places = parts.netloc
         user, _, password = userinfo.partition(":")
         secret = settings.pop("password", None) or unquote(password) or None
@@ -148,12 +162,14 @@ class Server:
             settings["user"] = unquote(user)
         if places:
             pairs = [_host_port(place) for place in places.split(",")]
-            settings["host"] = ",".join(host for host, _ in pairs)
+            hosts = ",".join(host for host, _ in pairs)
+            settings["host"] = query["host"] if prisma_url.host_parameter_wins(query, hosts) else hosts
             if any(port for _, port in pairs):
                 settings["port"] = ",".join(port or "5432" for _, port in pairs)
         if name := unquote(parts.path.lstrip("/")):
             settings["dbname"] = name
-        return cls(settings, secret)
+        options = query.get("options", "") if prisma_url.has_prisma_parameters(query) else ""
+        return cls(settings, secret, schema=query.get("schema") or None, session_options=options)
 
     @classmethod
     def from_spec(cls, spec: ServerSpec, host: str) -> Self:
@@ -190,6 +206,8 @@ class Server:
         if ":" in shared.get("host", ""):
             shared["host"] = ",".join(f"[{host}]" if ":" in host else host for host in shared["host"].split(","))
         database = database or self.database
+        options = {"options": self.session_options} if self.session_options else {}
+        timeout = self.settings.get("connect_timeout", "")
         tls: dict[str, Any] = {}
         try:
             if (address := self.settings.get("hostaddr")) is not None:  # asyncpg does not support hostaddr.
@@ -201,11 +219,11 @@ class Server:
                 **tls,
                 database=database or "postgres",
                 password=self.password,
-                timeout=CONNECT_TIMEOUT,
+                timeout=max(CONNECT_TIMEOUT, int(timeout) if timeout.isdecimal() else 0),
                 command_timeout=None,
                 statement_cache_size=0,
                 connection_class=Session,
-                server_settings={**_SESSION, **self.parameters, "application_name": name},
+                server_settings={**options, **_SESSION, **self.parameters, "application_name": name},
             )
             try:
                 await session.execute(_NO_VIEWS)
