@@ -1,18 +1,18 @@
 /*
- * Clients wait at the door of a primary that is not open yet.
+ * The connection gate: hold new client connections until the agent opens the server.
  *
- * A primary that was just promoted, or has just started, may hold what no voter holds, so nobody may read from it for a
- * moment. To refuse clients meanwhile makes each of them come back at once, again and again, with a handshake each time,
- * on the very machine that is trying to finish a failover. So they log in and are then kept waiting, until the agent
- * removes a file from the data directory, or for LONGEST at most; after that they are refused as by a server that starts.
+ * A primary that was just promoted or started may have commits that no voter has, so clients must not read from it yet.
+ * Rejected clients would reconnect in a tight loop, and their handshakes would load the node that is finishing a
+ * failover. Clients therefore authenticate and then wait until the agent removes the gate file from the data directory.
+ * After LONGEST milliseconds they are rejected with the same SQLSTATE as during startup.
  *
- * A file with something in it refuses at once: a server that led a moment ago may still be where kube-proxy leads clients
- * of the write Service, and they shall come again, not wait here and read what a replica has. "closed" in it: a Restore
- * replaces the data, and to come again at once is of no use.
+ * A gate file that is not empty rejects clients at once. kube-proxy may still route the write Service to a former
+ * primary, and its clients must reconnect rather than wait and then read from a replica. The content "closed" means
+ * that a Restore is replacing the data, so an immediate retry will not help.
  *
- * Whoever belongs to the cluster itself passes; as postgres that is who comes by the local socket. From elsewhere a
- * superuser waits with the others, for he would read what may be undone; but while a Restore replaces the data he gets in,
- * since the Restore comes so too. Nobody waits who failed to log in: that is said at once.
+ * The cluster's own roles bypass the gate, and so does postgres on the Unix socket. Over the network postgres waits
+ * like any client, because it could read commits that may be undone. During a Restore it is admitted, because the
+ * Restore connects that way. A failed authentication is reported without waiting.
  */
 #include "postgres.h"
 
@@ -32,9 +32,9 @@
 
 PG_MODULE_MAGIC;
 
-#define DOOR "matriarch.closed"	/* relative to the data directory, where every process of the server works */
-#define LONGEST 5000			/* ms */
-#define LOOK 4					/* ms between two looks */
+#define DOOR "matriarch.closed"	/* the gate file, relative to the data directory (the working directory) */
+#define LONGEST 5000			/* maximum wait, in ms */
+#define LOOK 4					/* ms between checks of the gate file */
 
 static ClientAuthentication_hook_type next_hook = NULL;
 
@@ -66,14 +66,14 @@ door_state(void)
 static bool
 is_ours(const Port *port)
 {
-	if (strcmp(port->user_name, "matriarch_pooler") == 0)	/* it asks for its clients, and waits as they do */
+	if (strcmp(port->user_name, "matriarch_pooler") == 0)	/* acts for clients, so it waits too */
 		return false;
 	if (strcmp(port->user_name, "postgres") == 0)
 		return port->laddr.addr.ss_family == AF_UNIX;
 	return strncmp(port->user_name, "matriarch_", strlen("matriarch_")) == 0;
 }
 
-/* Who waits has a slot of max_connections. The agent needs some at the same time, and more than are reserved for it. */
+/* A waiting client uses one of max_connections. The agent needs more connections than are reserved for it. */
 static bool
 has_room(void)
 {
@@ -102,13 +102,13 @@ wait_at_door(Port *port, int status)
 		if (door == CLOSED)
 			ereport(FATAL,
 					(errcode(ERRCODE_CANNOT_CONNECT_NOW),
-					 errmsg("a restore replaces the data of this cluster, and clients are let in again after it"),
-					 errhint("See kubectl get restores in the cluster's namespace.")));
+					 errmsg("a restore replaces the data of this cluster; clients can connect when it has finished"),
+					 errhint("Run kubectl get restores in the cluster's namespace to see its progress.")));
 		if (door == REFUSES)
 			ereport(FATAL,
 					(errcode(ERRCODE_CANNOT_CONNECT_NOW),
 					 errmsg("this instance is a replica that takes no clients yet"),
-					 errhint("Connect again: the write Service leads to the primary.")));
+					 errhint("Reconnect through the write Service to reach the primary.")));
 		if (GetCurrentTimestamp() >= end || !has_room())
 			ereport(FATAL,
 					(errcode(ERRCODE_CANNOT_CONNECT_NOW),

@@ -1,20 +1,20 @@
 /*
- * A cancelled wait for synchronous replication ends the connection.
+ * Close the connection when a wait for synchronous replication is cancelled.
  *
- * PostgreSQL commits locally first and waits for its standbys after. A cancel in that wait (statement_timeout,
- * pg_cancel_backend, a driver's time limit) makes it answer COMMIT with a warning that hardly any driver shows, although
- * a failover may lose the transaction. Here the client sees a lost connection instead: the outcome is unknown, which is
- * the truth, and which every client must be able to meet anyway.
+ * PostgreSQL commits locally and then waits for its standbys. If that wait is cancelled (statement_timeout,
+ * pg_cancel_backend, a driver's timeout), COMMIT succeeds with a warning that few drivers show, although a failover may
+ * lose the transaction. With this library the client sees a lost connection instead. That correctly reports the outcome
+ * as unknown, which every client must handle anyway.
  *
- * The only sign of it is the warning of SyncRepWaitForLSN() (syncrep.c), so the hook that sees all of the server's
- * messages looks for a warning of that function. The connection can't be ended from there: the transaction is committed
- * and holds its locks, and an error now would be a panic. So what PostgreSQL does by itself for a terminated session in
- * that wait is done for a cancelled one too: it dies at the next point where it may. The socket is shut down at once,
- * for an answer may leave before that point comes. (PostgreSQL switches whereToSendOutput off instead, after which the
- * session prompts "backend>" on its way out and an answer that is in the buffer by then may still be sent.)
+ * The only sign of a cancelled wait is the warning from SyncRepWaitForLSN() (syncrep.c), so the log hook looks for a
+ * warning from that function. The hook cannot raise an error: the transaction is committed and holds its locks, so an
+ * error would become a panic. It does what PostgreSQL does for a session that is terminated in that wait, and makes the
+ * backend exit at the next safe point. The socket is shut down at once, because a response could be sent before that
+ * point. (PostgreSQL turns off whereToSendOutput instead. The session then prints a "backend>" prompt as it exits, and
+ * a buffered response may still be sent.)
  *
- * Two-phase commits wait in the same function. Workers have no client, but somebody who believes them: they die too,
- * and whoever started them sees it. Parallel workers never wait, for they write nothing.
+ * Two-phase commits wait in the same function. Background workers have no client, but other processes rely on their
+ * commits, so they exit too and the process that started them notices. Parallel workers write nothing and never wait.
  */
 #include "postgres.h"
 
@@ -51,7 +51,7 @@ end_connection(ErrorData *edata)
 		next_hook(edata);
 }
 
-/* What is not logged is not seen by the hook either. For the log, LOG stands between ERROR and FATAL. */
+/* The hook sees only messages that are logged. For the server log, LOG ranks between ERROR and FATAL. */
 static bool
 hides_warnings(int level)
 {
@@ -63,7 +63,7 @@ check_log_min_messages(int *newval, void **extra, GucSource source)
 {
 	if (hides_warnings(*newval))
 	{
-		GUC_check_errdetail("Cancelled waits for synchronous replication are found by their warning, which must be logged.");
+		GUC_check_errdetail("Cancelled waits for synchronous replication are detected by their warning, which must be logged.");
 		GUC_check_errhint("Set log_min_messages to warning or lower.");
 		return false;
 	}
@@ -82,12 +82,12 @@ _PG_init(void)
 
 	if (hides_warnings(log_min_messages))
 	{
-		ereport(LOG, (errmsg("log_min_messages is set to warning: what is above hides cancelled waits for replication")));
+		ereport(LOG, (errmsg("setting log_min_messages to warning, because a higher level hides cancelled replication waits")));
 		SetConfigOption("log_min_messages", "warning", PGC_POSTMASTER, PGC_S_OVERRIDE);
 	}
 	record = find_option("log_min_messages", false, false, ERROR);
 	if (record->vartype != PGC_ENUM)
-		ereport(FATAL, (errmsg("log_min_messages is not what this library was made for")));
+		ereport(FATAL, (errmsg("matriarch_syncwait does not support this server: log_min_messages is not an enum")));
 	next_check = ((struct config_enum *) record)->check_hook;
 	((struct config_enum *) record)->check_hook = check_log_min_messages;
 }

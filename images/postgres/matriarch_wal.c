@@ -1,14 +1,16 @@
 /*
- * PostgreSQL's archive_command and restore_command: asks the archiver beside the server, and waits for its word.
+ * PostgreSQL's archive_command and restore_command: send a request to the archiver process and wait for its response.
  *
  *     matriarch-wal [--socket PATH] [--timeout SECONDS] push  %p %f
  *     matriarch-wal [--socket PATH] [--timeout SECONDS] fetch %f %p
  *
- * Started once for every 16 MiB of WAL, so it starts nothing itself: no interpreter, no shared library, no shell.
- * Exit 0 has one meaning: the archiver said that the object is stored (push), or the file is in its place (fetch). Any
- * doubt is another status, with one sentence on stderr. A push that fails is repeated by PostgreSQL for ever. A fetch
- * that exits with 1 tells PostgreSQL that the archive ends here, and with more than 125 that recovery has to stop and be
- * tried again: so only the archiver may say the first, and everything unknown is the second.
+ * This program runs once per 16 MiB of WAL, so it uses no interpreter, shared library or shell. It exits with 0 only if
+ * the archiver confirmed that the object is stored (push), or if the file is in place (fetch). Any uncertain outcome
+ * gives another status and one line on stderr.
+ *
+ * PostgreSQL retries a failed push indefinitely. For a fetch, status 1 means that the archive ends here, and a status
+ * above 125 aborts recovery so that it can be retried. Status 1 is therefore used only when the archiver reports the
+ * file as missing, and every unknown outcome aborts recovery.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -25,15 +27,15 @@
 #include <unistd.h>
 
 #define SOCKET "/run/matriarch/archive.sock"
-#define PUSH_SECONDS 60			/* PostgreSQL asks again; nothing is lost meanwhile */
-#define FETCH_SECONDS 600		/* a store that is away for this long ends the recovery, which is then tried again */
-#define RETRY_MS 50				/* between two attempts to reach an archiver that is just restarted */
-#define LOOK_MS 100				/* between two looks at whether the server is stopping */
+#define PUSH_SECONDS 60			/* PostgreSQL retries, and keeps the WAL until then */
+#define FETCH_SECONDS 600		/* a longer store outage aborts the recovery, which is then retried */
+#define RETRY_MS 50				/* between attempts to connect to an archiver that is restarting */
+#define LOOK_MS 100				/* between checks for a server shutdown */
 #define LINE 4096
 #define LOCK_FILE "postmaster.pid"	/* PostgreSQL runs its commands in the data directory */
 #define DOUBT_PUSH 1
 #define STOPPING 255
-#define DOUBT_FETCH 200			/* more than 125: PostgreSQL stops recovery in place of ending it */
+#define DOUBT_FETCH 200			/* above 125, so PostgreSQL aborts recovery instead of completing it */
 
 static int	doubt = DOUBT_PUSH;
 
@@ -56,11 +58,14 @@ now_ms(void)
 	struct timespec now;
 
 	if (clock_gettime(CLOCK_MONOTONIC, &now) != 0)
-		give_up(doubt, "no clock: %s", strerror(errno));
+		give_up(doubt, "cannot read the clock: %s", strerror(errno));
 	return now.tv_sec * 1000LL + now.tv_nsec / 1000000;
 }
 
-/* Names of WAL files, histories and labels consist of these, so a name can't end a request or leave a folder. */
+/*
+ * Allow only the characters of WAL, history and label file names, so that a name cannot end a request or escape a
+ * directory.
+ */
 static void
 check_name(const char *name)
 {
@@ -68,12 +73,12 @@ check_name(const char *name)
 
 	if (length == 0 || length > 63 || name[0] == '.' ||
 		strspn(name, "0123456789ABCDEFabcdefghijklmnopqrstuvwxyz.") != length)
-		give_up(doubt, "%s is no name of a WAL file", name);
+		give_up(doubt, "%s is not a valid WAL file name", name);
 }
 
 /*
- * A server that stops lets its archiver finish first, so a store that is away would hold up a switchover. A status of
- * more than 125 ends PostgreSQL's archiver at once; the file stays as it is, to be archived when the server runs again.
+ * A shutdown waits for PostgreSQL's archiver, so an unavailable store would delay a switchover. A status above 125
+ * makes that archiver exit at once. The file is kept, and is archived after the next start.
  */
 static void
 leave_if_stopping(void)
@@ -96,13 +101,13 @@ leave_if_stopping(void)
 		if (line == 8)			/* LOCK_FILE_LINE_PM_STATUS */
 		{
 			if (strncmp(at, "stopping", 8) == 0)
-				give_up(STOPPING, "PostgreSQL is stopping; the rest is archived when it runs again");
+				give_up(STOPPING, "PostgreSQL is stopping; the remaining WAL will be archived after the next start");
 			return;
 		}
 	}
 }
 
-/* Ready for `events` in time? */
+/* Return whether `fd` becomes ready for `events` before the deadline. */
 static int
 wait_for(int fd, short events, long long deadline)
 {
@@ -127,15 +132,15 @@ static int
 try_connect(const char *path)
 {
 	struct sockaddr_un address = {.sun_family = AF_UNIX};
-	struct timeval patience = {.tv_sec = 5};	/* for an archiver that hangs with a full queue of connections */
+	struct timeval patience = {.tv_sec = 5};	/* in case the archiver hangs with a full listen queue */
 	int			fd;
 
 	if (strlen(path) >= sizeof(address.sun_path))
-		give_up(doubt, "the socket's path is too long: %s", path);
+		give_up(doubt, "the socket path is too long: %s", path);
 	strcpy(address.sun_path, path);
 	fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
 	if (fd < 0)
-		give_up(doubt, "no socket: %s", strerror(errno));
+		give_up(doubt, "cannot create a socket: %s", strerror(errno));
 	setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &patience, sizeof(patience));
 	if (connect(fd, (struct sockaddr *) &address, sizeof(address)) == 0)
 		return fd;
@@ -143,7 +148,10 @@ try_connect(const char *path)
 	return -1;
 }
 
-/* One line of answer without its end, or 0 when the connection broke: then nothing is known, and it is asked again. */
+/*
+ * Send the request and read one line of response, without its newline. Return 0 if the connection broke: the outcome is
+ * then unknown, and the caller retries.
+ */
 static int
 ask(int fd, const char *request, char *answer, long long deadline)
 {
@@ -166,7 +174,7 @@ ask(int fd, const char *request, char *answer, long long deadline)
 		ssize_t		got;
 
 		if (!wait_for(fd, POLLIN, deadline))
-			give_up(doubt, "the archiver has not answered in time; it goes on, and is asked again");
+			give_up(doubt, "the archiver did not respond in time; it keeps working, and the request will be retried");
 		got = recv(fd, answer + done, LINE - 1 - done, 0);
 		if (got < 0 && (errno == EINTR || errno == EAGAIN))
 			continue;
@@ -200,12 +208,12 @@ converse(const char *path, const char *request, char *answer, long long deadline
 		}
 		leave_if_stopping();
 		if (now_ms() + RETRY_MS >= deadline)
-			give_up(doubt, "the archiver does not answer at %s; its Pod's log says why", path);
+			give_up(doubt, "the archiver does not answer at %s; see the Pod's log", path);
 		nanosleep(&pause, NULL);
 	}
 }
 
-/* Copies where rename can't. Whatever is left after a failure is never taken for a WAL file: the status is not 0. */
+/* Copy a file across file systems. After a failure the status is not 0, so PostgreSQL ignores a partial file. */
 static void
 copy(const char *from, const char *to)
 {
@@ -215,7 +223,7 @@ copy(const char *from, const char *to)
 	ssize_t		got;
 
 	if (in < 0 || out < 0)
-		give_up(doubt, "%s cannot be copied to %s: %s", from, to, strerror(errno));
+		give_up(doubt, "cannot copy %s to %s: %s", from, to, strerror(errno));
 	while ((got = read(in, buffer, sizeof(buffer))) != 0)
 	{
 		ssize_t		done = 0;
@@ -223,7 +231,7 @@ copy(const char *from, const char *to)
 		if (got < 0 && errno == EINTR)
 			continue;
 		if (got < 0)
-			give_up(doubt, "%s cannot be read: %s", from, strerror(errno));
+			give_up(doubt, "cannot read %s: %s", from, strerror(errno));
 		while (done < got)
 		{
 			ssize_t		written = write(out, buffer + done, got - done);
@@ -231,12 +239,12 @@ copy(const char *from, const char *to)
 			if (written < 0 && errno == EINTR)
 				continue;
 			if (written <= 0)
-				give_up(doubt, "%s cannot be written: %s", to, strerror(errno));
+				give_up(doubt, "cannot write %s: %s", to, strerror(errno));
 			done += written;
 		}
 	}
 	if (fsync(out) != 0 || close(out) != 0)
-		give_up(doubt, "%s cannot be written: %s", to, strerror(errno));
+		give_up(doubt, "cannot write %s: %s", to, strerror(errno));
 	close(in);
 	unlink(from);
 }
@@ -247,7 +255,7 @@ put_in_place(const char *from, const char *to)
 	if (rename(from, to) == 0)
 		return;
 	if (errno != EXDEV)
-		give_up(doubt, "%s cannot be moved to %s: %s", from, to, strerror(errno));
+		give_up(doubt, "cannot move %s to %s: %s", from, to, strerror(errno));
 	copy(from, to);
 }
 
@@ -262,10 +270,10 @@ push(const char *socket_path, const char *path, const char *name, long long dead
 
 	check_name(name);
 	if (strcmp(base == NULL ? path : base + 1, name) != 0)
-		give_up(doubt, "%s is not the file %s", path, name);
-	/* Device and inode say which file is meant, so that an archiver of another server can't answer for this one. */
+		give_up(doubt, "the path %s does not end in the file name %s", path, name);
+	/* Device and inode identify the file, so that another server's archiver cannot confirm it. */
 	if (stat(path, &file) != 0 || !S_ISREG(file.st_mode))
-		give_up(doubt, "%s is no file that can be read", path);
+		give_up(doubt, "%s is missing or is not a regular file", path);
 	snprintf(request, sizeof(request), "push %s %llu %llu\n", name, (unsigned long long) file.st_dev,
 			 (unsigned long long) file.st_ino);
 	converse(socket_path, request, answer, deadline);
@@ -274,7 +282,7 @@ push(const char *socket_path, const char *path, const char *name, long long dead
 		exit(0);
 	if (strncmp(answer, "no ", 3) == 0)
 		give_up(doubt, "%s", answer + 3);
-	give_up(doubt, "the archiver's answer is not understood");
+	give_up(doubt, "the archiver sent an invalid response");
 }
 
 static void
@@ -297,7 +305,7 @@ fetch(const char *socket_path, const char *name, const char *path, long long dea
 		give_up(1, "%s", answer + 8);
 	if (strncmp(answer, "no ", 3) == 0)
 		give_up(doubt, "%s", answer + 3);
-	give_up(doubt, "the archiver's answer is not understood");
+	give_up(doubt, "the archiver sent an invalid response");
 }
 
 int
@@ -317,10 +325,10 @@ main(int count, char **arguments)
 
 			seconds = strtol(arguments[at + 1], &end, 10);
 			if (*end != '\0' || seconds < 1 || seconds > 86400)
-				give_up(DOUBT_FETCH, "--timeout wants seconds, 1 to 86400");
+				give_up(DOUBT_FETCH, "--timeout must be 1 to 86400 seconds");
 		}
 		else
-			give_up(DOUBT_FETCH, "%s is no option", arguments[at]);
+			give_up(DOUBT_FETCH, "unknown option %s", arguments[at]);
 	}
 	if (count - at == 3 && strcmp(arguments[at], "push") == 0)
 		push(socket_path, arguments[at + 1], arguments[at + 2], now_ms() + 1000LL * (seconds ? seconds : PUSH_SECONDS));
