@@ -53,7 +53,7 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: 'A PostgreSQL cluster: one primary, its replicas and its backup stores.'
+          description: A PostgreSQL primary with its replicas, or a SQLite file, and the backup stores.
           required:
             - spec
           properties:
@@ -72,14 +72,77 @@ spec:
             spec:
               description: Desired state of the cluster.
               required:
-                - version
-                - instances
                 - storage
               type: object
               x-kubernetes-validations:
-                - fieldPath: .engine
-                  message: 'engine sqlite is not yet supported: use postgresql'
-                  rule: '!has(self.engine) || self.engine != ''sqlite'''
+                - fieldPath: .version
+                  message: 'version does not apply to engine sqlite, because the operator''s image sets the SQLite version:
+                    remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.version))'
+                - fieldPath: .instances
+                  message: 'instances does not apply to engine sqlite, because a SQLite database is one file on one volume:
+                    remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.instances))'
+                - fieldPath: .primary
+                  message: 'primary does not apply to engine sqlite, because a SQLite database is one file on one volume:
+                    remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.primary))'
+                - fieldPath: .replica
+                  message: 'replica does not apply to engine sqlite, because a SQLite database is one file on one volume:
+                    remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.replica))'
+                - fieldPath: .replication.mode
+                  message: 'replication.mode does not apply to engine sqlite, because a SQLite database is one file on one
+                    volume: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.replication) && has(self.replication.mode))'
+                - fieldPath: .replication.sync
+                  message: 'replication.sync does not apply to engine sqlite, because a SQLite database is one file on one
+                    volume: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.replication) && has(self.replication.sync))'
+                - fieldPath: .replication.priorities
+                  message: 'replication.priorities does not apply to engine sqlite, because a SQLite database is one file
+                    on one volume: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.replication) && has(self.replication.priorities))'
+                - fieldPath: .replication.delayed
+                  message: 'replication.delayed does not apply to engine sqlite, because a SQLite database is one file on
+                    one volume: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.replication) && has(self.replication.delayed))'
+                - fieldPath: .replication.cascading
+                  message: 'replication.cascading does not apply to engine sqlite, because a SQLite database is one file on
+                    one volume: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.replication) && has(self.replication.cascading))'
+                - fieldPath: .replication.reads
+                  message: 'replication.reads does not apply to engine sqlite, because a SQLite database is one file on one
+                    volume: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.replication) && has(self.replication.reads))'
+                - fieldPath: .scheduling.spread
+                  message: 'scheduling.spread does not apply to engine sqlite, because a SQLite database is one file on one
+                    volume: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.scheduling) && has(self.scheduling.spread))'
+                - fieldPath: .parameters
+                  message: 'parameters does not apply to engine sqlite, because each connection sets its own pragmas: remove
+                    it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.parameters))'
+                - fieldPath: .superuserAccess
+                  message: 'superuserAccess does not apply to engine sqlite, because SQLite has no roles: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.superuserAccess))'
+                - fieldPath: .bootstrap
+                  message: 'bootstrap does not apply to engine sqlite, because SQLite has no roles or database names: remove
+                    it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.bootstrap))'
+                - fieldPath: .pooler
+                  message: 'pooler does not apply to engine sqlite, because SQLite has no server: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.pooler))'
+                - fieldPath: .backup.walArchive
+                  message: 'backup.walArchive does not apply to engine sqlite, because it archives PostgreSQL''s WAL: remove
+                    it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.backup) && has(self.backup.walArchive))'
+                - fieldPath: .version
+                  message: 'Required value for PostgreSQL: this release runs 17. Set version: "17"'
+                  rule: (has(self.engine) && self.engine == 'sqlite') || has(self.version)
+                - fieldPath: .instances
+                  message: 'Required value for PostgreSQL: set instances to 1 for development, or to 3 for automatic failover'
+                  rule: (has(self.engine) && self.engine == 'sqlite') || has(self.instances)
                 - fieldPath: .engine
                   message: 'engine cannot change: create a new cluster and migrate the data'
                   rule: '(has(self.engine) ? self.engine : ''postgresql'') == (has(oldSelf.engine) ? oldSelf.engine : ''postgresql'')'
@@ -87,25 +150,25 @@ spec:
                   message: 'version is not supported: this release runs 17. Set version: "17"'
                   messageExpression: '''version '' + string(self.version) + '' is not supported: this release runs 17. Set
                     version: "17"'''
-                  rule: string(self.version) in ['17']
+                  rule: '!has(self.version) || string(self.version) in [''17'']'
                 - fieldPath: .replication.sync.number
                   message: 'sync.number must be below instances, because only replicas can acknowledge a commit: lower sync.number
                     or raise instances'
-                  rule: '!has(self.replication) || !has(self.replication.sync) || !has(self.replication.sync.number) || self.replication.sync.number
-                    < self.instances'
+                  rule: '!has(self.replication) || !has(self.replication.sync) || !has(self.replication.sync.number) || !has(self.instances)
+                    || self.replication.sync.number < self.instances'
                 - fieldPath: .replication.delayed
                   message: 'too many instances are delayed: the primary needs sync.number replicas that are not, because delayed
                     replicas acknowledge no commits and are never promoted; raise instances or delay fewer'
                   rule: '!has(self.replication) || !has(self.replication.delayed) || self.replication.delayed.size() == 0
-                    || (has(self.replication.sync) && has(self.replication.sync.number) ? self.replication.sync.number : 0)
-                    + self.replication.delayed.size() < self.instances'
+                    || !has(self.instances) || (has(self.replication.sync) && has(self.replication.sync.number) ? self.replication.sync.number
+                    : 0) + self.replication.delayed.size() < self.instances'
                 - fieldPath: .replication.cascading
                   message: 'too many instances cascade: the primary needs sync.number replicas (at least one) that are neither
                     cascading nor delayed, because those acknowledge no commits and are never promoted; raise instances or
                     cascade fewer'
                   rule: '!has(self.replication) || !has(self.replication.cascading) || self.replication.cascading.size() ==
-                    0 || (has(self.replication.sync) && has(self.replication.sync.number) ? self.replication.sync.number :
-                    1) + (has(self.replication.delayed) ? self.replication.delayed.size() : 0) + self.replication.cascading.size()
+                    0 || !has(self.instances) || (has(self.replication.sync) && has(self.replication.sync.number) ? self.replication.sync.number
+                    : 1) + (has(self.replication.delayed) ? self.replication.delayed.size() : 0) + self.replication.cascading.size()
                     < self.instances'
                 - fieldPath: .bootstrap
                   message: 'bootstrap.database cannot change, because the database was created with the cluster: put the old
@@ -486,17 +549,18 @@ spec:
                   rule: '!has(self.parameters) || !(''syslog_split_messages'' in self.parameters)'
               properties:
                 engine:
-                  description: Defaults to `postgresql`. Immutable.
+                  description: Defaults to `postgresql`. `sqlite` keeps one file on a volume that the application shares.
+                    Immutable.
                   enum:
                     - postgresql
                     - sqlite
                   type: string
                 version:
-                  description: 'PostgreSQL major version: `"17"`. The operator''s image sets the minor version.'
+                  description: 'Required for PostgreSQL: the major version, `"17"`. The operator''s image sets the minor version.'
                   maxLength: 16
                   x-kubernetes-int-or-string: true
                 instances:
-                  description: One primary and `instances` - 1 replicas.
+                  description: 'Required for PostgreSQL: one primary and `instances` - 1 replicas.'
                   maximum: 9
                   minimum: 1
                   type: integer
@@ -1905,8 +1969,34 @@ spec:
                   description: The running version, including the minor.
                   type: string
                 systemIdentifier:
-                  description: PostgreSQL's system identifier. The cluster never starts on data with another.
+                  description: PostgreSQL's system identifier, or the ID of a SQLite volume. The cluster never starts on data
+                    with another.
                   type: string
+                sqlite:
+                  description: The SQLite file and its volume.
+                  type: object
+                  properties:
+                    claimName:
+                      description: The PersistentVolumeClaim that the application mounts.
+                      type: string
+                    mountPath:
+                      description: Where the application must mount it for `DATABASE_URL` to be valid.
+                      type: string
+                    version:
+                      description: The SQLite version that checks and backs up the file.
+                      type: string
+                    sizeBytes:
+                      description: Size of the database file and its WAL.
+                      format: int64
+                      type: integer
+                    freeBytes:
+                      description: Free space on the volume.
+                      format: int64
+                      type: integer
+                    checkedAt:
+                      description: End of the last integrity check.
+                      format: date-time
+                      type: string
                 backup:
                   description: Backup state, written only by the backup reconciler.
                   type: object
@@ -2302,7 +2392,8 @@ spec:
             - fieldPath: .spec.primary
               message: 'primary is not an instance of this cluster: name <cluster>-1 to <cluster>-<instances>, or remove it'
               rule: '!has(self.spec.primary) || (self.spec.primary.size() == self.metadata.name.size() + 2 && self.spec.primary.startsWith(self.metadata.name)
-                && int(self.spec.primary.substring(self.spec.primary.size() - 1)) <= self.spec.instances)'
+                && int(self.spec.primary.substring(self.spec.primary.size() - 1)) <= (has(self.spec.instances) ? self.spec.instances
+                : 1))'
             - fieldPath: .spec.storage.size
               message: 'size cannot shrink, because volumes can only grow: put the old size back, or restore a backup into
                 a new cluster'
@@ -2315,21 +2406,22 @@ spec:
                 or remove the entry'
               rule: '!has(self.spec.replication) || !has(self.spec.replication.priorities) || self.spec.replication.priorities.all(p,
                 p.instance.size() == self.metadata.name.size() + 2 && p.instance.startsWith(self.metadata.name) && int(p.instance.substring(p.instance.size()
-                - 1)) <= self.spec.instances)'
+                - 1)) <= (has(self.spec.instances) ? self.spec.instances : 1))'
             - fieldPath: .spec.replication.delayed
               message: 'delayed names an instance that this cluster does not have, or the requested primary: name <cluster>-1
                 to <cluster>-<instances>, and not spec.primary'
               rule: '!has(self.spec.replication) || !has(self.spec.replication.delayed) || self.spec.replication.delayed.all(d,
                 d.instance.size() == self.metadata.name.size() + 2 && d.instance.startsWith(self.metadata.name) && int(d.instance.substring(d.instance.size()
-                - 1)) <= self.spec.instances && (!has(self.spec.primary) || d.instance != self.spec.primary))'
+                - 1)) <= (has(self.spec.instances) ? self.spec.instances : 1) && (!has(self.spec.primary) || d.instance !=
+                self.spec.primary))'
             - fieldPath: .spec.replication.cascading
               message: 'cascading names an instance that this cluster does not have, or the requested primary: name <cluster>-1
                 to <cluster>-<instances>, and not spec.primary'
               rule: '!has(self.spec.replication) || !has(self.spec.replication.cascading) || self.spec.replication.cascading.all(c,
                 c.instance.size() == self.metadata.name.size() + 2 && c.instance.startsWith(self.metadata.name) && int(c.instance.substring(c.instance.size()
-                - 1)) <= self.spec.instances && (!has(self.spec.primary) || c.instance != self.spec.primary) && (!has(c.upstream)
-                || (c.upstream.size() == self.metadata.name.size() + 2 && c.upstream.startsWith(self.metadata.name) && int(c.upstream.substring(c.upstream.size()
-                - 1)) <= self.spec.instances)))'
+                - 1)) <= (has(self.spec.instances) ? self.spec.instances : 1) && (!has(self.spec.primary) || c.instance !=
+                self.spec.primary) && (!has(c.upstream) || (c.upstream.size() == self.metadata.name.size() + 2 && c.upstream.startsWith(self.metadata.name)
+                && int(c.upstream.substring(c.upstream.size() - 1)) <= (has(self.spec.instances) ? self.spec.instances : 1))))'
       subresources:
         status: {}
         scale:

@@ -22,6 +22,7 @@ SOURCE_ARCHIVE: Object = {
     "cluster": "prod/orders-7412345678901234567",
     "keySecret": {"name": "orders-backup-key"},
 }
+SQLITE: Object = {"engine": "sqlite", "version": None, "instances": None}
 MINIMAL: dict[str, Object] = {
     "DatabaseCluster": {"version": "17", "instances": 3, "storage": {"size": "10Gi"}},
     "Backup": {"cluster": "orders"},

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from tests.api_manifests import GCS, S3, Bad, Object, cluster
+from matriarch.api.cluster.sqlite import SQLITE_SPEC
+from tests.api_manifests import GCS, REPLICA, S3, SQLITE, Bad, Object, cluster
 
 
 def _store(**kinds: Object) -> Object:
@@ -14,8 +15,43 @@ NO_ARCHIVE_STORE = (
     " all mount one volume"
 )
 
+_POSTGRESQL_ONLY: dict[str, Object] = {
+    ".version": {"version": "17"},
+    ".instances": {"instances": 1},
+    ".primary": {"primary": "orders-1"},
+    ".replica": {"replica": REPLICA},
+    ".replication.mode": {"replication": {"mode": "primary-replica"}},
+    ".replication.sync": {"replication": {"sync": {"mode": "async"}}},
+    ".replication.priorities": {"replication": {"priorities": []}},
+    ".replication.delayed": {"replication": {"delayed": []}},
+    ".replication.cascading": {"replication": {"cascading": []}},
+    ".replication.reads": {"replication": {"reads": "strict"}},
+    ".scheduling.spread": {"scheduling": {"spread": []}},
+    ".parameters": {"parameters": {"work_mem": "4MB"}},
+    ".superuserAccess": {"superuserAccess": False},
+    ".bootstrap": {"bootstrap": {"database": "shop"}},
+    ".pooler": {"pooler": {"instances": 1}},
+    ".backup.walArchive": {"backup": {"stores": [{"name": "main", "s3": S3}], "walArchive": {"enabled": True}}},
+}
+
 CLUSTERS: tuple[Bad, ...] = (
-    cluster("sqlite", {"engine": "sqlite"}, "spec.engine", "engine sqlite is not yet supported: use postgresql"),
+    *(
+        cluster(f"{rule.field} with sqlite", SQLITE | change, f"spec{rule.field}", rule.message)
+        for rule in SQLITE_SPEC
+        if (change := _POSTGRESQL_ONLY.get(str(rule.field)))
+    ),
+    cluster(
+        "no version",
+        {"version": None},
+        "spec.version",
+        'Required value for PostgreSQL: this release runs 17. Set version: "17"',
+    ),
+    cluster(
+        "no instances",
+        {"instances": None},
+        "spec.instances",
+        "Required value for PostgreSQL: set instances to 1 for development, or to 3 for automatic failover",
+    ),
     cluster(
         "unknown version",
         {"version": "16"},

@@ -18,7 +18,7 @@ from tests.e2e.inside import condition_of, wait_condition
         ({"replication": {"sync": {"number": 3}}}, "sync.number must be below instances"),
         ({"replication": {"sync": {"mode": "async", "number": 1}}}, "sync.mode async waits for no replica"),
         ({"version": "9.6"}, "version 9.6 is not supported"),
-        ({"engine": "sqlite"}, "engine sqlite is not yet supported"),
+        ({"engine": "sqlite"}, "version does not apply to engine sqlite"),
         ({"replication": {"mode": "master-master"}}, "not yet supported"),
         ({"replication": {"mode": "cluster"}}, "not yet supported"),
         ({"parameters": {"synchronous_standby_names": ""}}, "synchronous_standby_names is managed by Matriarch"),

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from matriarch.resources import names
+from matriarch.resources import names, sqlite
 from matriarch.resources.pod import USER
 from matriarch.resources.store_secrets import SecretFiles
 
@@ -94,6 +94,8 @@ class JobTemplate:
     priority_class: str | None = None
     fills: str | None = None
     """The instance whose volume is mounted for writing. Its own Pod is not running."""
+    sqlite_volume: bool = False
+    """Mount the volume of the SQLite cluster, and run on its node."""
     requests: Mapping[str, str] = field(default_factory=lambda: {"cpu": "100m", "memory": "128Mi"})
     memory: str = MEMORY
     """The memory limit."""
@@ -134,8 +136,11 @@ def job(wish: JobTemplate) -> Object:
             "spec": _pod(wish),
         },
     }
+    if wish.sqlite_volume:
+        sqlite.attach_volume(spec["template"], wish.cluster)
     if not wish.keep:
-        spec["ttlSecondsAfterFinished"] = VOLUME_KEPT if wish.member or wish.fills else FINISHED_KEPT
+        mounts_data = wish.member or wish.fills or wish.sqlite_volume
+        spec["ttlSecondsAfterFinished"] = VOLUME_KEPT if mounts_data else FINISHED_KEPT
     return {
         "apiVersion": "batch/v1",
         "kind": "Job",

@@ -110,6 +110,7 @@ class ClusterDefaults:
 
     engine: str
     version: str
+    """Empty for SQLite."""
     mode: str
     instances: int
     sync: SyncRule
@@ -144,7 +145,7 @@ def sync_rule(spec: DatabaseClusterSpec) -> SyncRule:
     replicas are not counted.
     """
     asked = spec.replication.sync if spec.replication else None
-    counted = spec.instances - len(never_primary(spec))
+    counted = (spec.instances or 1) - len(never_primary(spec))
     if counted <= 1:
         return SyncRule("alone", 0, "preferred")
     if asked is not None and asked.mode == "async":
@@ -211,7 +212,7 @@ def wal_archive(spec: DatabaseClusterSpec) -> WalArchiveDefaults | None:
     """Return the effective archiving settings, or None if archiving is disabled or its store is not a bucket."""
     stores = spec.backup.stores if spec.backup is not None else []
     asked = spec.backup.wal_archive if spec.backup is not None else None
-    if not stores or (asked is not None and asked.enabled is False):
+    if spec.engine == "sqlite" or not stores or (asked is not None and asked.enabled is False):
         return None
     wanted = (asked.store if asked is not None else None) or stores[0].name
     store = next((s for s in stores if s.name == wanted and s.local is None), None)
@@ -242,9 +243,9 @@ def fill(name: str, spec: DatabaseClusterSpec) -> ClusterDefaults:
     health = replication.health_check if replication else None
     return ClusterDefaults(
         engine=spec.engine or "postgresql",
-        version=spec.version,
+        version=spec.version or "",
         mode="primary-replica",
-        instances=spec.instances,
+        instances=spec.instances or 1,
         sync=sync_rule(spec),
         priorities={p.instance: p.priority for p in (replication.priorities if replication else None) or []},
         delays={d.instance: d.delay_seconds for d in (replication.delayed if replication else None) or []},

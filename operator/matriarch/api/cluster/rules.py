@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from matriarch.api.cluster.replication import Replication
+from matriarch.api.cluster.sqlite import IS_SQLITE, SQLITE_SPEC
 from matriarch.api.model import Metadata, Rule
 from matriarch.postgres.config.reserved_parameters import OWNED, refusal
 
@@ -61,9 +62,9 @@ class SpecFields(Protocol):
     """The fields of DatabaseClusterSpec that the rules read. The model imports this module, not the reverse."""
 
     @property
-    def version(self) -> str: ...
+    def version(self) -> str | None: ...
     @property
-    def instances(self) -> int: ...
+    def instances(self) -> int | None: ...
     @property
     def primary(self) -> str | None: ...
     @property
@@ -83,16 +84,20 @@ _KNOWN_VERSIONS = f'this release runs {", ".join(VERSIONS)}. Set version: "{VERS
 
 
 def _version(spec: SpecFields) -> str | None:
-    return None if spec.version in VERSIONS else f"version {spec.version} is not supported: {_KNOWN_VERSIONS}"
+    return None if spec.version in (None, *VERSIONS) else f"version {spec.version} is not supported: {_KNOWN_VERSIONS}"
+
+
+def _count(spec: SpecFields) -> int:
+    return spec.instances or 1
 
 
 def _number_too_high(spec: SpecFields) -> bool:
     sync = spec.replication.sync if spec.replication else None
-    return sync is not None and sync.number is not None and sync.number >= spec.instances
+    return sync is not None and sync.number is not None and sync.number >= _count(spec)
 
 
 def _instances(cluster: ClusterFields) -> set[str]:
-    return {f"{cluster.metadata.name}-{n}" for n in range(1, cluster.spec.instances + 1)}
+    return {f"{cluster.metadata.name}-{n}" for n in range(1, _count(cluster.spec) + 1)}
 
 
 def _stray_priority(cluster: ClusterFields) -> bool:
@@ -123,7 +128,7 @@ def _stray_delayed(cluster: ClusterFields) -> bool:
 def _too_many_delayed(spec: SpecFields) -> bool:
     named = _delayed(spec)
     sync = spec.replication.sync if spec.replication else None
-    return bool(named) and ((sync.number if sync else None) or 0) + len(named) >= spec.instances
+    return bool(named) and ((sync.number if sync else None) or 0) + len(named) >= _count(spec)
 
 
 def _stray_cascading(cluster: ClusterFields) -> bool:
@@ -134,7 +139,7 @@ def _stray_cascading(cluster: ClusterFields) -> bool:
 def _too_many_cascading(spec: SpecFields) -> bool:
     sync = spec.replication.sync if spec.replication else None
     number = sync.number if sync is not None and sync.number is not None else 1
-    return bool(_cascading(spec)) and number + len(never_primary(spec)) >= spec.instances
+    return bool(_cascading(spec)) and number + len(never_primary(spec)) >= _count(spec)
 
 
 def _is_instance(name: str) -> str:
@@ -144,7 +149,7 @@ def _is_instance(name: str) -> str:
     """
     return (
         f"{name}.size() == self.metadata.name.size() + 2 && {name}.startsWith(self.metadata.name) &&"
-        f" int({name}.substring({name}.size() - 1)) <= self.spec.instances"
+        f" int({name}.substring({name}.size() - 1)) <= (has(self.spec.instances) ? self.spec.instances : 1)"
     )
 
 
@@ -226,11 +231,18 @@ CLUSTER_OBJECT: tuple[Rule, ...] = (
 )
 
 CLUSTER_SPEC: tuple[Rule, ...] = (
+    *SQLITE_SPEC,
     Rule(
-        cel="!has(self.engine) || self.engine != 'sqlite'",
-        message="engine sqlite is not yet supported: use postgresql",
-        field=".engine",
-        broken=lambda s: s.engine == "sqlite",
+        cel=f"{IS_SQLITE} || has(self.version)",
+        message=f"Required value for PostgreSQL: {_KNOWN_VERSIONS}",
+        field=".version",
+        broken=lambda s: s.engine != "sqlite" and s.version is None,
+    ),
+    Rule(
+        cel=f"{IS_SQLITE} || has(self.instances)",
+        message="Required value for PostgreSQL: set instances to 1 for development, or to 3 for automatic failover",
+        field=".instances",
+        broken=lambda s: s.engine != "sqlite" and s.instances is None,
     ),
     Rule(
         cel="(has(self.engine) ? self.engine : 'postgresql') == (has(oldSelf.engine) ? oldSelf.engine : 'postgresql')",
@@ -238,7 +250,7 @@ CLUSTER_SPEC: tuple[Rule, ...] = (
         field=".engine",
     ),
     Rule(
-        cel=f"string(self.version) in {_words(VERSIONS)}",
+        cel=f"!has(self.version) || string(self.version) in {_words(VERSIONS)}",
         message=f"version is not supported: {_KNOWN_VERSIONS}",
         message_cel=f"'version ' + string(self.version) + ' is not supported: {_KNOWN_VERSIONS}'",
         field=".version",
@@ -246,7 +258,7 @@ CLUSTER_SPEC: tuple[Rule, ...] = (
     ),
     Rule(
         cel="!has(self.replication) || !has(self.replication.sync) || !has(self.replication.sync.number) ||"
-        " self.replication.sync.number < self.instances",
+        " !has(self.instances) || self.replication.sync.number < self.instances",
         message="sync.number must be below instances, because only replicas can acknowledge a commit: lower "
         "sync.number or raise instances",
         field=".replication.sync.number",
@@ -254,6 +266,7 @@ CLUSTER_SPEC: tuple[Rule, ...] = (
     ),
     Rule(
         cel="!has(self.replication) || !has(self.replication.delayed) || self.replication.delayed.size() == 0 ||"
+        " !has(self.instances) ||"
         " (has(self.replication.sync) && has(self.replication.sync.number) ? self.replication.sync.number : 0) +"
         " self.replication.delayed.size() < self.instances",
         message="too many instances are delayed: the primary needs sync.number replicas that are not, because "
@@ -263,6 +276,7 @@ CLUSTER_SPEC: tuple[Rule, ...] = (
     ),
     Rule(
         cel="!has(self.replication) || !has(self.replication.cascading) || self.replication.cascading.size() == 0 ||"
+        " !has(self.instances) ||"
         " (has(self.replication.sync) && has(self.replication.sync.number) ? self.replication.sync.number : 1) +"
         " (has(self.replication.delayed) ? self.replication.delayed.size() : 0) +"
         " self.replication.cascading.size() < self.instances",

@@ -1,4 +1,4 @@
-"""The DatabaseCluster resource: one PostgreSQL primary and its replicas.
+"""The DatabaseCluster resource: one PostgreSQL primary and its replicas, or one SQLite file.
 
 The schema has no defaults except `status.observedGeneration`, so a manifest from Git never differs from the stored
 object. The operator computes the defaults and shows them in `status.effective`.
@@ -121,11 +121,11 @@ class DatabaseClusterSpec(Model):
     """Desired state of the cluster."""
 
     engine: Literal["postgresql", "sqlite"] | None = None
-    """Defaults to `postgresql`. Immutable."""
-    version: Annotated[str, *int_or_string(16)]
-    """PostgreSQL major version: `"17"`. The operator's image sets the minor version."""
-    instances: Annotated[int, Field(ge=1, le=9)]
-    """One primary and `instances` - 1 replicas."""
+    """Defaults to `postgresql`. `sqlite` keeps one file on a volume that the application shares. Immutable."""
+    version: Annotated[str, *int_or_string(16)] | None = None
+    """Required for PostgreSQL: the major version, `"17"`. The operator's image sets the minor version."""
+    instances: Annotated[int, Field(ge=1, le=9)] | None = None
+    """Required for PostgreSQL: one primary and `instances` - 1 replicas."""
     primary: InstanceName | None = None
     """The desired primary. Changing it starts a switchover. After a failover it is not enforced until it changes
     again.
@@ -167,7 +167,7 @@ class DatabaseClusterSpec(Model):
 
 
 class DatabaseCluster(Resource):
-    """A PostgreSQL cluster: one primary, its replicas and its backup stores."""
+    """A PostgreSQL primary with its replicas, or a SQLite file, and the backup stores."""
 
     about: ClassVar[Kind] = Kind(
         kind="DatabaseCluster",
@@ -195,3 +195,7 @@ class DatabaseCluster(Resource):
     def name(self) -> ClusterName:
         """The cluster's name, from which the names of its objects are derived."""
         return self.metadata.name
+
+    @property
+    def is_sqlite(self) -> bool:
+        return self.spec.engine == "sqlite"

@@ -9,6 +9,7 @@ from pydantic import Field
 from matriarch.api.backup.stores import EncryptionKeyRef, StoreName
 from matriarch.api.cluster.objectives import ObjectivesStatus
 from matriarch.api.cluster.replication import HealthCheck
+from matriarch.api.cluster.sqlite import SqliteStatus
 from matriarch.api.model import LIST_ATOMIC, InstanceName, Int64, Model, Quantity, Time, list_map
 from matriarch.api.status import Status
 
@@ -310,7 +311,8 @@ class DatabaseClusterStatus(Status):
     postgres_version: str | None = None
     """The running version, including the minor."""
     system_identifier: str | None = None
-    """PostgreSQL's system identifier. The cluster never starts on data with another."""
+    """PostgreSQL's system identifier, or the ID of a SQLite volume. The cluster never starts on data with another."""
+    sqlite: SqliteStatus | None = None
     backup: ClusterBackupStatus | None = None
     wal_archive: WalArchiveStatus | None = None
     archive_keys: Annotated[list[EncryptionKeyRef], Field(max_length=4, json_schema_extra=LIST_ATOMIC)] | None = None

@@ -1,0 +1,72 @@
+"""The validation rules and the status of a DatabaseCluster with `engine: sqlite`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pydantic.alias_generators import to_snake
+
+from matriarch.api.model import Int64, Model, Rule, Time
+
+IS_SQLITE = "(has(self.engine) && self.engine == 'sqlite')"
+"""CEL for a rule on the cluster's spec."""
+
+_ONE_FILE = "a SQLite database is one file on one volume"
+_NO_SERVER = "SQLite has no server"
+_POSTGRESQL_ONLY = {
+    "version": "the operator's image sets the SQLite version",
+    "instances": _ONE_FILE,
+    "primary": _ONE_FILE,
+    "replica": _ONE_FILE,
+    "replication.mode": _ONE_FILE,
+    "replication.sync": _ONE_FILE,
+    "replication.priorities": _ONE_FILE,
+    "replication.delayed": _ONE_FILE,
+    "replication.cascading": _ONE_FILE,
+    "replication.reads": _ONE_FILE,
+    "scheduling.spread": _ONE_FILE,
+    "parameters": "each connection sets its own pragmas",
+    "superuserAccess": "SQLite has no roles",
+    "bootstrap": "SQLite has no roles or database names",
+    "pooler": _NO_SERVER,
+    "backup.walArchive": "it archives PostgreSQL's WAL",
+}
+"""The spec fields that SQLite refuses, each with the reason."""
+
+
+def _refuse(path: str, why: str) -> Rule:
+    parts = path.split(".")
+    is_set = " && ".join(f"has(self.{'.'.join(parts[: n + 1])})" for n in range(len(parts)))
+
+    def broken(spec: Any) -> bool:
+        value = spec
+        for part in parts:
+            value = getattr(value, to_snake(part), None)
+        return spec.engine == "sqlite" and value is not None
+
+    return Rule(
+        cel=f"!({IS_SQLITE} && {is_set})",
+        message=f"{path} does not apply to engine sqlite, because {why}: remove it",
+        field=f".{path}",
+        broken=broken,
+    )
+
+
+SQLITE_SPEC: tuple[Rule, ...] = tuple(_refuse(path, why) for path, why in _POSTGRESQL_ONLY.items())
+
+
+class SqliteStatus(Model):
+    """The SQLite file and its volume."""
+
+    claim_name: str | None = None
+    """The PersistentVolumeClaim that the application mounts."""
+    mount_path: str | None = None
+    """Where the application must mount it for `DATABASE_URL` to be valid."""
+    version: str | None = None
+    """The SQLite version that checks and backs up the file."""
+    size_bytes: Int64 | None = None
+    """Size of the database file and its WAL."""
+    free_bytes: Int64 | None = None
+    """Free space on the volume."""
+    checked_at: Time | None = None
+    """End of the last integrity check."""
