@@ -41,6 +41,9 @@ class Reason(enum.StrEnum):
     PERMISSION_DENIED = "PermissionDenied"  # the role cannot read something that the backup must include
     DATABASE_CLOSED = "DatabaseClosed"  # a database allows no connections, and will be replaced after this backup
     TARGET_NOT_EMPTY = "TargetNotEmpty"
+    DATABASE_NOT_FOUND = "DatabaseNotFound"  # the SQLite file does not exist
+    DATABASE_IN_USE = "DatabaseInUse"  # a process has the SQLite file open, so it cannot be replaced
+    WRONG_ENGINE = "WrongEngine"  # a SQLite backup was given to PostgreSQL, or the reverse
     TARGET_IS_REPLICA = "TargetIsReplica"
     # the target admits clients while its data would be replaced, so the Restore was abandoned
     TARGET_OPEN = "TargetOpen"
@@ -56,6 +59,7 @@ class Reason(enum.StrEnum):
     OBJECT_CORRUPT = "ObjectCorrupt"
     OBJECT_MISSING = "ObjectMissing"
     MANIFEST_CORRUPT = "ManifestCorrupt"
+    DATABASE_CORRUPT = "DatabaseCorrupt"  # a SQLite file is damaged, or is not a database
     RESTORE_FAILED = "RestoreFailed"  # a statement failed in psql; the target is unchanged
     # A row count, hash, sequence or pg_amcheck check failed. The target is unchanged.
     VERIFICATION_FAILED = "VerificationFailed"

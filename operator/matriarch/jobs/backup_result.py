@@ -32,10 +32,7 @@ def describe(store: Store, opened: OpenedManifest) -> BackupResult:
         snapshot_lsn=body.snapshot_lsn,
         source=body.origin.source,
         instance=body.origin.instance,
-        databases=tuple(
-            DatabaseResult(name=d.name, owner=d.properties.owner, size=d.size)
-            for d in sorted(opened.details.databases, key=lambda d: d.size, reverse=True)[:10]
-        ),
+        databases=_largest_databases(opened),
         tables=body.tables,
         rows=body.rows,
         physical=PhysicalResult(
@@ -49,6 +46,13 @@ def describe(store: Store, opened: OpenedManifest) -> BackupResult:
         if physical is not None
         else None,
     )
+
+
+def _largest_databases(opened: OpenedManifest) -> tuple[DatabaseResult, ...]:
+    if (file := opened.body.sqlite) is not None:
+        return (DatabaseResult(name=file.path.rpartition("/")[2], owner="", size=opened.body.size),)
+    largest = sorted(opened.details.databases, key=lambda d: d.size, reverse=True)[:10]
+    return tuple(DatabaseResult(name=d.name, owner=d.properties.owner, size=d.size) for d in largest)
 
 
 def _lineage(physical: Physical) -> dict[str, Any]:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import dataclasses
 import secrets
+import threading
 from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
 
@@ -83,7 +84,8 @@ def discard(store: Store, backup_id: str, folder: str) -> None:
 class Marker:
     """The marker `running/<id>.json`, which is renewed while a backup runs.
 
-    It holds a token unique to this attempt. An attempt that finds another token stops.
+    It holds a token unique to this attempt. An attempt that finds another token stops. Use `async with` in a
+    coroutine and `with` in a thread.
     """
 
     def __init__(self, store: Store, backup_id: str, parent: str | None = None) -> None:
@@ -91,6 +93,18 @@ class Marker:
         self._store, self._key = store, catalog.marker_key(backup_id)
         self._token = canonical({"attempt": secrets.token_hex(16), **({"parent": parent} if parent else {})})
         self._task: asyncio.Task[None] | None = None
+        self._ended = threading.Event()
+        self._thread = threading.Thread(target=self._renew_until_ended, daemon=True)
+
+    def __enter__(self) -> Marker:
+        self._store.put(self._key, self._token)
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._ended.set()
+        self._thread.join()  # a late write would recreate the marker
+        self._drop_quietly()
 
     async def __aenter__(self) -> Marker:
         await in_thread(lambda: self._store.put(self._key, self._token), undo=lambda _: self._drop_quietly())
@@ -122,6 +136,11 @@ class Marker:
             await asyncio.sleep(RENEW)
             with contextlib.suppress(Unavailable):
                 await in_thread(self._renew_once)  # waits on cancellation: a late write would recreate the marker
+
+    def _renew_until_ended(self) -> None:
+        while not self._ended.wait(RENEW):
+            with contextlib.suppress(Refused, Unavailable):
+                self._renew_once()
 
     def _renew_once(self) -> None:
         self.check()

@@ -19,7 +19,7 @@ from matriarch.repository.catalog import BrokenManifest, Catalog
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import Manifest
-from matriarch.repository.spec import Retention
+from matriarch.repository.spec import ClusterIdentity, Retention
 from matriarch.repository.stores.base import Store
 
 MARKS = "expiring"
@@ -120,6 +120,8 @@ def retain(
     `uid` is the cluster's UID, or empty for a manual run. Each deleted ID is appended to `deleted` immediately, so the
     caller has it even after an error. Raises Refused (PrefixOwnedByAnother) if another cluster owns the prefix.
     """
+    if system_identifier is None and uid and ownership.holds_sqlite(store):
+        system_identifier = ownership.sqlite_identifier(ClusterIdentity(namespace="", name="", uid=uid))
     if system_identifier is not None:
         ownership.check_owner(store, store.get(ownership.OWNER), system_identifier)
     if uid:

@@ -153,6 +153,8 @@ def _is_consistent(body: Body) -> bool:
         return False
     encrypted = body.encryption is not None
     endings = {"compressed": body.object.codec != "none", "encrypted": encrypted}
+    if body.sqlite is not None and body.beside is not None:
+        return False
     if body.physical is not None:
         file = str(name)
         kind, path = "physical", f"physical/{body.id}/map.json.zst{'.enc' if encrypted else ''}"
@@ -160,7 +162,7 @@ def _is_consistent(body: Body) -> bool:
         file = str(name)
         kind, path = "logical", name.member("before.sql", **endings)
     else:
-        file = name.file(**endings)
+        file = name.file(**endings, sqlite=body.sqlite is not None)
         kind, path = "logical", f"logical/{file}"
     if (body.kind, body.file, body.object.path) != (kind, file, path):
         return False

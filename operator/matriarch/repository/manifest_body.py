@@ -145,6 +145,12 @@ class Part:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class SqliteTable:
+    name: str
+    rows: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Details:
     """The part of a manifest that names the user's objects. It is encrypted if the backup is."""
 
@@ -152,14 +158,15 @@ class Details:
     databases: tuple[Database, ...]
     role_passwords: bool
     parts: tuple[Part, ...] = field(default=(), metadata=LEFT_OUT)  # directory format only
+    sqlite_tables: tuple[SqliteTable, ...] = field(default=(), metadata=LEFT_OUT)
 
     @property
     def tables(self) -> int:
-        return sum(len(d.tables) for d in self.databases)
+        return sum(len(d.tables) for d in self.databases) + len(self.sqlite_tables)
 
     @property
     def rows(self) -> int:
-        return sum(t.rows for d in self.databases for t in d.tables)
+        return sum(t.rows for d in self.databases for t in d.tables) + sum(t.rows for t in self.sqlite_tables)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -231,6 +238,14 @@ class Directory:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class SqliteFile:
+    """Marks a backup whose object is a SQLite database file. Its kind is `logical`."""
+
+    path: str  # absolute, where the database was when it was backed up
+    checked: bool  # False if PRAGMA quick_check could not run without the application's functions or collations
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Body:
     """The signed part of a manifest. `previous` is the SHA-256 of the preceding manifest and reveals a rollback."""
 
@@ -256,6 +271,7 @@ class Body:
     details: Any  # canonical JSON, gzipped, encrypted and in base64; plain JSON if unencrypted
     physical: Physical | None = None
     directory: Directory | None = field(default=None, metadata=LEFT_OUT)  # directory format only
+    sqlite: SqliteFile | None = field(default=None, metadata=LEFT_OUT)
 
     @property
     def beside(self) -> tuple[int, int] | None:

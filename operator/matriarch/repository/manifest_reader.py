@@ -131,6 +131,20 @@ def find_trusted(
     return open_trusted(store, catalog.find(store, wanted, kind), keys, allow_unencrypted)
 
 
+def require_engine(opened: OpenedManifest, *, sqlite: bool) -> None:
+    """Raise Refused (WrongEngine) unless the backup is of the engine that will restore or compare it."""
+    if (opened.body.sqlite is not None) == sqlite:
+        return
+    advice = (
+        "a PostgreSQL backup and needs a PostgreSQL server, not a SQLite file. `matriarch move` copies data only from "
+        "SQLite to PostgreSQL"
+        if sqlite
+        else "a SQLite backup and needs a file, such as file:./dev.db. To get its data into PostgreSQL, restore it to "
+        "a file and run `matriarch move`"
+    )
+    raise Refused(f"{opened.body.name} is {advice}.", reason=Reason.WRONG_ENGINE)
+
+
 def open_trusted(store: Store, manifest: Manifest, keys: tuple[Kek, ...], allow_unencrypted: bool) -> OpenedManifest:
     """Authenticate a manifest. If keys are given, reject an unencrypted backup unless `allow_unencrypted` is set.
 

@@ -3,7 +3,7 @@
     backup-2024-01-15T02:00:00.000Z-k3vq7m2xw4.sql.gz.enc
            UTC, extended ISO form   random id  .gz when compressed, .enc when encrypted
 
-Requirement C3 fixes this format. Only a store that cannot hold `:` percent-encodes it.
+A SQLite backup has `.db` in place of `.sql`. Only a store that cannot hold `:` percent-encodes it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ _ALPHABET = "abcdefghijklmnopqrstuvwxyz234567"
 _ID_LENGTH = 10  # 50 bits, so that two attempts of one Job never use the same key
 _ATTEMPT_LENGTH = 6
 _NAME = re.compile(
-    r"backup-(?P<time>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z)-(?P<id>[a-z0-9]{6,32})(?P<ends>(?:\.sql(?:\.gz)?(?:\.enc)?)?)"
+    r"backup-(?P<time>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z)-(?P<id>[a-z0-9]{6,32})"
+    r"(?P<ends>(?:\.(?:sql|db)(?:\.gz)?(?:\.enc)?)?)"
 )
 _SHORT = re.compile(r"backup-(?P<day>\d{4}-\d\d-\d\d)-(?P<rest>[a-z0-9]{1,32})")
 
@@ -36,8 +37,8 @@ class BackupName:
     def __str__(self) -> str:
         return f"backup-{timestamp(self.started)}-{self.id}"
 
-    def file(self, *, compressed: bool, encrypted: bool) -> str:
-        return f"{self}{_endings('.sql', compressed, encrypted)}"
+    def file(self, *, compressed: bool, encrypted: bool, sqlite: bool = False) -> str:
+        return f"{self}{_endings('.db' if sqlite else '.sql', compressed, encrypted)}"
 
     def member(self, file: str, *, compressed: bool, encrypted: bool) -> str:
         """Return the key of one object of a directory-format backup."""

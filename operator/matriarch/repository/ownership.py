@@ -71,7 +71,9 @@ def require_cluster(store: Store) -> None:
         )
 
 
-def claim(store: Store, cluster: ClusterIdentity | None, system_identifier: str, now: str) -> None:
+def claim(
+    store: Store, cluster: ClusterIdentity | None, system_identifier: str, now: str, *, sqlite: bool = False
+) -> None:
     """Claim the prefix for this database system, or verify that it already owns it.
 
     Ownership goes by system identifier. A resource recreated over retained volumes is the same system. A new cluster
@@ -85,6 +87,7 @@ def claim(store: Store, cluster: ClusterIdentity | None, system_identifier: str,
         if cluster is None
         else {"namespace": cluster.namespace, "name": cluster.name, "uid": cluster.uid},
         "claimed": now,
+        **({"engine": "sqlite"} if sqlite else {}),
     }
     mine["sha256"] = digest(mine)
     if (found := store.get(OWNER)) is None:
@@ -93,6 +96,25 @@ def claim(store: Store, cluster: ClusterIdentity | None, system_identifier: str,
             store.put(OWNER, canonical(mine), if_absent=True)
         found = store.get(OWNER)
     check_owner(store, found, system_identifier)
+
+
+def sqlite_identifier(cluster: ClusterIdentity | None) -> str:
+    """Return the number that stands in for the system identifier, which SQLite does not have.
+
+    It is the cluster's own identifier if it has one, and otherwise follows from its UID. All databases outside
+    Kubernetes share one number; `engines/sqlite/identity.py` tells them apart.
+    """
+    if cluster is None:
+        return "0"
+    return cluster.system_identifier or str(int.from_bytes(hashlib.sha256(cluster.uid.encode()).digest()[:7]))
+
+
+def holds_sqlite(store: Store) -> bool:
+    """Return whether a SQLite database owns the prefix. False if the owner file is missing or damaged."""
+    try:
+        return bool(json.loads(store.get(OWNER) or b"")["engine"] == "sqlite")
+    except (ValueError, KeyError, TypeError, RecursionError):
+        return False
 
 
 def digest(mark: Mapping[str, Any]) -> str:
@@ -128,12 +150,19 @@ def check_owner(store: Store, found: bytes | None, system_identifier: str) -> No
         owner = json.loads(found or b"")
         other, cluster = owner["system_identifier"], owner.get("cluster") or {}
         whose = f"cluster {cluster['namespace']}/{cluster['name']}" if cluster else "another server"
+        if not cluster and owner.get("engine") == "sqlite":
+            whose = "a SQLite database"
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         raise Corrupt(
             f"{store.address}/{OWNER} is damaged; check which cluster owns the backups there before writing "
             "to this store.",
             reason=Reason.MANIFEST_CORRUPT,
         ) from None
+    if other != system_identifier and sqlite_identifier(None) in (other, system_identifier):
+        raise Refused(
+            f"{store.address} holds the backups of {whose}; give this database a directory or prefix of its own.",
+            reason=Reason.PREFIX_OWNED_BY_ANOTHER,
+        )
     if other != system_identifier:
         raise Refused(
             f"{store.address} holds the backups of {whose} (system {other}), but this is system "

@@ -1,4 +1,4 @@
-"""Stream SQL text into a stored object (compress, encrypt, hash, upload) and back.
+"""Stream SQL text or a SQLite file into a stored object (compress, encrypt, hash, upload) and back.
 
 Memory is bounded by the upload's parts and a few chunks, whatever the size of the database (docs/backup.md). The
 decrypted stream is one plain gzip member, so standard tools can read it.
@@ -191,7 +191,7 @@ def unpack(store: Store, wanted: DataObject, dek: Dek | None, context: dict[str,
     if stored.hexdigest() != wanted.stored_sha256:
         raise _corrupt(wanted, "its SHA-256 does not match the manifest")
     if text_size != wanted.text_size or text.hexdigest() != (wanted.text_root or wanted.text_sha256):
-        raise _corrupt(wanted, "its SQL text does not match the manifest")
+        raise _corrupt(wanted, "its content does not match the manifest")
 
 
 def _inflate(packed: Iterator[bytes], wanted: DataObject) -> Iterator[bytes]:

@@ -123,6 +123,7 @@ async def _drill(
     opened = await asyncio.to_thread(
         manifest_reader.find_trusted, store, task.backup, keys, task.allow_unencrypted, task.method
     )
+    manifest_reader.require_engine(opened, sqlite=False)
     _check_manifest(opened, task)
     if task.method == "physical":
         way = await physical.restore_files(place, spec, task, store, opened, keys, clock, stop)

@@ -49,7 +49,7 @@ from matriarch.jobs.spec import RestoreTask
 from matriarch.postgres.config.preload import AT_START, libraries
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Database, Table
-from matriarch.repository.manifest_reader import find_trusted
+from matriarch.repository.manifest_reader import find_trusted, require_engine
 
 # The first minor release of each major version whose psql supports \restrict.
 _RESTRICT = {13: 22, 14: 19, 15: 14, 16: 10, 17: 6}
@@ -74,6 +74,7 @@ async def restore(request: RestoreRequest) -> RestoreResult:
     task = request.task
     request.tracker.step("Checking")
     opened = await asyncio.to_thread(find_trusted, request.store, task.backup, request.keys, task.allow_unencrypted)
+    require_engine(opened, sqlite=False)
     if task.manifest_sha256 is not None and opened.manifest.sha256 != task.manifest_sha256:
         raise Corrupt(
             f"The manifest of {opened.body.name} has changed since the backup was made; the store was altered "

@@ -1,0 +1,29 @@
+"""Decide whether a SQLite file is the database that a backup was taken from.
+
+SQLite has no system identifier, and Matriarch writes none into the user's file. Outside Kubernetes, a database is
+therefore identified by its path, which stays the same when the file is restored or re-created. A file at another path
+counts as the same database, moved, if the old path is vacant and the file has most of the backup's tables.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection
+from pathlib import Path
+
+from matriarch.repository.manifest import OpenedManifest
+
+_COMMON_TABLES = frozenset(("_prisma_migrations",))  # unrelated applications have these too
+
+
+def is_same_database(backup: OpenedManifest, path: Path, tables: Collection[str]) -> bool:
+    assert backup.body.sqlite is not None
+    if os.path.realpath(backup.body.sqlite.path) == os.path.realpath(path):
+        return True
+    return not os.path.lexists(backup.body.sqlite.path) and has_most_tables(backup, tables)
+
+
+def has_most_tables(backup: OpenedManifest, tables: Collection[str]) -> bool:
+    """Return whether more than half of the backup's tables are in `tables`. False if its details are unread."""
+    earlier = {table.name for table in backup.details.sqlite_tables} - _COMMON_TABLES
+    return 2 * len(earlier.intersection(tables)) > len(earlier)
