@@ -24,7 +24,10 @@ class Patch:
 MUTANTS: Mapping[str, tuple[Patch, ...]] = {
     # A voter promises and continues to stream from the old primary.
     "no-cut": (
-        Patch("instance.following = None\n        await instance.server.cut_stream()\n", "instance.following = None\n"),
+        Patch(
+            "instance.following = None\n        await instance.server.following.cut_stream()\n",
+            "instance.following = None\n",
+        ),
     ),
     # The longest WAL wins the election, whatever its timeline.
     "lsn-only": (

@@ -20,9 +20,9 @@ async def main(task: dict[str, object]) -> None:
     paths = Paths(*(Path(p) for p in task["paths"]))  # type: ignore[attr-defined]  # JSON of our own
     spawner = Spawner(Path(str(task["log"])))
     server = Server(paths, Identity(*task["identity"]), spawner)  # type: ignore[misc,arg-type]  # the same
-    await server.configure(ServerSettings(**task["settings"]))  # type: ignore[arg-type]  # the same
-    await server.settle()
-    call = getattr(server, str(task["call"]))
+    await server.lifecycle.configure(ServerSettings(**task["settings"]))  # type: ignore[arg-type]  # the same
+    await server.datadir.settle()
+    call = getattr(server.datadir if task["call"] == "initdb" else server.cloning, str(task["call"]))
     upstream = task.get("upstream")
     print(await (call(Upstream(**upstream)) if upstream else call()))  # type: ignore[arg-type]  # the same
 

@@ -108,22 +108,24 @@ class Box:
         """A running primary with the roles of a cluster, made from a data directory that is initialised once."""
         member = self.member(number, standby_names=names, **settings)
         if not self.template.exists():
-            await member.server.initdb()
-            await member.server.start_primary()
-            await member.server.bootstrap_sql("app", "app", "secret", None)
-            assert await member.server.stop("fast")
+            await member.server.datadir.initdb()
+            await member.server.lifecycle.start_primary()
+            await member.server.bootstrap.bootstrap_sql("app", "app", "secret", None)
+            assert await member.server.lifecycle.stop("fast")
             shutil.copytree(member.paths.pgdata, self.template)
         else:
             shutil.copytree(self.template, member.paths.pgdata)
-        await member.server.start_primary()
+        await member.server.lifecycle.start_primary()
         return member
 
     async def standby(self, number: int, source: Member, **settings: object) -> Member:
         """A clone of `source` that streams from it."""
         member = self.member(number, **settings)
-        await source.server.ensure_slots({member.slot: None, **{s.name: None for s in await source.server.slots()}})
-        await member.server.clone(member.upstream(source))
-        await member.server.start_standby(member.upstream(source))
+        await source.server.slots.ensure_slots(
+            {member.slot: None, **{s.name: None for s in await source.server.slots.member_slots()}}
+        )
+        await member.server.cloning.clone(member.upstream(source))
+        await member.server.lifecycle.start_standby(member.upstream(source))
         await streaming(source, member)
         return member
 
@@ -158,12 +160,12 @@ class Member:
         """As after a crash of the agent: nothing remembered but what lies on the disk and what is configured."""
         await self.server.close()
         self.server = self.new_agent()
-        await self.server.settle()
+        await self.server.datadir.settle()
 
     def new_agent(self) -> Server:
         server = Server(self.paths, self.identity, self.spawner)  # type: ignore[arg-type]  # all it needs of one
-        server._settings = self.settings
-        server._sessions.port = self.settings.port
+        server.handle.settings = self.settings
+        server.handle.sessions.port = self.settings.port
         return server
 
     def upstream(self, source: Member) -> Upstream:
@@ -289,7 +291,7 @@ async def streaming(primary: Member, *members: Member) -> None:
     wanted = {m.name for m in members}
 
     async def all_stream() -> bool:
-        senders = await primary.server.replication()
+        senders = await primary.server.queries.replication()
         return wanted <= {s.application_name for s in senders if s.state == "streaming"}
 
     await eventually(all_stream, f"{wanted} stream from {primary.instance}")

@@ -160,7 +160,7 @@ class Site:
         """A new agent, as after its start in a pod."""
         member, others = self.member, StandIn(self.member, self.cluster)
         member.server = member.new_agent()
-        await member.server.settle()
+        await member.server.datadir.settle()
         env = Environment("c", "n", member.instance, member.address, "pod", "node", "claim")
         leases = Leases(self.api, "c", "n", {}, keep=self._keep)  # type: ignore[arg-type]  # all they need of one
         stand_in: Any = others
@@ -273,9 +273,9 @@ async def two_sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
     monkeypatch.setattr(designation, "REPLACE_AFTER", 4 * designation.SECOND)
     one, two = await box.primary(), box.member(2)
     await one.sql("CREATE TABLE t (i int)")
-    status = await one.server.status()
+    status = await one.server.queries.status()
     assert status is not None
-    assert await one.server.stop("fast")
+    assert await one.server.lifecycle.stop("fast")
     for member in (one, two):
         mount(member, box.ca)
 

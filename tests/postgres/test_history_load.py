@@ -40,7 +40,7 @@ async def test_a_server_that_crashes_and_recovers_shows_nothing_wrong(box: Box, 
         await asyncio.to_thread(load.flowing, more=600)
         one.kill()
         await asyncio.sleep(0.3)
-        await one.server.start_primary()
+        await one.server.lifecycle.start_primary()
         await asyncio.to_thread(load.flowing, more=600)
         ops, there = await history(load)
     assert {op.workload for op in ops if op.ok} == WORKLOADS
@@ -54,7 +54,7 @@ async def test_a_server_that_crashes_and_recovers_shows_nothing_wrong(box: Box, 
 async def test_waits_for_replication_that_time_out_are_unknown(box: Box, tmp_path: Path) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
-    await one.server.set_standby_names(render_names(1, [two.name]))
+    await one.server.quorum.set_standby_names(render_names(1, [two.name]))
     with Load(database(one), tmp_path / "history.jsonl", seed=4) as load:
         await asyncio.to_thread(load.flowing, more=300)
         (receiver,) = two.children("walreceiver")
@@ -80,9 +80,9 @@ async def test_a_standby_that_takes_over_without_the_last_writes_is_found(box: B
         await asyncio.to_thread(load.flowing, more=300)
         os.kill(sender, signal.SIGKILL)  # before anything wakes it up
         one.kill()
-        await two.server.cut_stream()
-        await two.server.set_standby_names("")
-        await two.server.promote(2)
+        await two.server.following.cut_stream()
+        await two.server.quorum.set_standby_names("")
+        await two.server.promotion.promote(2)
         ops = await asyncio.to_thread(load.stop)
         there = await asyncio.to_thread(final, database(two))
     found = check(ops, there)
@@ -94,7 +94,7 @@ async def test_an_update_may_come_after_one_that_was_asked_for_later(box: Box) -
     """Why a write that its client gave up may show late (checks/register.py): a row's queue is not first come, first
     served. Of the tries it takes only one to know, and about every second shows it."""
     one = await box.primary()
-    await one.server.set_standby_names("")
+    await one.server.quorum.set_standby_names("")
     await one.sql("CREATE TABLE r (value int)")
     await one.sql("INSERT INTO r VALUES (0)")
     last = []

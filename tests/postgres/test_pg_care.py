@@ -32,13 +32,13 @@ async def test_a_receiver_is_ended_and_comes_back(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     (before,) = two.children("walreceiver")
-    assert await two.server.restart_receiver()
+    assert await two.server.repair.restart_receiver()
     await eventually(lambda: two.children("walreceiver") not in ([], [before]), "another one")
     await streaming(one, two)
     (stuck,) = two.children("walreceiver")
     os.kill(stuck, signal.SIGSTOP)
     try:
-        assert not await two.server.restart_receiver(timeout=0.5), "a process that stands still does not end"
+        assert not await two.server.repair.restart_receiver(timeout=0.5), "a process that stands still does not end"
     finally:
         os.kill(stuck, signal.SIGCONT)
 
@@ -63,10 +63,10 @@ async def test_a_postmaster_that_stands_still_is_seen_and_woken(box: Box) -> Non
     postmaster = two.server.postmaster()
     assert postmaster is not None
     os.kill(postmaster, signal.SIGSTOP)
-    lsn = await one.server.write_record()
+    lsn = await one.server.quorum.write_record()
     await eventually(lambda: _replayed(two, lsn), "it streams and answers")
     await eventually(frozen, "it is seen")
-    two.server.carry_on()
+    two.server.repair.carry_on()
     await eventually(lambda: _none(frozen), "it goes on")
     assert two.log.read_text() == said, "PostgreSQL's log is left alone"
     for session in held:
@@ -76,18 +76,18 @@ async def test_a_postmaster_that_stands_still_is_seen_and_woken(box: Box) -> Non
 async def test_a_pause_of_replay_is_seen_and_ended(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
-    found = await two.server.replay()
+    found = await two.server.repair.replay()
     assert (found.paused, found.patience_ms) == (False, 30000)
 
     async def at_end() -> bool:
-        return (await two.server.replay()).at_end
+        return (await two.server.repair.replay()).at_end
 
     await eventually(at_end, "it waits for WAL")
     await two.sql("SELECT pg_wal_replay_pause()")
-    assert (await two.server.replay()).paused
-    assert await two.server.lacking() == ()
-    await two.server.resume_replay()
-    assert not (await two.server.replay()).paused
+    assert (await two.server.repair.replay()).paused
+    assert await two.server.repair.lacking() == ()
+    await two.server.repair.resume_replay()
+    assert not (await two.server.repair.replay()).paused
 
 
 async def test_a_delayed_standby_holds_up_no_vacuum_and_its_readers_are_left_alone(box: Box) -> None:
@@ -102,7 +102,7 @@ async def test_a_delayed_standby_holds_up_no_vacuum_and_its_readers_are_left_alo
 
     await eventually(kept, "the primary keeps rows for it")
     await eventually(lambda: two.value("SELECT to_regclass('t') IS NOT NULL"), "it has the table")
-    await two.server.configure(replace(two.settings, delay=1, feedback=False))
+    await two.server.lifecycle.configure(replace(two.settings, delay=1, feedback=False))
     reader = await two.connect()
     await reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
     assert await reader.fetchval("SELECT count(*) FROM t") == 1000
@@ -115,7 +115,7 @@ async def test_a_delayed_standby_holds_up_no_vacuum_and_its_readers_are_left_alo
         assert not await kept()
     assert await reader.fetchval("SELECT count(*) FROM t") == 1000
     await reader.close()
-    lsn = await one.server.write_record()
+    lsn = await one.server.quorum.write_record()
     await eventually(lambda: _replayed(two, lsn), "it replays on when nobody reads")
 
 
@@ -126,17 +126,17 @@ async def _none(kept: Callable[[], Awaitable[bool]]) -> bool:
 async def test_what_is_kept_for_others_is_given_up(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one, parameters={"shared_buffers": "16MB", "wal_keep_size": "0"})
-    await two.server.ensure_slots({"matriarch_3": None})
+    await two.server.slots.ensure_slots({"matriarch_3": None})
     for _ in range(6):
         await one.sql("SELECT pg_switch_wal(), pg_logical_emit_message(false, 'x', repeat('x', 100000))")
     await one.sql("CHECKPOINT")
-    lsn = await one.server.write_record()
+    lsn = await one.server.quorum.write_record()
     await eventually(lambda: _replayed(two, lsn), "it is replayed")
-    before = await two.server.oldest_wal()
-    await two.server.free_kept_wal()
-    assert await two.server.slots() == []
-    assert await two.server.oldest_wal() > before
-    assert (await two.server.oldest_wal()) % SEGMENT_SIZE == 0
+    before = await two.server.repair.oldest_wal()
+    await two.server.repair.free_kept_wal()
+    assert await two.server.slots.member_slots() == []
+    assert await two.server.repair.oldest_wal() > before
+    assert (await two.server.repair.oldest_wal()) % SEGMENT_SIZE == 0
 
 
 async def test_settings_that_keep_a_standby_down_are_named(box: Box) -> None:
@@ -145,29 +145,29 @@ async def test_settings_that_keep_a_standby_down_are_named(box: Box) -> None:
     files = MemberFiles(two.paths.volume / "member")
     agent: Any = SimpleNamespace(server=two.server, files=files, ran_with=None)
     last_good_config.record_good_start(agent)
-    assert await two.server.stop("fast")
-    await two.server.configure(replace(two.settings, preload=("nowhere",)))
+    assert await two.server.lifecycle.stop("fast")
+    await two.server.lifecycle.configure(replace(two.settings, preload=("nowhere",)))
     with pytest.raises(Unavailable, match="exited during startup"):
-        await two.server.start_standby(two.upstream(one))
+        await two.server.lifecycle.start_standby(two.upstream(one))
     assert await last_good_config.changed_parameters(agent) == ("shared_preload_libraries",)
     await eventually(files.settings, "it is on the volume")
     after_a_restart: Any = SimpleNamespace(server=two.server, files=files, ran_with=None)
     assert await last_good_config.changed_parameters(after_a_restart) == ("shared_preload_libraries",)
-    await two.server.configure(two.settings)
-    await two.server.start_standby(two.upstream(one))
+    await two.server.lifecycle.configure(two.settings)
+    await two.server.lifecycle.start_standby(two.upstream(one))
     assert await last_good_config.changed_parameters(agent) == ()
 
 
 async def _replayed(member: Member, lsn: int) -> bool:
-    status = await member.server.status()
+    status = await member.server.queries.status()
     return status is not None and status.replayed_lsn >= lsn
 
 
 async def test_the_startup_process_says_what_it_does(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
-    await eventually(lambda: "recovering" in two.server.startup()[0], "a title")
-    assert one.server.startup() == ("", 0.0)
+    await eventually(lambda: "recovering" in two.server.repair.startup()[0], "a title")
+    assert one.server.repair.startup() == ("", 0.0)
 
 
 async def test_who_replays_a_long_record_is_told_from_who_is_held_up(box: Box) -> None:
@@ -178,7 +178,7 @@ async def test_who_replays_a_long_record_is_told_from_who_is_held_up(box: Box) -
     await one.sql("CREATE TABLE t (i int)")
 
     async def works() -> bool:
-        return (await two.server.replay()).works
+        return (await two.server.repair.replay()).works
 
     async def behind() -> bool:
         return bool(await two.value("SELECT pg_last_wal_replay_lsn() < pg_last_wal_receive_lsn()"))
@@ -189,7 +189,7 @@ async def test_who_replays_a_long_record_is_told_from_who_is_held_up(box: Box) -
     await eventually(works, "it copies")
     await copy
     await eventually(lambda: two.value("SELECT count(*) > 0 FROM pg_database WHERE datname = 'copy'"), "it is copied")
-    assert two.server.startup()[1] > 0
+    assert two.server.repair.startup()[1] > 0
     reader = await two.connect()
     async with reader.transaction(isolation="repeatable_read"):
         await reader.fetch("SELECT * FROM t")
@@ -255,7 +255,7 @@ def test_a_promise_fits_on_a_full_volume(small: Path) -> None:
 async def test_the_role_of_backups_is_spared_what_others_have_by_default(box: Box) -> None:
     """No standby answers it at `serializable`; and some connections are left for it where clients take all others."""
     one = await box.primary(parameters={"default_transaction_isolation": "serializable"})
-    await one.server.bootstrap_sql("app", "app", "secret", None)
+    await one.server.bootstrap.bootstrap_sql("app", "app", "secret", None)
     asked = "SELECT setconfig::text FROM pg_db_role_setting WHERE setrole = 'matriarch_backup'::regrole"
     assert "default_transaction_isolation=read committed" in await one.value(asked)
     assert await one.value("SELECT pg_has_role('matriarch_backup', 'pg_use_reserved_connections', 'USAGE')")

@@ -88,9 +88,9 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
 
     one = await box.primary()
     await one.sql("CREATE TABLE t (i int)")
-    status = await one.server.status()
+    status = await one.server.queries.status()
     assert status is not None
-    assert await one.server.stop("fast")
+    assert await one.server.lifecycle.stop("fast")
     me = Named(one.instance, MemberFiles(one.paths.volume / "member").ensure_incarnation("claim").id)
     api = Api(LeaseState(1, me, one.instance, mode="alone", system_identifier=status.system_identifier, opened=True))
     cluster: dict[str, Site] = {}
@@ -127,7 +127,7 @@ async def streams(upstream: Site, member: Site) -> None:
     async def there() -> bool:
         if upstream.instance.status is None:
             return False
-        senders = await upstream.member.server.replication()
+        senders = await upstream.member.server.queries.replication()
         return any(s.application_name == str(member.instance.me) and s.state == "streaming" for s in senders)
 
     await eventually(there, f"{member.member.instance} streams from {upstream.member.instance}", within=60)
@@ -143,10 +143,10 @@ async def copies_a_slot(primary: Site, replica: Site) -> None:
     await one.value("SELECT pg_create_logical_replication_slot('cdc', 'test_decoding', false, false, true)")
 
     async def copied() -> bool:
-        await other.server.wake_slot_worker()
+        await other.server.logical.wake_slot_worker()
         await one.sql("SELECT pg_log_standby_snapshot()")
         await one.sql("SELECT pg_logical_slot_get_changes('cdc', NULL, NULL)")
-        return [s.name for s in await other.server.logical_slots() if s.copy and s.whole] == ["cdc"]
+        return [s.name for s in await other.server.logical.logical_slots() if s.copy and s.whole] == ["cdc"]
 
     await eventually(copied, "it copies the slot", within=60)
 
@@ -177,7 +177,7 @@ async def test_it_streams_from_its_relay_and_past_its_loss(sites: list[Site]) ->
     await streams(two, three)
     await write(one, 10)
     await three.counts(10)
-    names = [s.application_name for s in await one.member.server.replication()]
+    names = [s.application_name for s in await one.member.server.queries.replication()]
     assert str(three.instance.me) not in names, "the primary is spared"
 
     def read_there() -> bool:
@@ -189,7 +189,13 @@ async def test_it_streams_from_its_relay_and_past_its_loss(sites: list[Site]) ->
     async def slots_are_free() -> bool:
         """On every member, with no rows kept on the primary for readers that the relay speaks for."""
         lsn = one.instance.relayed.get("orders-3", 0)
-        kept = [s for m in sites if m is not three for s in await m.member.server.slots() if s.name == "matriarch_3"]
+        kept = [
+            s
+            for m in sites
+            if m is not three
+            for s in await m.member.server.slots.member_slots()
+            if s.name == "matriarch_3"
+        ]
         return (
             len(kept) == 2
             and all((s.restart_lsn or 0) >= written for s in kept)
@@ -197,7 +203,7 @@ async def test_it_streams_from_its_relay_and_past_its_loss(sites: list[Site]) ->
             and not kept[0].rows
         )
 
-    written = await one.member.server.write_record()
+    written = await one.member.server.quorum.write_record()
     await eventually(slots_are_free, "no slot holds back WAL that it has", within=40)
 
     await two.crash()
@@ -246,7 +252,7 @@ async def test_what_the_new_primary_lacks_goes_from_relay_and_replica(sites: lis
     await write(one, 10)
     await less.counts(10)
     async with less.instance.control:  # its agent would attach it again
-        await less.member.server.cut_stream()
+        await less.member.server.following.cut_stream()
         await write(one, 5)
         await three.counts(15)
         await one.crash()
@@ -291,7 +297,7 @@ async def test_a_voter_that_begins_to_cascade_holds_up_no_commit(sites: list[Sit
     await asyncio.sleep(follow.SLOTS_EVERY / SECOND + 2)
     await streams(one, three)
     assert three.member.server.postmaster() == postmaster, "commits may wait for it"
-    assert [s.name for s in await three.member.server.logical_slots() if s.copy] == ["cdc"], "it may be elected"
+    assert [s.name for s in await three.member.server.logical.logical_slots() if s.copy] == ["cdc"], "it may be elected"
     for site in (one, two):
         cascade(site, wanted=True, number=1)
     await streams(two, three)

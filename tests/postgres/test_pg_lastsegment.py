@@ -19,29 +19,29 @@ pytestmark = pytest.mark.timeout(240)
 async def test_the_segment_is_filled_and_the_heir_has_it(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
-    before = await one.server.write_record()
+    before = await one.server.quorum.write_record()
     await _prepare(one, two)
-    at = await one.server.write_record()
+    at = await one.server.quorum.write_record()
     assert at - before < SEGMENT_SIZE + SPARED
     assert 0 < -at % SEGMENT_SIZE <= SPARED
-    (sender,) = await one.server.replication()
+    (sender,) = await one.server.queries.replication()
     assert sender.flush_lsn > at - SPARED
     await _prepare(one, two)  # clients would soon be in the next one
-    assert SEGMENT_SIZE - SPARED <= await one.server.write_record() - at <= SEGMENT_SIZE + SPARED
+    assert SEGMENT_SIZE - SPARED <= await one.server.quorum.write_record() - at <= SEGMENT_SIZE + SPARED
 
 
 async def test_consumers_of_logical_slots_are_spared(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     await one.sql("SELECT pg_create_logical_replication_slot('theirs', 'pgoutput')")
-    before = await one.server.write_record()
+    before = await one.server.quorum.write_record()
     await _prepare(one, two)
-    assert await one.server.write_record() - before < 1 << 16
+    assert await one.server.quorum.write_record() - before < 1 << 16
 
 
 async def _prepare(one: Member, heir: Member) -> None:
     instance: Any = SimpleNamespace(
-        server=one.server, look=one.server.status, server_role="primary", space=SimpleNamespace(state="ok"),
+        server=one.server, look=one.server.queries.status, server_role="primary", space=SimpleNamespace(state="ok"),
         config=SimpleNamespace(archive="a store"),
     )  # fmt: skip
     named: Any = heir.name

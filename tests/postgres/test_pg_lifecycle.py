@@ -28,14 +28,14 @@ PASSWORD = "pä s'\\w№"  # not ASCII, quoted, and changed by SASLprep
 
 async def test_initdb_makes_a_database_and_bootstrap_can_be_repeated(box: Box) -> None:
     one = box.member(1)
-    identifier = await one.server.initdb()
-    await one.server.start_primary()
+    identifier = await one.server.datadir.initdb()
+    await one.server.lifecycle.start_primary()
     stored = []
     for _ in range(2):
-        await one.server.bootstrap_sql("app", "owner", PASSWORD, "root")
+        await one.server.bootstrap.bootstrap_sql("app", "owner", PASSWORD, "root")
         stored.append(await one.value("SELECT array_agg(rolpassword ORDER BY rolname) FROM pg_authid"))
     assert stored[0] == stored[1]  # nothing is written when nothing changed
-    status = await one.server.status()
+    status = await one.server.queries.status()
     assert status is not None
     assert (status.in_recovery, status.timeline, status.system_identifier) == (False, 1, identifier)
     assert status.standby_names == NOBODY
@@ -50,9 +50,9 @@ async def test_initdb_makes_a_database_and_bootstrap_can_be_repeated(box: Box) -
     assert await one.value(rights) is True
     with pytest.raises(subprocess.CalledProcessError):
         _login(one, "postgres", "root", "app")  # nobody asked for superuser access
-    assert await one.server.configure(replace(one.settings, superuser_access=True))
+    assert await one.server.lifecycle.configure(replace(one.settings, superuser_access=True))
     await eventually(lambda: _can_login(one, "postgres", "root"), "the superuser's password counts")
-    await one.server.bootstrap_sql("app", "owner", "new", None)
+    await one.server.bootstrap.bootstrap_sql("app", "owner", "new", None)
     assert _login(one, "owner", "new", "app") == "owner"
     with pytest.raises(subprocess.CalledProcessError):
         _login(one, "postgres", "root", "app")
@@ -60,20 +60,20 @@ async def test_initdb_makes_a_database_and_bootstrap_can_be_repeated(box: Box) -
 
 async def test_a_database_that_was_renamed_does_not_come_back_empty(box: Box) -> None:
     one = box.member(1, standby_names="")
-    await one.server.initdb()
-    await one.server.start_primary()
+    await one.server.datadir.initdb()
+    await one.server.lifecycle.start_primary()
     await one.sql("CREATE ROLE app LOGIN", database="postgres")  # and there the first leadership ended
-    await one.server.bootstrap_sql("app", "app", PASSWORD, None)
+    await one.server.bootstrap.bootstrap_sql("app", "app", PASSWORD, None)
     await one.sql("ALTER DATABASE app RENAME TO shop", database="postgres")
     for opened in (True, False):  # False also where data was restored, or taken over by force
-        await one.server.bootstrap_sql("app", "app", f"{PASSWORD}{opened}", None, opened=opened)
+        await one.server.bootstrap.bootstrap_sql("app", "app", f"{PASSWORD}{opened}", None, opened=opened)
         assert await _databases(one) == {"postgres", "shop"}
         assert _login(one, "app", f"{PASSWORD}{opened}", "shop") == "app"
     # A copy for which another name was asked, or a cluster that was deleted and made again with another one.
-    await one.server.bootstrap_sql("other", "app", PASSWORD, None, opened=True)
+    await one.server.bootstrap.bootstrap_sql("other", "app", PASSWORD, None, opened=True)
     assert await _databases(one) == {"postgres", "shop", "other"}
     await one.sql("COMMENT ON ROLE matriarch_backup IS NULL", database="postgres")  # as an earlier release left it
-    await one.server.bootstrap_sql("app", "app", PASSWORD, None, opened=True)
+    await one.server.bootstrap.bootstrap_sql("app", "app", PASSWORD, None, opened=True)
     assert await _databases(one) == {"postgres", "shop", "other"}
 
 
@@ -86,8 +86,8 @@ async def test_what_an_owner_sets_for_his_database_is_not_for_our_sessions(box: 
         await session.execute("ALTER DATABASE app RESET ALL")
         await session.execute(f"ALTER DATABASE app SET {setting}")
         await session.close()
-        await one.server.bootstrap_sql("app", "app", "secret", None, opened=True)
-        async with one.server._sessions.new("idle", 5.0, database="app") as own:
+        await one.server.bootstrap.bootstrap_sql("app", "app", "secret", None, opened=True)
+        async with one.server.handle.sessions.new("idle", 5.0, database="app") as own:
             await asyncio.sleep(0.1)
             assert await own.fetchval("SELECT current_user::text") == "postgres"
 
@@ -101,10 +101,10 @@ async def test_nothing_on_the_disk_weakens_the_rule_for_commits(box: Box) -> Non
     one = await box.primary(names=NOBODY)
     with pytest.raises(asyncpg.PostgresError):
         await one.sql("ALTER SYSTEM SET synchronous_standby_names = ''")
-    assert await one.server.stop("fast")
+    assert await one.server.lifecycle.stop("fast")
     (one.paths.pgdata / "postgresql.auto.conf").write_text("synchronous_standby_names = ''\nfsync = off\n")
     (one.paths.pgdata / "matriarch.stream.conf").write_text("synchronous_standby_names = ''\n")
-    await one.server.start_primary()
+    await one.server.lifecycle.start_primary()
     assert await one.value("SHOW synchronous_standby_names") == NOBODY
     assert await one.value("SHOW fsync") == "on"
 
@@ -112,18 +112,18 @@ async def test_nothing_on_the_disk_weakens_the_rule_for_commits(box: Box) -> Non
 async def test_settings_are_reloaded_or_wait_for_a_restart(box: Box) -> None:
     one = await box.primary()
     wanted = replace(one.settings, parameters={**one.settings.parameters, "work_mem": "5MB", "max_connections": "60"})
-    assert await one.server.configure(wanted)
-    assert not await one.server.configure(wanted)
+    assert await one.server.lifecycle.configure(wanted)
+    assert not await one.server.lifecycle.configure(wanted)
     await eventually(lambda: _shows(one, "work_mem", "5MB"), "the new value")
 
     async def waits() -> bool:
-        status = await one.server.status()
+        status = await one.server.queries.status()
         return status is not None and dict(status.pending_restart) == {"max_connections": PendingRestart("100", "60")}
 
     await eventually(waits, "one setting waits for a restart")
-    assert await one.server.stop("fast")
-    await one.server.start_primary()
-    status = await one.server.status()
+    assert await one.server.lifecycle.stop("fast")
+    await one.server.lifecycle.start_primary()
+    status = await one.server.queries.status()
     assert status is not None
     assert status.pending_restart == {}
     assert await one.value("SHOW max_connections") == "60"
@@ -135,13 +135,13 @@ async def test_a_size_that_postgres_chooses_itself_asks_for_one_restart_at_most(
     names = ("wal_buffers",) if value == "-1" else ("transaction_buffers", "subtransaction_buffers")
     one = await box.primary(parameters={"shared_buffers": "16MB", **dict.fromkeys(names, value)})
     wanted = replace(one.settings, parameters={**one.settings.parameters, "work_mem": "5MB"})
-    assert await one.server.configure(wanted)
+    assert await one.server.lifecycle.configure(wanted)
     await eventually(lambda: _shows(one, "work_mem", "5MB"), "the new value")
-    status = await one.server.status()
+    status = await one.server.queries.status()
     assert status is not None
     assert status.pending_restart == {}, "or it would be restarted again and again"
     wanted = replace(wanted, parameters={**wanted.parameters, **dict.fromkeys(names, "256kB")})
-    assert await one.server.configure(wanted)
+    assert await one.server.lifecycle.configure(wanted)
     await eventually(lambda: _pending(one, "256kB", names[0]), "another value is worth a restart")
 
 
@@ -151,26 +151,26 @@ async def test_a_standby_keeps_what_its_primary_has_until_that_has_less(box: Box
     two = await box.standby(2, one, parameters={"max_connections": "20"})
     assert await two.value("SHOW max_connections") == "50"
     raised = replace(two.settings, parameters={"max_connections": "70"})
-    assert await two.server.configure(raised)
+    assert await two.server.lifecycle.configure(raised)
     await eventually(lambda: _pending(two, "70"), "the raised value waits for a restart")
-    assert await two.server.stop("fast")
-    await two.server.start_standby(two.upstream(one))
+    assert await two.server.lifecycle.stop("fast")
+    await two.server.lifecycle.start_standby(two.upstream(one))
     await streaming(one, two)
     assert await two.value("SHOW max_connections") == "70"
     lowered = {"max_connections": "30"}
-    await two.server.configure(replace(two.settings, parameters=lowered))
+    await two.server.lifecycle.configure(replace(two.settings, parameters=lowered))
     await eventually(lambda: _pending(two, "50"), "as low as the primary allows")
-    assert two.server.held_up  # so the agent writes it again, until the primary has less
-    await one.server.configure(replace(one.settings, parameters=lowered))
-    assert await one.server.stop("fast")
-    await one.server.start_primary()
+    assert two.server.handle.held_up  # so the agent writes it again, until the primary has less
+    await one.server.lifecycle.configure(replace(one.settings, parameters=lowered))
+    assert await one.server.lifecycle.stop("fast")
+    await one.server.lifecycle.start_primary()
     await streaming(one, two)
-    lsn = await one.server.write_record()
-    await one.server.confirm_flushed(lsn, [two.name], 1)
+    lsn = await one.server.quorum.write_record()
+    await one.server.quorum.confirm_flushed(lsn, [two.name], 1)
     await eventually(lambda: _replayed(two, lsn), "replay goes on")
-    await two.server.configure(replace(two.settings, parameters=lowered))
+    await two.server.lifecycle.configure(replace(two.settings, parameters=lowered))
     await eventually(lambda: _pending(two, "30"), "the primary has less now")
-    assert not two.server.held_up
+    assert not two.server.handle.held_up
 
 
 async def test_a_hung_server_has_no_status_and_gets_it_back(box: Box) -> None:
@@ -181,14 +181,14 @@ async def test_a_hung_server_has_no_status_and_gets_it_back(box: Box) -> None:
     for process in stopped:
         os.kill(process, signal.SIGSTOP)
     async with asyncio.timeout(5):
-        assert await one.server.status(timeout=0.3) is None
+        assert await one.server.queries.status(timeout=0.3) is None
         with pytest.raises(Unavailable):
-            await one.server.replication(timeout=0.3)
-        assert not await one.server.stop("fast", 0.3)
+            await one.server.queries.replication(timeout=0.3)
+        assert not await one.server.lifecycle.stop("fast", 0.3)
     for process in stopped:
         os.kill(process, signal.SIGCONT)
     await eventually(lambda: one.server.postmaster() is None, "the stop that was asked for")
-    assert await one.server.status() is None
+    assert await one.server.queries.status() is None
 
 
 async def test_a_stop_is_final_before_the_archiver_ends(
@@ -203,9 +203,9 @@ async def test_a_stop_is_final_before_the_archiver_ends(
     (tmp_path / "slow").touch()
     await one.sql("CREATE TABLE t AS SELECT 1 AS n")
     await one.sql("SELECT pg_switch_wal()")
-    assert await one.server.stop("fast", 20, final=True)
-    assert not await one.server.ended(0.1)
-    control = await one.server.control_data()
+    assert await one.server.lifecycle.stop("fast", 20, final=True)
+    assert not await one.server.lifecycle.ended(0.1)
+    control = await one.server.datadir.control_data()
     assert control is not None
     assert control.state == "shut down"
     await eventually(lambda: _replayed(two, control.checkpoint + 1), "the standby has the last record")
@@ -213,7 +213,7 @@ async def test_a_stop_is_final_before_the_archiver_ends(
     for pid in processes.working_in(one.paths.pgdata):
         os.kill(pid, signal.SIGKILL)
     await eventually(lambda: not processes.working_in(one.paths.pgdata), "nothing is left")
-    await one.server.start_primary()
+    await one.server.lifecycle.start_primary()
     assert await one.value("SELECT n FROM t") == 1
 
 
@@ -223,9 +223,9 @@ async def test_what_extensions_keep_is_written_after_the_data_is_final(box: Box)
     one = await box.primary(archive="ready", parameters=parameters)
     await one.sql("CREATE EXTENSION pg_stat_statements")
     await one.sql("SELECT 1 AS remembered")
-    assert await one.server.stop("fast", 20, final=True)
-    assert await one.server.ended(10)
-    await one.server.start_primary()
+    assert await one.server.lifecycle.stop("fast", 20, final=True)
+    assert await one.server.lifecycle.ended(10)
+    await one.server.lifecycle.start_primary()
     assert await one.value("SELECT count(*) FROM pg_stat_statements WHERE query LIKE '%AS remembered'") == 1
 
 
@@ -234,14 +234,14 @@ async def test_a_new_agent_finds_the_server_that_runs(box: Box) -> None:
     pid = one.server.postmaster()
     await one.restart_agent()
     assert one.server.postmaster() == pid
-    assert await one.server.status() is not None
+    assert await one.server.queries.status() is not None
     with pytest.raises(Refused, match="still using"):
-        await one.server.start_primary()
+        await one.server.lifecycle.start_primary()
     one.kill()
     assert one.server.postmaster() is None
     await one.restart_agent()
     assert one.server.postmaster() is None
-    await one.server.start_primary()
+    await one.server.lifecycle.start_primary()
 
 
 async def test_what_outlives_a_killed_postmaster_keeps_others_out(box: Box) -> None:
@@ -256,7 +256,7 @@ async def test_what_outlives_a_killed_postmaster_keeps_others_out(box: Box) -> N
     one.spawner.child.wait()
     await eventually(lambda: processes.working_in(one.paths.pgdata) == [pid], "one backend is left")
     with pytest.raises(Refused, match="still using"):
-        await one.server.start_primary()
+        await one.server.lifecycle.start_primary()
     os.kill(pid, signal.SIGKILL)
     await eventually(lambda: not processes.working_in(one.paths.pgdata), "nothing is left")
     # in a container the pid in the lock files may be anybody's by now, also a thread's
@@ -266,7 +266,7 @@ async def test_what_outlives_a_killed_postmaster_keeps_others_out(box: Box) -> N
     with subprocess.Popen(["sleep", "60"]) as anybody:  # noqa: ASYNC220 - it begins at once
         for left in (lock, socket):
             left.write_text("\n".join([str(anybody.pid), *left.read_text().splitlines()[1:]]) + "\n")
-        await one.server.start_primary()
+        await one.server.lifecycle.start_primary()
         anybody.kill()
     assert await one.value("SELECT 1") == 1
     busy.terminate()
@@ -274,32 +274,32 @@ async def test_what_outlives_a_killed_postmaster_keeps_others_out(box: Box) -> N
 
 async def test_a_release_that_may_lose_writes_is_refused(box: Box) -> None:
     one = await box.primary()
-    assert await one.server.stop("fast")
+    assert await one.server.lifecycle.stop("fast")
     await one.restart_agent()
     (box.bin / "postgres").write_text("#!/bin/sh\necho 'postgres (PostgreSQL) 17.4 (Debian 17.4-1)'\n")
     with pytest.raises(Refused, match=r"17\.5 or newer"):
-        await one.server.start_primary()
+        await one.server.lifecycle.start_primary()
 
 
 async def test_clients_sessions_are_ended_and_the_agents_are_not(box: Box) -> None:
     one = await box.primary()
     clients = [await one.connect() for _ in range(3)]
-    await one.server.status()
-    assert await one.server.end_client_sessions() == 3
+    await one.server.queries.status()
+    assert await one.server.following.end_client_sessions() == 3
     for client in clients:
         with pytest.raises((asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)):
             await client.fetch("SELECT 1")
         client.terminate()
-    assert await one.server.status() is not None
+    assert await one.server.queries.status() is not None
 
 
 async def test_a_configured_server_is_needed_before_a_start(box: Box) -> None:
     one = box.member(1)
     with pytest.raises(Refused, match="no database"):
-        await one.server.start_primary()
-    one.server._settings = None
+        await one.server.lifecycle.start_primary()
+    one.server.handle.settings = None
     with pytest.raises(Refused, match="configure"):
-        await one.server.start_primary()
+        await one.server.lifecycle.start_primary()
 
 
 def _login(member: Member, user: str, password: str, database: str) -> str:
@@ -320,13 +320,13 @@ async def _shows(member: Member, name: str, value: str) -> bool:
 
 
 async def _pending(member: Member, wanted: str, name: str = "max_connections") -> bool:
-    status = await member.server.status()
+    status = await member.server.queries.status()
     waiting = status.pending_restart.get(name) if status is not None else None
     return waiting is not None and waiting.wanted == wanted
 
 
 async def _replayed(member: Member, lsn: int) -> bool:
-    status = await member.server.status()
+    status = await member.server.queries.status()
     return status is not None and status.replayed_lsn >= lsn
 
 
@@ -334,7 +334,7 @@ async def test_clients_that_come_during_a_stop_and_say_nothing_do_not_hold_it_up
     one = await box.primary()
     (checkpointer,) = one.children("checkpointer")
     os.kill(checkpointer, signal.SIGSTOP)  # the stop waits for it, and PostgreSQL answers whoever comes
-    stop = asyncio.create_task(one.server.stop("fast", timeout=30))
+    stop = asyncio.create_task(one.server.lifecycle.stop("fast", timeout=30))
     late: list[asyncio.StreamWriter] = []
     try:
         await eventually(lambda: one.children("walwriter") == [], "the stop is under way")
@@ -348,7 +348,7 @@ async def test_clients_that_come_during_a_stop_and_say_nothing_do_not_hold_it_up
     finally:
         for writer in late:
             writer.close()
-    control = await one.server.control_data()
+    control = await one.server.datadir.control_data()
     assert control is not None
     assert control.state == "shut down"
 
@@ -360,12 +360,14 @@ async def test_a_stop_waits_for_the_heir_and_not_for_a_replica_that_hangs(box: B
     os.kill(receiver, signal.SIGSTOP)
     try:
         await one.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) i")
-        others = [s.pid for s in await one.server.replication() if s.application_name != two.name]
+        others = [s.pid for s in await one.server.queries.replication() if s.application_name != two.name]
         assert len(others) == 1
-        assert await one.server.stop("fast", timeout=3, late=others), "it would wait for wal_sender_timeout, 5 s"
+        assert await one.server.lifecycle.stop("fast", timeout=3, late=others), (
+            "it would wait for wal_sender_timeout, 5 s"
+        )
     finally:
         os.kill(receiver, signal.SIGCONT)
-    control = await one.server.control_data()
+    control = await one.server.datadir.control_data()
     assert control is not None
     assert control.state == "shut down"
     await eventually(lambda: _replayed(two, control.checkpoint + 1), "the heir has the last record")
@@ -374,7 +376,7 @@ async def test_a_stop_waits_for_the_heir_and_not_for_a_replica_that_hangs(box: B
 async def test_settings_are_not_lowered_below_what_the_data_holds(box: Box) -> None:
     """PostgreSQL would end at each start: on a primary one failover after the other, with the same end."""
     one = await box.primary(parameters={"max_prepared_transactions": "5"})
-    await one.server.ensure_slots({f"matriarch_{i}": None for i in (2, 3, 4)})
+    await one.server.slots.ensure_slots({f"matriarch_{i}": None for i in (2, 3, 4)})
     session = await one.connect()
     await session.execute("BEGIN; CREATE TABLE t (i int); PREPARE TRANSACTION 'left'")
     for i in range(4):  # as four subscriptions have
@@ -383,31 +385,31 @@ async def test_settings_are_not_lowered_below_what_the_data_holds(box: Box) -> N
         )
     await session.execute("CHECKPOINT")
     lowered = replace(one.settings, parameters={"max_prepared_transactions": "0", "max_replication_slots": "1"})
-    await one.server.configure(lowered)
+    await one.server.lifecycle.configure(lowered)
     await session.execute("BEGIN; CREATE TABLE u (i int); PREPARE TRANSACTION 'in the WAL alone'")
     one.kill()
-    await one.server.start_primary()
+    await one.server.lifecycle.start_primary()
     assert await _values(one) == ("5", "4")
-    await one.server.configure(lowered)
+    await one.server.lifecycle.configure(lowered)
     await eventually(lambda: _pending(one, "2", "max_prepared_transactions"), "it is known now how many there are")
-    assert await one.server.stop("fast")
-    await one.server.start_primary()
+    assert await one.server.lifecycle.stop("fast")
+    await one.server.lifecycle.start_primary()
     assert await _values(one) == ("2", "4")
-    await one.server.configure(lowered)
-    status = await one.server.status()
+    await one.server.lifecycle.configure(lowered)
+    status = await one.server.queries.status()
     assert status is not None
     assert status.pending_restart == {}, "or it would be restarted again and again"
-    assert one.server.held_up
+    assert one.server.handle.held_up
     for name in ("left", "in the WAL alone"):
         await one.sql(f"ROLLBACK PREPARED '{name}'")
     await one.sql("SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin")
     await one.sql(
         "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name > 'matriarch_2'"
     )
-    await one.server.configure(lowered)
+    await one.server.lifecycle.configure(lowered)
     await eventually(lambda: _pending(one, "0", "max_prepared_transactions"), "nothing is left")
-    assert await one.server.stop("fast")
-    await one.server.start_primary()
+    assert await one.server.lifecycle.stop("fast")
+    await one.server.lifecycle.start_primary()
     assert await _values(one) == ("0", "1")
 
 
@@ -424,12 +426,12 @@ async def test_a_trigger_for_logins_holds_up_none_of_our_own_sessions(box: Box) 
         CREATE EVENT TRIGGER refuse ON login EXECUTE FUNCTION refuse()""")
     with pytest.raises(asyncpg.RaiseError, match="nobody logs in"):
         await one.connect(database="postgres")
-    canary = one.server.canary()
+    canary = one.server.queries.canary()
     await eventually(lambda: canary.outcome() is not None, "an answer")
     assert canary.outcome()
     canary.close()
     await one.restart_agent()
-    assert await one.server.status() is not None
+    assert await one.server.queries.status() is not None
     tls = one.paths.tls
     target = (
         f"host={one.instance} hostaddr={one.address} port={box.port} dbname=postgres sslmode=verify-full "

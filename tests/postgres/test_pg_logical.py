@@ -68,7 +68,7 @@ async def _cluster(box: Box) -> tuple[Member, Member, Member]:
     two = await box.standby(2, one)
     three = await box.standby(3, one)
     await one.sql("CREATE TABLE t (i int PRIMARY KEY)")
-    await one.server.set_standby_slots([two.slot])
+    await one.server.logical.set_standby_slots([two.slot])
     await one.value("SELECT pg_create_logical_replication_slot('cdc', 'test_decoding', false, false, true)")
     await _copied(one, two, three)
     return one, two, three
@@ -78,11 +78,11 @@ async def _copied(one: Member, *standbys: Member) -> None:
     """A copy is whole once the consumer has moved past the rows and the WAL that the standby lacked at first."""
 
     async def whole(member: Member) -> bool:
-        await member.server.wake_slot_worker()
+        await member.server.logical.wake_slot_worker()
         await one.sql("SELECT pg_log_standby_snapshot()")
         if not await _pids(one):
             await one.sql("SELECT pg_logical_slot_get_changes('cdc', NULL, NULL)")
-        return [s.name for s in await member.server.logical_slots() if s.copy and s.whole] == ["cdc"]
+        return [s.name for s in await member.server.logical.logical_slots() if s.copy and s.whole] == ["cdc"]
 
     for member in standbys:
         await eventually(lambda m=member: whole(m), f"{member.instance} copies the slot", within=60)
@@ -95,23 +95,23 @@ async def test_a_switchover_and_a_failover_lose_no_change(box: Box, consumer: Co
     await eventually(lambda: len(consumer.seen()) >= 500, "the first changes arrive")
 
     # planned: consumers end, then a clean stop, and the heir goes on
-    await one.server.end_consumers()
-    assert await one.server.stop("fast")
-    await two.server.cut_stream()
+    await one.server.logical.end_consumers()
+    assert await one.server.lifecycle.stop("fast")
+    await two.server.following.cut_stream()
     for slot in (one.slot, three.slot):
-        await two.server.ensure_slots({one.slot: None, three.slot: None})
-        assert slot in {s.name for s in await two.server.slots()}
-    await two.server.set_standby_names(render_names(1, [one.name, three.name]), slots=[three.slot])
-    promotion = await two.server.promote(2)
-    await three.server.attach(three.upstream(two), line=promotion.line)
-    await one.server.start_standby(one.upstream(two), line=promotion.line)
+        await two.server.slots.ensure_slots({one.slot: None, three.slot: None})
+        assert slot in {s.name for s in await two.server.slots.member_slots()}
+    await two.server.quorum.set_standby_names(render_names(1, [one.name, three.name]), slots=[three.slot])
+    promotion = await two.server.promotion.promote(2)
+    await three.server.following.attach(three.upstream(two), line=promotion.line)
+    await one.server.lifecycle.start_standby(one.upstream(two), line=promotion.line)
     await streaming(two, one, three)
     consumer.follow(two)
     await two.sql("INSERT INTO t SELECT generate_series(501, 1000)")
     await eventually(lambda: len(consumer.seen()) >= 1000, "the changes after the switchover arrive")
 
     # the old primary's own slot of that name is in the way of the copy, until it goes
-    assert await one.server.drop_leftovers() == ["cdc"]
+    assert await one.server.logical.drop_leftovers() == ["cdc"]
     await _copied(two, one, three)
 
     # unplanned, while changes are made and read
@@ -120,14 +120,14 @@ async def test_a_switchover_and_a_failover_lose_no_change(box: Box, consumer: Co
     two.kill()
     acknowledged = await writer
     for member in (one, three):
-        await member.server.cut_stream()
-    ends = {m: await m.server.vote_position() for m in (one, three)}
+        await member.server.following.cut_stream()
+    ends = {m: await m.server.following.vote_position() for m in (one, three)}
     winner = max(ends, key=lambda m: ends[m])
     other = one if winner is three else three
-    await winner.server.ensure_slots({two.slot: None, other.slot: None})
-    await winner.server.set_standby_names(render_names(1, [other.name, two.name]), slots=[other.slot])
-    promotion = await winner.server.promote(3)
-    await other.server.attach(other.upstream(winner), line=promotion.line)
+    await winner.server.slots.ensure_slots({two.slot: None, other.slot: None})
+    await winner.server.quorum.set_standby_names(render_names(1, [other.name, two.name]), slots=[other.slot])
+    promotion = await winner.server.promotion.promote(3)
+    await other.server.following.attach(other.upstream(winner), line=promotion.line)
     await streaming(winner, other)
     consumer.follow(winner)
     await winner.sql("INSERT INTO t SELECT generate_series(1000001, 1000100)")
@@ -162,7 +162,7 @@ async def test_a_consumer_sees_nothing_that_k_voters_have_not_flushed(box: Box, 
         await asyncio.sleep(1.0)
         assert consumer.seen() == [1]
         # the voter is away: another takes its place, and the consumer goes on
-        await one.server.set_standby_slots([three.slot])
+        await one.server.logical.set_standby_slots([three.slot])
         await eventually(lambda: consumer.seen() == [1, 2], "the change arrives by the other voter")
     finally:
         os.kill(receiver, signal.SIGCONT)
@@ -173,13 +173,13 @@ async def test_ending_consumers_sees_them_gone(box: Box, consumer: Consumer) -> 
     consumer.follow(one)
     await eventually(lambda: _pids(one), "it reads")
     (before,) = await _pids(one)
-    assert await one.server.end_consumers() == 1
+    assert await one.server.logical.end_consumers() == 1
     assert not processes.alive(processes.read_process(before))
     await eventually(lambda: _pids(one), "it comes back", within=30)
 
 
 async def _pids(member: Member) -> list[int]:
-    return [s.pid for s in await member.server.logical_slots() if s.pid is not None]
+    return [s.pid for s in await member.server.logical.logical_slots() if s.pid is not None]
 
 
 async def test_a_worker_that_waits_for_a_dead_primary_holds_up_no_promotion(box: Box) -> None:
@@ -189,11 +189,11 @@ async def test_a_worker_that_waits_for_a_dead_primary_holds_up_no_promotion(box:
         os.kill(pid, signal.SIGSTOP)
     await asyncio.sleep(2.5)  # its next question is never answered
     begun = asyncio.get_running_loop().time()
-    await two.server.cut_stream()
-    await two.server.ensure_slots({one.slot: None, three.slot: None})
-    await two.server.promote(2)
+    await two.server.following.cut_stream()
+    await two.server.slots.ensure_slots({one.slot: None, three.slot: None})
+    await two.server.promotion.promote(2)
     assert asyncio.get_running_loop().time() - begun < 8.0  # a promotion is given up after 10
-    assert [(s.name, s.copy, s.whole) for s in await two.server.logical_slots()] == [("cdc", True, True)]
+    assert [(s.name, s.copy, s.whole) for s in await two.server.logical.logical_slots()] == [("cdc", True, True)]
 
 
 async def test_a_deposed_primary_forgets_the_rows_it_kept(box: Box) -> None:
@@ -208,17 +208,17 @@ async def test_a_deposed_primary_forgets_the_rows_it_kept(box: Box) -> None:
         return bool(await one.value(keeps, two.slot))
 
     await eventually(kept, "the slot keeps rows", within=30)
-    await one.server.ensure_slots({two.slot: None})
+    await one.server.slots.ensure_slots({two.slot: None})
     assert await kept(), "a primary's stays as it is"
-    assert await one.server.stop("fast")
-    await two.server.cut_stream()
-    await two.server.ensure_slots({one.slot: None})
-    promotion = await two.server.promote(2)
-    await one.server.start_standby(one.upstream(two), line=promotion.line)
+    assert await one.server.lifecycle.stop("fast")
+    await two.server.following.cut_stream()
+    await two.server.slots.ensure_slots({one.slot: None})
+    promotion = await two.server.promotion.promote(2)
+    await one.server.lifecycle.start_standby(one.upstream(two), line=promotion.line)
     await streaming(two, one)
-    assert [(s.name, s.stale) for s in await one.server.slots()] == [(two.slot, True)]
-    await one.server.ensure_slots({two.slot: None})
-    (after,) = await one.server.slots()
+    assert [(s.name, s.stale) for s in await one.server.slots.member_slots()] == [(two.slot, True)]
+    await one.server.slots.ensure_slots({two.slot: None})
+    (after,) = await one.server.slots.member_slots()
     assert (after.stale, after.lost) == (False, False)
     assert after.restart_lsn
     assert not await kept()
@@ -232,7 +232,7 @@ async def test_the_list_is_refused_in_time_when_nobody_shows_it(box: Box) -> Non
     os.kill(postmaster, signal.SIGSTOP)
     try:
         with pytest.raises(Unavailable):
-            await one.server.set_standby_slots(["matriarch_2"], timeout=1.0)
+            await one.server.logical.set_standby_slots(["matriarch_2"], timeout=1.0)
     finally:
         os.kill(postmaster, signal.SIGCONT)
 
@@ -264,8 +264,8 @@ async def test_a_subscriber_may_be_slow_and_a_standby_may_not(box: Box) -> None:
     await one.sql("TRUNCATE t")
     await one.sql(insert)
     await eventually(lambda: other.sql("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"), "it is slow")
-    assert await one.server.stop("fast", timeout=4), "a slow subscriber holds up no stop"
+    assert await one.server.lifecycle.stop("fast", timeout=4), "a slow subscriber holds up no stop"
 
 
 async def _alone(one: Member, two: Member) -> bool:
-    return two.name not in {s.application_name for s in await one.server.replication()}
+    return two.name not in {s.application_name for s in await one.server.queries.replication()}

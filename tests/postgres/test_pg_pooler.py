@@ -64,10 +64,10 @@ async def test_a_switchover_shows_no_error(pair: tuple[Member, Member], service:
     await eventually(lambda: writers.done > 40, "writes flow")
     assert await pooler.gate.pause(3.0)
     assert await pooler.servers() == []
-    assert await one.server.stop("fast")
+    assert await one.server.lifecycle.stop("fast")
     service.target = None
     before = writers.done
-    await two.server.promote(2)
+    await two.server.promotion.promote(2)
     await asyncio.sleep(0.2)
     assert writers.done == before
     service.target = two
@@ -113,7 +113,7 @@ async def test_the_successor_of_a_primary_that_never_ends_is_found(
     """As when its disk hangs in the middle of the switchover: the sentinel stays."""
     _, two = pair
     assert await pooler.gate.pause(1.0)
-    await two.server.promote(2)
+    await two.server.promotion.promote(2)
     service.target = two
     await eventually(lambda: pooler.gate.sees == "orders-2", "the successor is found")
 
@@ -159,12 +159,12 @@ async def test_a_switchover_ends_pooled_sessions_and_holds_new_ones(
     one, two = pair
     client = await pooler.connect()
     assert await client.fetchval("SELECT current_setting('cluster_name')") == "orders-1"
-    assert await one.server.stop("fast")
+    assert await one.server.lifecycle.stop("fast")
     service.target = None
     with pytest.raises((asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)):
         await asyncio.wait_for(client.fetchval("SELECT 1"), 2.0)
     again = asyncio.create_task(pooler.connect(timeout=20))
-    await two.server.promote(2)
+    await two.server.promotion.promote(2)
     service.target = two
     assert await (await again).fetchval("SELECT current_setting('cluster_name')") == "orders-2"
 
@@ -194,12 +194,12 @@ async def test_the_first_login_after_an_outage_succeeds(
     await (await pooler.connect()).close()
     one, _ = pair
     service.target = None
-    assert await one.server.stop("fast")
+    assert await one.server.lifecycle.stop("fast")
     await eventually(lambda: not pooler.gate.held and pooler.gate.sees is None, "the hold is over")
     await pooler.console.query("SET query_wait_timeout = 1")
     with pytest.raises(asyncpg.PostgresError, match="query_wait_timeout"):
         await pooler.connect()
-    await one.server.start_primary()
+    await one.server.lifecycle.start_primary()
     service.target = one
     await eventually(lambda: _idle(pooler), "PgBouncer is connected again")
     assert await (await pooler.connect()).fetchval("SELECT 1") == 1
@@ -219,7 +219,7 @@ async def test_a_failover_cuts_off_who_waits_and_holds_the_rest(
     sleeping = asyncio.create_task(busy.execute("SELECT pg_sleep(60)"))
     await eventually(lambda: _active(one), "it sleeps")
     service.target = None
-    await two.server.promote(2)
+    await two.server.promotion.promote(2)
     service.target = two
     await pooler.gate.moved({two.address})
     with pytest.raises((asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)):
@@ -242,7 +242,7 @@ async def test_a_crash_is_ridden_out(pair: tuple[Member, Member], service: Servi
     one.kill()
     service.target = None
     before = writers.done
-    await two.server.promote(2)
+    await two.server.promotion.promote(2)
     service.target = two
     await pooler.gate.moved({two.address})
     await eventually(lambda: writers.done > before + 40, "writes flow again")
@@ -342,9 +342,9 @@ async def test_the_pod_pauses_at_an_agents_word_and_ends_in_order(
     await poolers.pause(agent)  # type: ignore[arg-type]  # all that it looks at
     assert asyncio.get_running_loop().time() - began < 1.5
     waiting = asyncio.create_task(client.fetchval("SELECT current_setting('cluster_name')"))
-    assert await one.server.stop("fast")
+    assert await one.server.lifecycle.stop("fast")
     service.target = two
-    await two.server.promote(2)
+    await two.server.promotion.promote(2)
     assert await asyncio.wait_for(waiting, 5.0) == "orders-2"
 
     stranger = box.root / "stranger"

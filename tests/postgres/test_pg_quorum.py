@@ -28,14 +28,14 @@ async def test_names_are_in_force_for_every_new_session(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     rule = render_names(1, [two.name])
-    await one.server.set_standby_names(rule)
+    await one.server.quorum.set_standby_names(rule)
     assert await one.value("SHOW synchronous_standby_names") == rule
     await one.restart_agent()
-    await one.server.set_standby_names(NOBODY)
+    await one.server.quorum.set_standby_names(NOBODY)
     assert await one.value("SHOW synchronous_standby_names") == NOBODY
     assert await _commit_waits(one)
-    assert await one.server.stop("fast")
-    await one.server.start_primary()  # the rule of the last set is what it begins with
+    assert await one.server.lifecycle.stop("fast")
+    await one.server.lifecycle.start_primary()  # the rule of the last set is what it begins with
     assert await one.value("SHOW synchronous_standby_names") == NOBODY
 
 
@@ -45,21 +45,21 @@ async def test_the_barrier_passes_with_k_voters(box: Box, k: int) -> None:
     two = await box.standby(2, one)
     three = await box.standby(3, one)
     voters = [two.name, three.name]
-    await one.server.set_standby_names(render_names(k, voters))
-    await one.server.barrier(voters, k)
+    await one.server.quorum.set_standby_names(render_names(k, voters))
+    await one.server.quorum.barrier(voters, k)
     await one.sql("CREATE TABLE t (i int)", synchronous_commit="on")
-    assert {s.application_name for s in await one.server.replication()} == set(voters)
+    assert {s.application_name for s in await one.server.queries.replication()} == set(voters)
 
 
 @pytest.mark.core
 async def test_the_barrier_fails_without_enough_voters(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
-    await one.server.set_standby_names(render_names(2, [two.name, "orders-3-aaaa"]))
+    await one.server.quorum.set_standby_names(render_names(2, [two.name, "orders-3-aaaa"]))
     with pytest.raises(Unavailable):
-        await one.server.barrier([two.name, "orders-3-aaaa"], 2, timeout=1.0)
+        await one.server.quorum.barrier([two.name, "orders-3-aaaa"], 2, timeout=1.0)
     with pytest.raises(Refused):
-        await one.server.barrier([two.name], 2)
+        await one.server.quorum.barrier([two.name], 2)
 
 
 async def test_the_barrier_ends_a_sender_that_did_not_read_the_new_rule(box: Box) -> None:
@@ -67,43 +67,43 @@ async def test_the_barrier_ends_a_sender_that_did_not_read_the_new_rule(box: Box
     one = await box.primary()
     members = [await box.standby(n, one) for n in (2, 3, 4)]
     names = [m.name for m in members]
-    await one.server.set_standby_names(render_names(1, names))
-    await one.server.barrier(names, 1)
-    stuck = _sender(await one.server.replication(), names[2])
+    await one.server.quorum.set_standby_names(render_names(1, names))
+    await one.server.quorum.barrier(names, 1)
+    stuck = _sender(await one.server.queries.replication(), names[2])
     os.kill(stuck, signal.SIGSTOP)
-    await one.server.set_standby_names(render_names(2, names))
+    await one.server.quorum.set_standby_names(render_names(2, names))
     with pytest.raises(Unavailable, match="did not take effect"):
-        await one.server.barrier(names, 2, timeout=1.0)  # it is told to end, and cannot
+        await one.server.quorum.barrier(names, 2, timeout=1.0)  # it is told to end, and cannot
     os.kill(stuck, signal.SIGCONT)
-    await one.server.barrier(names, 2)
-    assert stuck not in {s.pid for s in await one.server.replication()}
+    await one.server.quorum.barrier(names, 2)
+    assert stuck not in {s.pid for s in await one.server.queries.replication()}
     await streaming(one, *members)  # it came back as a sender that has the rule
 
 
 async def test_a_barrier_over_a_removed_voter_ends_its_stream(box: Box) -> None:
     one = await box.primary()
     two, three = [await box.standby(n, one) for n in (2, 3)]
-    await one.server.set_standby_names(render_names(1, [two.name, three.name]))
+    await one.server.quorum.set_standby_names(render_names(1, [two.name, three.name]))
     (receiver,) = three.children("walreceiver")
     os.kill(receiver, signal.SIGSTOP)  # silent, as a lost node is before the time-outs
-    await one.server.set_standby_names(render_names(1, [two.name]))
-    await one.server.barrier([two.name], 1, also=[two.name, three.name])
-    assert {s.application_name for s in await one.server.replication()} == {two.name}
+    await one.server.quorum.set_standby_names(render_names(1, [two.name]))
+    await one.server.quorum.barrier([two.name], 1, also=[two.name, three.name])
+    assert {s.application_name for s in await one.server.queries.replication()} == {two.name}
     os.kill(receiver, signal.SIGCONT)
 
 
 async def test_the_probe_sees_what_show_does_not(box: Box) -> None:
     """With the checkpointer stopped, sessions show the new rule and acknowledge by the old (S5)."""
     one = await box.primary()
-    assert not await one.server.probe_sync_rep(timeout=0.3)
+    assert not await one.server.quorum.probe_sync_rep(timeout=0.3)
     (checkpointer,) = one.children("checkpointer")
     os.kill(checkpointer, signal.SIGSTOP)
-    await one.server.set_standby_names(NOBODY)
+    await one.server.quorum.set_standby_names(NOBODY)
     assert await one.value("SHOW synchronous_standby_names") == NOBODY
     assert not await _commit_waits(one, within=10)
-    assert not await one.server.probe_sync_rep(timeout=0.5)
+    assert not await one.server.quorum.probe_sync_rep(timeout=0.5)
     os.kill(checkpointer, signal.SIGCONT)
-    assert await one.server.probe_sync_rep()
+    assert await one.server.quorum.probe_sync_rep()
     assert await _commit_waits(one)
     waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND application_name = 'matriarch'"
     assert await one.value(waiting) == 0
@@ -114,25 +114,25 @@ async def test_the_rule_holds_from_the_first_moment_of_a_start(box: Box) -> None
     one = await box.primary(names=NOBODY)
     assert await _commit_waits(one)
     one.kill()
-    await one.server.start_primary()
+    await one.server.lifecycle.start_primary()
     assert await _commit_waits(one)
 
 
 async def test_own_work_never_waits_for_voters(box: Box) -> None:
     one = box.member(1, standby_names=NOBODY)
-    await one.server.initdb()
-    await one.server.start_primary()
+    await one.server.datadir.initdb()
+    await one.server.lifecycle.start_primary()
     async with asyncio.timeout(30):
-        await one.server.bootstrap_sql("app", "app", "secret", "super")
-        await one.server.ensure_slots({"matriarch_2": None})
-        await one.server.write_record()
-        await one.server.checkpoint()
+        await one.server.bootstrap.bootstrap_sql("app", "app", "secret", "super")
+        await one.server.slots.ensure_slots({"matriarch_2": None})
+        await one.server.quorum.write_record()
+        await one.server.quorum.checkpoint()
     assert await _canary(one, 2.0)
 
 
 async def _canary(member: Member, within: float) -> bool:
     """As the agent's turns look at it."""
-    with closing(member.server.canary()) as attempt:
+    with closing(member.server.queries.canary()) as attempt:
         for _ in range(round(within / 0.01)):
             if (good := attempt.outcome()) is not None:
                 return good
@@ -174,37 +174,39 @@ async def test_a_second_stream_of_a_voters_name_is_ended(box: Box) -> None:
         str(box.bin / "pg_receivewal"), "-D", str(folder), "-d", forged, "--synchronous", "--no-loop"
     )
     await eventually(lambda: _senders(one, two.name, 2), "two streams of one name")
-    ended = await one.server.terminate_foreign_walsenders({two.name: LOCAL})
+    ended = await one.server.slots.terminate_foreign_walsenders({two.name: LOCAL})
     assert [s.role for s in ended] == ["matriarch_clone"]
     assert await other.wait() != 0
     await eventually(lambda: _senders(one, two.name, 1), "one stream is left")
-    assert await one.server.terminate_foreign_walsenders({two.name: LOCAL}) == []
-    moved = await one.server.terminate_foreign_walsenders({two.name: "10.9.9.9"})  # not where that pod is
+    assert await one.server.slots.terminate_foreign_walsenders({two.name: LOCAL}) == []
+    moved = await one.server.slots.terminate_foreign_walsenders({two.name: "10.9.9.9"})  # not where that pod is
     assert [s.application_name for s in moved] == [two.name]
 
 
 async def test_slots_follow_their_members(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
-    await one.server.ensure_slots({two.slot: None, "matriarch_3": None})
-    await two.server.ensure_slots({"matriarch_1": None, "matriarch_3": None})  # standbys keep them too
+    await one.server.slots.ensure_slots({two.slot: None, "matriarch_3": None})
+    await two.server.slots.ensure_slots({"matriarch_1": None, "matriarch_3": None})  # standbys keep them too
     await one.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
-    lsn = await one.server.write_record()
-    await one.server.confirm_flushed(lsn, [two.name], 1)
-    before = {s.name: s.restart_lsn for s in await two.server.slots()}
+    lsn = await one.server.quorum.write_record()
+    await one.server.quorum.confirm_flushed(lsn, [two.name], 1)
+    before = {s.name: s.restart_lsn for s in await two.server.slots.member_slots()}
     await eventually(lambda: _advanced(two, lsn), "the standby's slot moves")
     assert all((before[n] or 0) < lsn for n in before)
-    await one.server.ensure_slots({two.slot: 1, "matriarch_3": lsn})  # never backwards, and one in use moves by itself
-    slots = {s.name: s for s in await one.server.slots()}
+    await one.server.slots.ensure_slots(
+        {two.slot: 1, "matriarch_3": lsn}
+    )  # never backwards, and one in use moves by itself
+    slots = {s.name: s for s in await one.server.slots.member_slots()}
     assert slots[two.slot].active
     assert slots["matriarch_3"].restart_lsn == lsn
-    await one.server.ensure_slots({})
-    assert [s.name for s in await one.server.slots()] == [two.slot]  # in use: not taken away
+    await one.server.slots.ensure_slots({})
+    assert [s.name for s in await one.server.slots.member_slots()] == [two.slot]  # in use: not taken away
 
 
 async def _advanced(member: Member, lsn: int) -> bool:
-    await member.server.ensure_slots({"matriarch_1": None, "matriarch_3": lsn})
-    return {s.name: s.restart_lsn for s in await member.server.slots()}["matriarch_3"] == lsn
+    await member.server.slots.ensure_slots({"matriarch_1": None, "matriarch_3": lsn})
+    return {s.name: s.restart_lsn for s in await member.server.slots.member_slots()}["matriarch_3"] == lsn
 
 
 async def _commit_waits(member: Member, *, within: float = 0.5) -> bool:
@@ -222,7 +224,7 @@ async def _commit_waits(member: Member, *, within: float = 0.5) -> bool:
 
 
 async def _senders(member: Member, name: str, number: int) -> bool:
-    return [s.application_name for s in await member.server.replication()].count(name) == number
+    return [s.application_name for s in await member.server.queries.replication()].count(name) == number
 
 
 def _sender(senders: list[WalSender], name: str) -> int:
@@ -231,7 +233,7 @@ def _sender(senders: list[WalSender], name: str) -> int:
 
 async def test_who_has_commits_not_wait_is_found(box: Box) -> None:
     one = await box.primary()
-    assert await one.server.lowered() == []
+    assert await one.server.queries.lowered() == []
     for statement in (
         'CREATE ROLE "Fast one" LOGIN',
         "CREATE ROLE plain LOGIN",
@@ -243,21 +245,21 @@ async def test_who_has_commits_not_wait_is_found(box: Box) -> None:
         "ALTER DATABASE template1 SET synchronous_commit TO local",
     ):
         await one.sql(statement)
-    assert await one.server.lowered() == [
+    assert await one.server.queries.lowered() == [
         SyncCommitOverride("", "template1", "local"),
         SyncCommitOverride('"Fast one"', "", "off"),
         SyncCommitOverride("plain", "postgres", "false"),
     ]
-    (first, *_) = warnings(await one.server.lowered())
+    (first, *_) = warnings(await one.server.queries.lowered())
     await one.sql(first.rpartition(": ")[2])
-    assert len(await one.server.lowered()) == 2, "what is said to undo it does"
+    assert len(await one.server.queries.lowered()) == 2, "what is said to undo it does"
     await one.sql("CREATE SUBSCRIPTION orders CONNECTION 'host=x' PUBLICATION p WITH (connect = false)")
-    assert len(await one.server.lowered()) == 2, "it is not enabled"
+    assert len(await one.server.queries.lowered()) == 2, "it is not enabled"
     await one.sql("ALTER SUBSCRIPTION orders ENABLE")
-    (*_, last) = await one.server.lowered()
+    (*_, last) = await one.server.queries.lowered()
     assert last == SyncCommitOverride("", "app", "off", "orders")
     await one.sql(warnings([last])[0].rpartition(": ")[2])
-    assert len(await one.server.lowered()) == 2
+    assert len(await one.server.queries.lowered()) == 2
 
 
 @contextmanager
@@ -286,5 +288,5 @@ async def test_who_can_fork_no_more_answers_all_the_same(box: Box) -> None:
     assert postmaster is not None
     with _no_more_processes(postmaster):
         assert await _canary(one, 2.0)
-        assert await one.server.status() is not None
+        assert await one.server.queries.status() is not None
     assert "could not fork" in one.log.read_text()

@@ -58,7 +58,7 @@ async def test_a_token_is_refused_waits_and_is_used_once(sites: tuple[Site, Site
     assert "needs replica.promotionToken" in away.instance.site["message"]
     await home.member.sql("INSERT INTO t VALUES (1)")
     await away.counts(1)  # it follows on
-    await away.member.server.cut_stream()
+    await away.member.server.following.cut_stream()
     away.instance.following = None
     home.wish(enabled=True)
     token = await home.demoted()
@@ -168,9 +168,9 @@ async def test_force_parts_the_sites_and_the_old_one_keeps_what_it_acknowledged(
 async def test_a_source_that_is_another_database_stops_nothing(sites: tuple[Site, Site], box: Box) -> None:
     home, _ = sites
     other = box.member(3)
-    await other.server.initdb()
-    await other.server.start_primary()
-    await other.server.bootstrap_sql("app", "app", "secret", None)
+    await other.server.datadir.initdb()
+    await other.server.lifecycle.start_primary()
+    await other.server.bootstrap.bootstrap_sql("app", "app", "secret", None)
     home.wish(enabled=True, host=other.address)
     await eventually(lambda: home.instance.site.get("promotion") == "refuse", "refused", within=30)
     assert "can never follow the source" in home.instance.site["message"]
@@ -197,12 +197,12 @@ async def test_the_other_instances_cascade_and_take_the_place(sites: tuple[Site,
     await three.counts(1)
 
     async def streams() -> bool:
-        return len(await two.member.server.replication()) == 1  # the row may have come with the copy
+        return len(await two.member.server.queries.replication()) == 1  # the row may have come with the copy
 
     await eventually(streams, "the third follows the second", within=30)
-    (sender,) = await two.member.server.replication()
+    (sender,) = await two.member.server.queries.replication()
     assert (sender.role, sender.application_name) == ("matriarch_stream", str(three.instance.me))
-    assert len(await home.member.server.replication()) == 1
+    assert len(await home.member.server.queries.replication()) == 1
 
     await two.crash()
     await eventually(lambda: three.api.state.holder == three.instance.me, "it takes the place", within=30)
@@ -212,7 +212,7 @@ async def test_the_other_instances_cascade_and_take_the_place(sites: tuple[Site,
     await two.start()
     await two.counts(2)
     assert two.instance.server_role == "standby"
-    assert len(await home.member.server.replication()) == 1
+    assert len(await home.member.server.queries.replication()) == 1
     await eventually(lambda: _streams_from(three, two), "the other one cascades", within=30)
 
     next_one = await role_changes.check_designation_target(three.instance, two.member.instance)
@@ -276,10 +276,10 @@ async def test_no_instance_keeps_wal_that_the_designated_primary_has(
     three = await _third(two, box)
     await eventually(lambda: _streams_from(two, three), "the third follows the second", within=30)
     assert not await _copies_slots(three), "there are none"
-    written = await home.member.server.write_record()
+    written = await home.member.server.quorum.write_record()
 
     async def moves() -> bool:
-        kept = {s.name: s.restart_lsn for s in await three.member.server.slots()}
+        kept = {s.name: s.restart_lsn for s in await three.member.server.slots.member_slots()}
         return (kept.get(two.member.slot) or 0) >= written
 
     await eventually(moves, "its slot for the second moves", within=15)
@@ -290,7 +290,7 @@ async def _copies_slots(site: Site) -> bool:
 
 
 async def _streams_from(source: Site, member: Site) -> bool:
-    senders = await source.member.server.replication()
+    senders = await source.member.server.queries.replication()
     return any(s.application_name == str(member.instance.me) and s.state == "streaming" for s in senders)
 
 

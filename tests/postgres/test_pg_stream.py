@@ -26,14 +26,14 @@ async def test_a_clone_streams_and_says_so(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     await one.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
-    lsn = await one.server.write_record()
-    assert await one.server.confirm_flushed(lsn, [two.name], 1) == [two.name]
-    status = await two.server.status()
+    lsn = await one.server.quorum.write_record()
+    assert await one.server.quorum.confirm_flushed(lsn, [two.name], 1) == [two.name]
+    status = await two.server.queries.status()
     assert status is not None
     assert status.receiver is not None
     assert (status.in_recovery, status.timeline, status.receiver.status) == (True, 1, "streaming")
     assert status.position >= WalPosition(1, lsn)
-    (sender,) = await one.server.replication()
+    (sender,) = await one.server.queries.replication()
     assert (sender.role, sender.slot, sender.application_name) == ("matriarch_stream", two.slot, two.name)
     await eventually(lambda: _count(two, 1000), "the rows on the standby")
 
@@ -42,15 +42,15 @@ async def test_a_clone_streams_and_says_so(box: Box) -> None:
 async def test_the_cut_ends_the_stream_at_once_and_for_good(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
-    await two.server.cut_stream()
+    await two.server.following.cut_stream()
     assert two.children("walreceiver") == []
     assert not (two.paths.stream / "pg_service.conf").exists()
     assert not (two.paths.stream / "tls.key").exists()
     await eventually(lambda: _senders(one, 0), "the primary sees it")
-    before = await two.server.vote_position()
+    before = await two.server.following.vote_position()
     await one.sql("CREATE TABLE late (i int)")
     await asyncio.sleep(0.5)
-    assert await two.server.vote_position() == before
+    assert await two.server.following.vote_position() == before
     assert two.children("walreceiver") == []
 
 
@@ -64,18 +64,18 @@ async def test_the_cut_works_while_a_reader_blocks_replay(box: Box) -> None:
     await reader.execute("BEGIN; SELECT count(*) FROM t")
     await one.sql("DROP TABLE t")  # acknowledged, and its replay waits for the reader
     await eventually(lambda: _startup_waits(two), "replay waits for the reader")
-    await two.server.cut_stream()
+    await two.server.following.cut_stream()
     assert two.children("walreceiver") == []
-    lsn = await one.server.write_record()
+    lsn = await one.server.quorum.write_record()
     with pytest.raises(Unavailable):
-        await one.server.confirm_flushed(lsn, [two.name], 1, timeout=1.0)
+        await one.server.quorum.confirm_flushed(lsn, [two.name], 1, timeout=1.0)
     # what was received counts, though it is not replayed; no restart was needed to tell
-    position = await two.server.vote_position(timeout=1.0)
+    position = await two.server.following.vote_position(timeout=1.0)
     assert position.lsn < lsn
-    status = await two.server.status()
+    status = await two.server.queries.status()
     assert status is not None
     assert status.received_lsn == position.lsn > status.replayed_lsn
-    assert await two.server.end_client_sessions() == 1
+    assert await two.server.following.end_client_sessions() == 1
     await eventually(lambda: _replayed(two, position.lsn), "replay goes on")
     reader.terminate()
 
@@ -112,12 +112,12 @@ async def test_the_cut_ends_a_receiver_that_is_still_connecting(box: Box) -> Non
         silent.bind(("127.0.0.9", box.port))
         silent.listen(8)  # connections are made, and nobody ever answers
         nobody = replace(two.upstream(one), address="127.0.0.9", instance="orders-9", hostname="orders-9")
-        await two.server.attach(nobody)
+        await two.server.following.attach(nobody)
         await eventually(lambda: two.children("walreceiver"), "a receiver that connects")
         assert await two.value("SELECT count(*) FROM pg_stat_wal_receiver WHERE status = 'streaming'") == 0
         (startup,) = two.children("startup")
         os.kill(startup, signal.SIGSTOP)  # it would end the receiver when it reads its settings; it may take its time
-        await two.server.cut_stream()
+        await two.server.following.cut_stream()
         assert two.children("walreceiver") == []
         os.kill(startup, signal.SIGCONT)
         await asyncio.sleep(0.5)
@@ -130,9 +130,9 @@ async def test_the_cut_says_so_when_a_receiver_cannot_be_ended(box: Box) -> None
     (receiver,) = two.children("walreceiver")
     os.kill(receiver, signal.SIGSTOP)
     with pytest.raises(Unavailable, match="may still acknowledge"):
-        await two.server.cut_stream(timeout=0.5)
+        await two.server.following.cut_stream(timeout=0.5)
     os.kill(receiver, signal.SIGCONT)
-    await two.server.cut_stream()
+    await two.server.following.cut_stream()
     assert two.children("walreceiver") == []
 
 
@@ -141,13 +141,13 @@ async def test_the_cut_lasts_over_a_restart_and_a_new_agent(box: Box) -> None:
     two = await box.standby(2, one)
     await two.restart_agent()
     assert two.server.postmaster() is not None
-    await two.server.cut_stream()
+    await two.server.following.cut_stream()
     assert two.children("walreceiver") == []
-    assert await two.server.stop("immediate")
-    await two.server.start_standby(None)
+    assert await two.server.lifecycle.stop("immediate")
+    await two.server.lifecycle.start_standby(None)
     await asyncio.sleep(0.5)
     assert two.children("walreceiver") == []
-    await two.server.attach(two.upstream(one))
+    await two.server.following.attach(two.upstream(one))
     await streaming(one, two)
 
 
@@ -155,12 +155,12 @@ async def test_attach_follows_another_upstream_live(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     three = await box.standby(3, one)
-    await two.server.ensure_slots({three.slot: None})
+    await two.server.slots.ensure_slots({three.slot: None})
     postmaster = three.server.postmaster()
-    await three.server.attach(three.upstream(two))  # cascading, to have an upstream that is no primary
+    await three.server.following.attach(three.upstream(two))  # cascading, to have an upstream that is no primary
     await streaming(two, three)
-    lsn = await one.server.write_record()
-    await two.server.confirm_flushed(lsn, [three.name], 1)
+    lsn = await one.server.quorum.write_record()
+    await two.server.quorum.confirm_flushed(lsn, [three.name], 1)
     assert three.server.postmaster() == postmaster
     assert await _senders(one, 1)
 
@@ -170,13 +170,13 @@ async def test_position_after_a_restart_without_upstream(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     await one.sql("CREATE TABLE t AS SELECT generate_series(1, 100000) AS i")
-    lsn = await one.server.write_record()
-    await one.server.confirm_flushed(lsn, [two.name], 1)
+    lsn = await one.server.quorum.write_record()
+    await one.server.quorum.confirm_flushed(lsn, [two.name], 1)
     two.kill()
-    await two.server.start_standby(None)
+    await two.server.lifecycle.start_standby(None)
     assert await two.value("SELECT pg_last_wal_receive_lsn()") is None
-    assert await two.server.vote_position() >= WalPosition(1, lsn)
-    assert (await two.server.vote_position()).timeline == two.identify()
+    assert await two.server.following.vote_position() >= WalPosition(1, lsn)
+    assert (await two.server.following.vote_position()).timeline == two.identify()
 
 
 async def test_a_certificate_of_somebody_else_streams_nothing(box: Box) -> None:
@@ -207,14 +207,14 @@ async def test_a_renewed_certificate_is_taken_up_without_a_restart(box: Box) -> 
     before = (one.paths.tls / "tls.crt").read_bytes()
     for member in (one, two):
         box.ca.issue(member.instance, member.paths.secret)
-        assert await member.server.reload_tls()
-        assert not await member.server.reload_tls()
+        assert await member.server.lifecycle.reload_tls()
+        assert not await member.server.lifecycle.reload_tls()
     assert (one.paths.tls / "tls.crt").read_bytes() != before
     assert (two.paths.stream / "tls.crt").read_bytes() == (two.paths.secret / "tls.crt").read_bytes()
-    await two.server.cut_stream()
-    await two.server.reload_tls()
+    await two.server.following.cut_stream()
+    await two.server.lifecycle.reload_tls()
     assert not (two.paths.stream / "tls.key").exists()
-    await two.server.attach(two.upstream(one))
+    await two.server.following.attach(two.upstream(one))
     await streaming(one, two)
 
 
@@ -227,7 +227,7 @@ async def _exists(member: Member, table: str) -> bool:
 
 
 async def _senders(member: Member, number: int) -> bool:
-    return len(await member.server.replication()) == number
+    return len(await member.server.queries.replication()) == number
 
 
 async def _startup_waits(member: Member) -> bool:
@@ -235,5 +235,5 @@ async def _startup_waits(member: Member) -> bool:
 
 
 async def _replayed(member: Member, lsn: int) -> bool:
-    status = await member.server.status()
+    status = await member.server.queries.status()
     return status is not None and status.replayed_lsn >= lsn

@@ -84,7 +84,7 @@ async def test_a_former_primary_past_the_fork_is_rewound_before_it_takes_connect
     session = await _begin(one.member)
     for site in (two, three):
         await site.counts(3)
-        await site.member.server.cut_stream()
+        await site.member.server.following.cut_stream()
     await write(one, 5)
     await one.crash()
     session.terminate()

@@ -57,7 +57,7 @@ async def test_a_summarizer_that_is_off_is_not_behind(box: Box) -> None:
     one = await box.primary(parameters={"shared_buffers": "16MB", "summarize_wal": "off"})
     await _write(one)
     assert one.children("walsummarizer") == []
-    assert await one.server.unsummarized() is None
+    assert await one.server.queries.unsummarized() is None
 
 
 async def test_the_controller_is_told_and_a_peer_does_not_wait_for_it(
@@ -110,12 +110,12 @@ async def _write(member: Member) -> None:
 
 
 async def _near(member: Member) -> bool:
-    behind = await member.server.unsummarized()
+    behind = await member.server.queries.unsummarized()
     return behind is not None and behind < SEGMENT_SIZE
 
 
 async def _far(member: Member) -> bool:
-    behind = await member.server.unsummarized()
+    behind = await member.server.queries.unsummarized()
     return behind is not None and behind >= 3 * SEGMENT_SIZE
 
 
@@ -126,13 +126,13 @@ async def test_one_that_sleeps_after_an_error_is_gone_before_a_planned_stop(box:
     try:
         await _write(one)
         await one.sql("CHECKPOINT")  # a summary ends there, and can't be written
-        await eventually(one.server.summarizer_failed, "it failed", within=AWAKE)
+        await eventually(one.server.repair.summarizer_failed, "it failed", within=AWAKE)
         here = _Here(one)
         with ExitStack() as stopping:
             await disable_for_shutdown(here, "", stopping)  # type: ignore[arg-type]  # all that it needs of an instance
             assert one.children("walsummarizer") == []
             assert not here.summarizes
-        assert not await one.server.summarizer_failed()
+        assert not await one.server.repair.summarizer_failed()
     finally:
         folder.chmod(0o700)
     assert here.summarizes
@@ -148,8 +148,8 @@ async def test_one_that_sleeps_does_not_hold_up_a_promotion(box: Box) -> None:
     await eventually(lambda: _near(two), "it has read all there is", within=AWAKE)
     await asyncio.sleep(43)  # the sleep of now lasts for 25 s, also where PostgreSQL wrote a record after 15
     one.kill()
-    await two.server.cut_stream()
-    await two.server.promote(2, timeout=5)
+    await two.server.following.cut_stream()
+    await two.server.promotion.promote(2, timeout=5)
 
 
 @asynccontextmanager
@@ -162,9 +162,9 @@ async def _heir_whose_summarizer_fails(box: Box) -> AsyncIterator[Member]:
     try:
         await _write(one)
         await one.sql("CHECKPOINT")  # a summary ends there
-        await eventually(two.server.summarizer_failed, "it failed", within=AWAKE)
+        await eventually(two.server.repair.summarizer_failed, "it failed", within=AWAKE)
         one.kill()
-        await two.server.cut_stream()
+        await two.server.following.cut_stream()
         yield two
     finally:
         folder.chmod(0o700)
@@ -176,7 +176,7 @@ async def test_one_that_fails_does_not_hold_up_a_promotion(box: Box) -> None:
         with ExitStack() as promoting:
             await disable_for_promotion(here, promoting)  # type: ignore[arg-type]  # all that it needs of an instance
             await here.apply()
-            await two.server.promote(2)
+            await two.server.promotion.promote(2)
         assert here.summarizes
 
 
@@ -187,15 +187,15 @@ async def test_a_second_attempt_leaves_it_off(box: Box) -> None:
             with ExitStack() as promoting:
                 await disable_for_promotion(here, promoting)  # type: ignore[arg-type]  # all that it needs of an instance
                 await here.apply()
-                await two.server.summarizer_gone()
+                await two.server.repair.summarizer_gone()
         assert two.children("walsummarizer") == []
 
 
 async def test_a_promotion_that_was_given_up_too_early_is_waited_for_again(box: Box) -> None:
     async with _heir_whose_summarizer_fails(box) as two:
         with pytest.raises(Unavailable):
-            await two.server.promote(2, timeout=4)
-    assert (await two.server.promote(2, timeout=60)).timeline == 2
+            await two.server.promotion.promote(2, timeout=4)
+    assert (await two.server.promotion.promote(2, timeout=60)).timeline == 2
 
 
 class _Here:
@@ -205,7 +205,7 @@ class _Here:
         self.member, self.server, self.summarizes, self.door = member, member.server, True, "open"
 
     async def apply(self) -> None:
-        await self.server.configure(replace(self.member.settings, summarize=self.summarizes))
+        await self.server.lifecycle.configure(replace(self.member.settings, summarize=self.summarizes))
 
 
 @pytest.fixture(autouse=True)

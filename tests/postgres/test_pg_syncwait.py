@@ -25,8 +25,8 @@ async def one(box: Box) -> Member:
     """A primary whose commits wait for a standby that is not there yet."""
     member = await box.primary(preload=LIBRARIES)
     await member.sql("CREATE TABLE t (i int PRIMARY KEY, j text)", synchronous_commit="local")
-    await member.server.set_standby_names(NOBODY)
-    assert await member.server.probe_sync_rep()
+    await member.server.quorum.set_standby_names(NOBODY)
+    assert await member.server.quorum.probe_sync_rep()
     return member
 
 
@@ -117,8 +117,8 @@ async def test_two_phase_commits_wait_and_are_lost_too(box: Box) -> None:
         parameters={"shared_buffers": "16MB", "max_prepared_transactions": "5"},
     )
     await one.sql("CREATE TABLE t (i int PRIMARY KEY)", synchronous_commit="local")
-    await one.server.set_standby_names(NOBODY)
-    assert await one.server.probe_sync_rep()
+    await one.server.quorum.set_standby_names(NOBODY)
+    assert await one.server.quorum.probe_sync_rep()
     prepare = "BEGIN; INSERT INTO t VALUES (1); PREPARE TRANSACTION 'x'"
     await _cancel_in_the_wait(one, await one.connect(), prepare)
     assert await one.value("SELECT gid FROM pg_prepared_xacts") == "x"
@@ -131,7 +131,7 @@ async def test_two_phase_commits_wait_and_are_lost_too(box: Box) -> None:
 async def test_the_row_is_there_when_the_standby_comes(box: Box, one: Member) -> None:
     await _cancel_in_the_wait(one, await one.connect(), "INSERT INTO t VALUES (7)")
     two = await box.standby(2, one, preload=LIBRARIES)
-    await one.server.set_standby_names(render_names(1, [two.name]))
+    await one.server.quorum.set_standby_names(render_names(1, [two.name]))
     await streaming(one, two)
     await one.sql("INSERT INTO t VALUES (8)", synchronous_commit="remote_apply")
     assert await _rows(two) == [7, 8]
@@ -176,8 +176,8 @@ async def test_without_the_library_the_answer_is_a_success_with_a_warning(box: B
     """What it is there for; and the proof that the tests above can fail."""
     one = await box.primary()
     await one.sql("CREATE TABLE t (i int PRIMARY KEY)", synchronous_commit="local")
-    await one.server.set_standby_names(NOBODY)
-    assert await one.server.probe_sync_rep()
+    await one.server.quorum.set_standby_names(NOBODY)
+    assert await one.server.quorum.probe_sync_rep()
     done = await _psql_cancelled(one)
     assert (done.returncode, "INSERT 0 1" in done.stdout) == (0, True)
     assert "canceling wait for synchronous replication" in done.stderr

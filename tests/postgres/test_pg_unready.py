@@ -60,12 +60,12 @@ async def _parted(box: Box) -> tuple[Member, Member, LeaseState]:
     await one.sql("CREATE TABLE here (i int)")
     end = int(str(await one.value("SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint")))
     await eventually(lambda: _received(two, end), "it arrived")
-    await two.server.cut_stream()
+    await two.server.following.cut_stream()
     await one.sql("SELECT pg_logical_emit_message(true, 'm', repeat('x', 100000))", synchronous_commit="local")
     one.kill()
-    await two.server.ensure_slots({one.slot: None})
-    await two.server.set_standby_names(render_names(1, [one.name]))
-    fork = (await two.server.promote(TIMELINE)).switch_lsn
+    await two.server.slots.ensure_slots({one.slot: None})
+    await two.server.quorum.set_standby_names(render_names(1, [one.name]))
+    fork = (await two.server.promotion.promote(TIMELINE)).switch_lsn
     return one, two, LeaseState(
         epoch=2, holder=_name(two), bootstrap="orders-1", mode="quorum", voters=(_name(one),), k=1,
         lineage=(Switch(TIMELINE, 1, fork),), claimed=TIMELINE,
@@ -88,41 +88,43 @@ async def _received(member: Member, end: int) -> bool:
 
 async def test_a_former_primary_that_recovers_for_long_vouches_for_nothing(box: Box) -> None:
     one, two, lease = await _parted(box)
-    start = asyncio.create_task(one.server.start_standby(None))
+    start = asyncio.create_task(one.server.lifecycle.start_standby(None))
     await eventually(lambda: one.children("startup"), "it recovers")
     (startup,) = one.children("startup")
     os.kill(startup, signal.SIGSTOP)
-    assert await one.server.status() is None
+    assert await one.server.queries.status() is None
     assert not await _looks(one, two, lease, within=5)
     os.kill(startup, signal.SIGCONT)
     await start
-    record = await two.server.write_record()
+    record = await two.server.quorum.write_record()
     for _ in range(20):
-        assert await two.server.flushed_by(record, [one.name], fork=lease.lineage[0].lsn) == [], "it has none of it"
+        assert await two.server.quorum.flushed_by(record, [one.name], fork=lease.lineage[0].lsn) == [], (
+            "it has none of it"
+        )
         await asyncio.sleep(0.1)
 
 
 async def test_a_rewound_one_gets_the_wal_that_it_lacks(box: Box) -> None:
     one, two, lease = await _parted(box)
     writer = asyncio.create_task(_write(two))
-    assert (await one.server.rewind(one.upstream(two))).done
+    assert (await one.server.cloning.rewind(one.upstream(two))).done
     writer.cancel()
     with pytest.raises(Unavailable, match="still starting"):
-        await one.server.start_standby(None, timeout=3)
+        await one.server.lifecycle.start_standby(None, timeout=3)
     assert await _looks(one, two, lease, within=20)
     await streaming(two, one)
-    await eventually(one.server.status, "it is consistent")
+    await eventually(one.server.queries.status, "it is consistent")
 
 
 async def _both_words(member: Member) -> tuple[WalPosition, WalPosition | None]:
     """How far its WAL reaches after a start without upstream: by its own word, and by the files alone."""
-    assert await member.server.stop("fast")
-    await member.server.start_standby(None)
-    said = await member.server.vote_position()
-    await eventually(member.server.sleeps_over, "it is at rest")
-    over = member.server.sleeps_over()
+    assert await member.server.lifecycle.stop("fast")
+    await member.server.lifecycle.start_standby(None)
+    said = await member.server.following.vote_position()
+    await eventually(member.server.waldump.sleeps_over, "it is at rest")
+    over = member.server.waldump.sleeps_over()
     assert over is not None
-    return said, await member.server.unasked_end(over[1])
+    return said, await member.server.waldump.unasked_end(over[1])
 
 
 async def test_the_end_of_the_wal_is_found_as_recovery_finds_it(box: Box) -> None:
@@ -140,12 +142,12 @@ async def test_the_end_of_the_wal_is_found_as_recovery_finds_it(box: Box) -> Non
         assert said == found, write
         assert said.lsn >= end
         await two.sql("CHECKPOINT")  # old files become the next ones, with their old pages
-        await two.server.attach(two.upstream(one))
+        await two.server.following.attach(two.upstream(one))
         await streaming(one, two)
     await dies_in_the_middle_of_a_record(one, two)
     said, found = await _both_words(two)
     assert said == found
-    await two.server.promote(TIMELINE)
+    await two.server.promotion.promote(TIMELINE)
     await two.sql("CREATE TABLE there (i int)", synchronous_commit="local")
     said, found = await _both_words(two)
     assert said == found

@@ -54,7 +54,7 @@ class Api:
         self._instance = instance
         self._tls = tls
         self._elect, self._won, self._switchover, self._restart = elect, won, switchover, restart
-        self._summaries = SummarizerLag(instance.server.unsummarized)
+        self._summaries = SummarizerLag(instance.server.queries.unsummarized)
         self._runner: web.AppRunner | None = None
         self._probes: Probes | None = None
 
@@ -157,7 +157,7 @@ class Api:
             upstream.grant_clone_permit(instance, member.instance)
         if body.get("done"):
             instance.permits.pop(member.instance, None)
-        await instance.server.ensure_slots({slot_name(i): None for i in instance.others})
+        await instance.server.slots.ensure_slots({slot_name(i): None for i in instance.others})
         return {"slot": slot_name(member.instance)}
 
     async def upstream(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:
@@ -210,7 +210,7 @@ class Api:
         at, status = time.time(), await instance.look()  # read the clock first; commit timestamps use the same one
         if status is None or status.in_recovery:
             raise Unavailable(f"{instance.env.instance} does not accept writes yet")
-        return {"at": at, "timeline": status.timeline, "lsn": format_lsn(await instance.server.end_segment())}
+        return {"at": at, "timeline": status.timeline, "lsn": format_lsn(await instance.server.quorum.end_segment())}
 
     def _ready(self) -> tuple[bool, str]:
         instance = self._instance

@@ -313,11 +313,11 @@ class Instance:
 
     async def look(self, *, timeout: float = 1.0) -> ServerStatus | None:
         """Poll PostgreSQL and record the result. Return None if it does not respond."""
-        status = await self.server.status(timeout=timeout)
+        status = await self.server.queries.status(timeout=timeout)
         if status is not None:
             self.status = status
             self.system_identifier = status.system_identifier
-            before_promotion = status.in_recovery and self.server.leads  # the query raced with the promotion
+            before_promotion = status.in_recovery and self.server.handle.leads  # the query raced with the promotion
             if self.server_role in ("starting", "primary", "standby") and not before_promotion:
                 self.server_role = "standby" if status.in_recovery else "primary"
         return status
@@ -325,7 +325,7 @@ class Instance:
     async def position(self) -> WalPosition:
         """Return the end of this member's WAL, for elections. Raises Unavailable."""
         with self.wanted_stop():  # removing an abandoned timeline restarts the standby
-            return await self.server.vote_position()
+            return await self.server.following.vote_position()
 
     # --- heartbeat --------------------------------------------------------------------------------------------
 

@@ -172,7 +172,7 @@ class Loop:
             told_since=(told := max(instance.leases.watched_since, instance.leases.read_since)),
             heard=instance.heard_since(told),
             filled_by=await self._filled_by(),
-            beside=await instance.server.beside() if instance.server_role == "stopped" else (),
+            beside=await instance.server.restored.beside() if instance.server_role == "stopped" else (),
             gives_way=instance.gives_way,
             outdated=instance.outdated,
             api_away=instance.api_away,
@@ -189,12 +189,12 @@ class Loop:
         found, role_now = "", instance.server_role
         rests = role_now in ("stopped", "standby") and data in ("primary", "standby")
         if lease is not None and instance.is_holder and stale_volume.check_applies(lease) and rests:
-            control = self._control if role_now == "stopped" else await instance.server.control_data()
+            control = self._control if role_now == "stopped" else await instance.server.datadir.control_data()
             assert control is not None
             timeline = max(control.timeline, control.minimum_recovery_timeline)
             # WAL before the last checkpoint may have been removed normally.
             past = lease.wal is None or lease.wal.lsn <= control.checkpoint
-            reaches = past or (lease.wal is not None and await instance.server.reaches(lease.wal.lsn))
+            reaches = past or (lease.wal is not None and await instance.server.following.reaches(lease.wal.lsn))
             found = stale_volume.stale_reason(stale_volume.VolumeFacts(lease, timeline, reaches))
         if found != instance.outdated:
             instance.outdated = found
@@ -205,13 +205,13 @@ class Loop:
         lease = self._instance.lease
         if lease is None or lease.filling is None:
             return ""
-        return await self._instance.server.filled_by()
+        return await self._instance.server.restored.filled_by()
 
     async def _data(self) -> role.Data:
         instance = self._instance
         lease = instance.lease
         try:
-            control = await instance.server.control_data()
+            control = await instance.server.datadir.control_data()
         except Corrupt as e:
             if lease is not None and lease.replacing:
                 return "broken"  # a Restore replaces the data, possibly because of this corruption
@@ -222,7 +222,7 @@ class Loop:
             return "none"
         instance.system_identifier = control.system_identifier
         self._timeline, self._control = max(control.timeline, control.minimum_recovery_timeline), control
-        return await instance.server.kind()
+        return await instance.server.datadir.kind()
 
     # --- creating a cluster or a member -------------------------------------------------------------------------
 
@@ -232,7 +232,7 @@ class Loop:
         try:
             made = instance.files.renew_incarnation(instance.env.claim_uid)
             instance.me = Member(instance.env.instance, made.id)
-            instance.system_identifier = await instance.server.initdb()
+            instance.system_identifier = await instance.server.datadir.initdb()
         finally:
             instance.busy = ""
         return 0.0
@@ -241,7 +241,7 @@ class Loop:
         instance = self._instance
         me, identifier = instance.me, instance.system_identifier
         assert me is not None
-        line = await instance.server.history()
+        line = await instance.server.datadir.history()
         heard = [instance.promised, instance.promise_heard]
         async with instance.control:
             state = await instance.leases.change(
@@ -273,7 +273,7 @@ class Loop:
         async with instance.control:
             made = instance.files.renew_incarnation(instance.env.claim_uid)
             instance.me, instance.following = Member(instance.env.instance, made.id), None
-            await instance.server.exchange(lease.filling.restore)
+            await instance.server.restored.exchange(lease.filling.restore)
         log.warning("switched to the data of Restore %s; the previous data directory is kept", lease.filling.restore)
         return 0.0
 
@@ -316,7 +316,7 @@ class Loop:
             # Some standbys never accept connections without an upstream. The `follow` step attaches those.
             wait = START_WAIT if upstream is not None else ORPHAN_WAIT
             try:
-                await instance.server.start_standby(upstream, line=line, timeout=wait)
+                await instance.server.lifecycle.start_standby(upstream, line=line, timeout=wait)
                 instance.server_role = "standby"
                 log_transition(instance, "start-standby")
             finally:  # a standby can start streaming long before it accepts connections

@@ -59,7 +59,7 @@ TLS_BUFFER = 32 * 1024
 async def _list_replaced_data(instance: Instance) -> tuple[str, ...]:
     """Return the in-place Restores whose replaced data is still here. On an error, assume that some data is."""
     try:
-        return await instance.server.kept()
+        return await instance.server.restored.kept()
     except (MatriarchError, OSError) as e:
         log.warning("cannot list the data that a Restore replaced: %s", e)
         return ("unknown",)
@@ -222,7 +222,7 @@ class Agent:
             await sleep_aligned(30.0)
             if self.tls.refresh():
                 log.info("reloading TLS: the certificate changed")
-            await self.instance.server.reload_tls()
+            await self.instance.server.lifecycle.reload_tls()
 
     async def _switchover(self, heir: Member) -> None:
         try:
@@ -238,7 +238,7 @@ class Agent:
         if instance.server_role == "primary":  # do most of the shutdown checkpoint while clients can still connect
             instance.restarts = True
             with contextlib.suppress(MatriarchError):
-                await instance.server.checkpoint(timeout=demotion.CHECKPOINT_WAIT)
+                await instance.server.quorum.checkpoint(timeout=demotion.CHECKPOINT_WAIT)
             instance.restarts = False
         instance.busy = "restarting"
         stopping = contextlib.ExitStack()
@@ -276,7 +276,7 @@ async def connect(env: Environment) -> tuple[Instance, Tls]:
     instance = Instance(
         env, files, kube, leases, supervisor, heartbeat, server, Routing(kube, env), peers, addresses=addresses
     )
-    await server.settle()
+    await server.datadir.settle()
     if await _holds_data(server):
         known = await asyncio.to_thread(files.ensure_incarnation, env.claim_uid)
     instance.me = Member(env.instance, known.id) if known else None
@@ -303,7 +303,7 @@ async def forget_deadline(supervisor: SupervisorClient) -> None:
 async def _holds_data(server: Server) -> bool:
     """Return whether the volume holds data, even unreadable data. Its fate is decided later, based on the Lease."""
     try:
-        return await server.control_data() is not None
+        return await server.datadir.control_data() is not None
     except Corrupt as e:
         log.error("%s", e)
         return True

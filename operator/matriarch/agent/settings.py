@@ -79,14 +79,14 @@ async def _apply(instance: Instance, names: str, door: Door) -> None:
         _uses_archive_timeout(instance),
     )
     wanted = (config, door, *here)
-    if instance.applied == wanted and not instance.server.held_up:
+    if instance.applied == wanted and not instance.server.handle.held_up:
         return
     only_the_door = instance.applied in [(config, other, *here) for other in get_args(Door) if other != door]
     instance.applied = None  # so that a failure below is retried
     if only_the_door:  # fast path: clients must not wait for a full reconfiguration
-        await instance.server.set_door(door)
+        await instance.server.lifecycle.set_door(door)
     else:
-        await instance.server.configure(server_settings(instance, names, door=door))
+        await instance.server.lifecycle.configure(server_settings(instance, names, door=door))
     if door == "closed":
         await _disconnect_clients(instance)
     instance.closed_by = config.closed_by if door == "closed" else ""
@@ -96,7 +96,7 @@ async def _apply(instance: Instance, names: str, door: Door) -> None:
 async def _disconnect_clients(instance: Instance) -> None:
     """Terminate all client sessions. This is best effort on a standby, which takes no writes and has other work."""
     try:
-        await instance.server.send_clients_away()
+        await instance.server.following.send_clients_away()
     except Unavailable as e:
         if instance.server_role == "primary":
             raise

@@ -19,7 +19,7 @@ async def instance_status(instance: Instance) -> dict[str, Any]:
     senders: list[WalSender] = []
     if status is not None:
         try:
-            senders = await instance.server.replication()
+            senders = await instance.server.queries.replication()
         except MatriarchError:
             senders = []
     lease, me, env = instance.lease, instance.me, instance.env
@@ -158,6 +158,6 @@ def _disk(instance: Instance) -> dict[str, Any]:
 async def _logical(instance: Instance) -> list[str]:
     """Return the logical slots that would be usable here after a promotion."""
     try:
-        return sorted(s.name for s in await instance.server.logical_slots() if s.whole)
+        return sorted(s.name for s in await instance.server.logical.logical_slots() if s.whole)
     except MatriarchError:
         return []

@@ -49,24 +49,24 @@ async def test_a_switchover_and_a_failover_without_any_archiver(box: Box) -> Non
     await eventually(lambda: finished <= ready(two), "the replica holds them back too")
 
     began = time.monotonic()
-    assert await one.server.stop("fast")
+    assert await one.server.lifecycle.stop("fast")
     assert time.monotonic() - began < STOP
     began = time.monotonic()
-    promotion = await two.server.promote(5)
+    promotion = await two.server.promotion.promote(5)
     assert time.monotonic() - began < STOP
     assert promotion.line == (Switch(5, 1, promotion.switch_lsn),)
     assert finished <= ready(two)  # the new primary will store what the old one did not
     assert "00000005.history" in ready(two)
-    await two.server.ensure_slots({one.slot: None})
-    await one.server.start_standby(one.upstream(two), line=promotion.line)
+    await two.server.slots.ensure_slots({one.slot: None})
+    await one.server.lifecycle.start_standby(one.upstream(two), line=promotion.line)
     await streaming(two, one)
 
-    await two.server.set_standby_names("")
+    await two.server.quorum.set_standby_names("")
     await switch(two, 2)
     await eventually(lambda: {n for n in ready(two) if n.startswith("00000005000")} <= ready(one), "as before")
     two.kill()
     began = time.monotonic()
-    again = await one.server.promote(6)
+    again = await one.server.promotion.promote(6)
     assert time.monotonic() - began < STOP
     assert [s.timeline for s in again.line] == [5, 6]
     assert finished <= ready(one)
@@ -119,13 +119,13 @@ async def test_what_replicas_mark_at_a_failover_is_no_matter_of_dispute(box: Box
         assert await refusals(one, archiver) == {}
     one.kill()
 
-    promotion = await two.server.promote(5)
+    promotion = await two.server.promotion.promote(5)
     fork = segment_name(1, promotion.switch_lsn)
-    await two.server.ensure_slots({m.slot: None for m in (three, four)})
+    await two.server.slots.ensure_slots({m.slot: None for m in (three, four)})
     for member in (three, four):
-        await member.server.attach(member.upstream(two))
+        await member.server.following.attach(member.upstream(two))
         await streaming(two, member)
-    await two.server.set_standby_names("")
+    await two.server.quorum.set_standby_names("")
     await switch(two, 2)
     last = sorted(n for n in ready(two) if n.startswith("00000005") and len(n) == 24)[-1]
     async with archiving(two, tmp_path, leads=True) as archiver:
@@ -141,15 +141,15 @@ async def test_switching_it_off_lets_the_wal_go_before_the_restart(box: Box) -> 
     one = await box.primary(archive="on")
     await switch(one, 3)
     assert len(ready(one)) >= 3
-    await one.server.configure(replace(one.settings, archive="off"))
-    status = await one.server.status()
+    await one.server.lifecycle.configure(replace(one.settings, archive="off"))
+    status = await one.server.queries.status()
     assert status is not None
     assert "archive_mode" in status.pending_restart
     await switch(one, 1)  # wakes PostgreSQL's archiver up
     await eventually(lambda: not ready(one), "nothing is held back any more", within=90)
-    assert await one.server.stop("fast")
+    assert await one.server.lifecycle.stop("fast")
     one.settings = replace(one.settings, archive="off")
-    await one.server.start_primary()
+    await one.server.lifecycle.start_primary()
     assert await one.value("SHOW archive_mode") == "off"
 
 
@@ -176,6 +176,6 @@ async def test_a_segment_is_ended_once(box: Box) -> None:
     one = await box.primary(archive="on")
     await one.sql("CREATE TABLE t (i int)")
     committed = await one.value("SELECT pg_current_wal_lsn()::text")
-    end = await one.server.end_segment()
+    end = await one.server.quorum.end_segment()
     assert end > parse_lsn(committed)
     assert segment_name(1, end - 1) in ready(one)

@@ -53,8 +53,8 @@ async def backed_up(box: Box, folder: Path) -> None:
     """With all that the agent gives a primary; what it names outside of its data is gone afterwards."""
     member = await box.primary(preload=(SYNC_WAIT, DOOR, "pg_stat_statements"), archive="on")
     await member.sql("CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
-    await member.server.set_standby_names(NOBODY)
-    await member.server.configure(replace(member.settings, standby_names=NOBODY, read_only=True, delay=3600))
+    await member.server.quorum.set_standby_names(NOBODY)
+    await member.server.lifecycle.configure(replace(member.settings, standby_names=NOBODY, read_only=True, delay=3600))
     where = f"postgresql://postgres@/postgres?host={member.paths.socket_dir}&port={box.port}"
     request = PhysicalBackupRequest(
         store=local(folder), server=Server.from_url(where), pgdata=member.paths.pgdata, cluster=CLUSTER, key=KEY

@@ -14,6 +14,7 @@ from matriarch.agent.settings import apply_config
 from matriarch.agent.volume.disk_space import Space
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.config.preload import Door
+from tests.unit.support.agent_fakes import FakeServer
 
 DOCUMENT: dict[str, Any] = {
     "generation": 3,
@@ -24,7 +25,7 @@ DOCUMENT: dict[str, Any] = {
 }
 
 
-class Server:
+class Server(FakeServer):
     """Somebody stays for as many looks as `stays` says."""
 
     held_up = False

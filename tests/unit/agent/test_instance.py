@@ -13,6 +13,7 @@ from matriarch.agent.election.leases import Leases
 from matriarch.agent.instance import Instance
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
+from tests.unit.support.agent_fakes import FakeServer
 
 ME = Member("orders-1", "a" * 12)
 LEASE = LeaseState(3, ME, "orders-1", mode="alone", system_identifier="7")
@@ -52,14 +53,14 @@ async def test_the_role_by_a_look(was: str, in_recovery: bool, leads: bool, is_n
     async def look(**_: object) -> Any:
         return status
 
-    made = instance(SimpleNamespace(status=look, leads=leads))
+    made = instance(FakeServer(status=look, leads=leads))
     made.server_role = was  # type: ignore[assignment]
     assert await made.look() is status
     assert made.server_role == is_now
 
 
 def test_nothing_is_thrown_away_by_a_lease_that_may_be_old() -> None:
-    made = instance(SimpleNamespace())
+    made = instance(FakeServer())
     assert made.not_by_a_copy(LEASE) == ""
     made.leases.fresh = False
     assert "has not been read" in made.not_by_a_copy(LEASE)
@@ -83,7 +84,7 @@ def test_nothing_is_thrown_away_by_a_lease_that_may_be_old() -> None:
 def test_a_replica_that_is_late_holds_up_no_vacuum(
     wish: dict[str, Any], votes: bool, copies: bool, feedback: bool
 ) -> None:
-    made = instance(SimpleNamespace())
+    made = instance(FakeServer())
     made.me, made.config = ME, ClusterConfig(1, ("orders-1",), 0, required=False, **wish)
     made.leases.state = replace(LEASE, voters=(ME,) if votes else ())
     assert (made.copies_slots, made.gives_feedback) == (copies, feedback)

@@ -35,6 +35,7 @@ from matriarch.resources.archive import keys
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import KEY, config
 from matriarch.resources.pod import pod, pod_hash
+from tests.unit.support.agent_fakes import FakeServer
 from tests.unit.support.cluster_world import world
 
 S3 = {"bucket": "backups", "prefix": "a/", "endpoint": "https://s3.example", "credentials": {"secretName": "s3"}}
@@ -274,9 +275,7 @@ def an_instance(tmp_path: Path, wish: ArchiveSettings | None) -> Any:
     return SimpleNamespace(
         config=SimpleNamespace(archive=wish, uid="u"),
         env=SimpleNamespace(namespace="prod", cluster="orders"),
-        server=SimpleNamespace(
-            paths=SimpleNamespace(pgdata=tmp_path / "pgdata", volume=tmp_path), postmaster=lambda: None
-        ),
+        server=FakeServer(paths=SimpleNamespace(pgdata=tmp_path / "pgdata", volume=tmp_path), postmaster=lambda: None),
         server_role="primary",
         is_holder=True,
         lease=None,

@@ -23,6 +23,7 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.kube.errors import Conflict
 from matriarch.postgres.timeline import WalPosition
+from tests.unit.support.agent_fakes import FakeServer
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 WAL = 100 << 20
@@ -84,7 +85,7 @@ class Beats:
         self.view = replace(self.view, peers=tuple(of.values()))
 
 
-class Postgres:
+class Postgres(FakeServer):
     """A standby whose WAL ends at `lsn`."""
 
     leads = False

@@ -181,7 +181,7 @@ async def _promotion_blocker(instance: Instance) -> str:
     if left <= LONG_REPLAY:
         return ""
     with contextlib.suppress(Unavailable):  # a query may block replay; a promise would end the sessions too (L10)
-        await instance.server.end_client_sessions()
+        await instance.server.following.end_client_sessions()
     return f"{instance.env.instance} has {left >> 20} MiB of WAL to replay before it can be promoted"
 
 

@@ -71,7 +71,7 @@ async def _replay_progresses(instance: Instance) -> bool:
         return False
     if before is None or boottime() - instance.served < PROMOTION:
         return False
-    now = await instance.server.status()
+    now = await instance.server.queries.status()
     if now is None:
         return False
     instance.status = now

@@ -45,7 +45,7 @@ async def take_over(instance: Instance, epoch: int) -> int:
         )
         if why := takeover.refusal(facts):
             raise Refused(why, reason="NotNow")
-        await instance.server.cut_stream()
+        await instance.server.following.cut_stream()
         instance.following = None
         position = await instance.position()
         heard = max((instance.promise_heard, *(int(a.get("promised") or 0) for a in answers)))

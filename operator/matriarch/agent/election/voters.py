@@ -64,7 +64,7 @@ class Voters:
         instance, lease = self.instance, self.instance.lease
         if lease is None or lease.mode != "quorum" or instance.leases.settled:
             return
-        rule = parse_names(await instance.server.standby_names())
+        rule = parse_names(await instance.server.quorum.standby_names())
         guard = Guard(tuple(v for v in lease.voters if str(v) in rule.names), max(rule.k, lease.k))
         if len(guard.voters) >= guard.k and guard != Guard(lease.voters, lease.k):
             instance.vouching = guard
@@ -158,7 +158,7 @@ class Voters:
                 match step:
                     case "probe":
                         await self._name(NOBODY)
-                        if not await instance.server.probe_sync_rep():
+                        if not await instance.server.quorum.probe_sync_rep():
                             raise Unavailable(
                                 "cannot confirm that commits wait under the new synchronous_standby_names"
                             )
@@ -169,7 +169,9 @@ class Voters:
                             render_names(change.k, new) if change.mode == "quorum" else self._alone_names()
                         )
                     case "barrier":
-                        await instance.server.barrier(new, change.k, also=old, timeout=self._barrier_within(change))
+                        await instance.server.quorum.barrier(
+                            new, change.k, also=old, timeout=self._barrier_within(change)
+                        )
                     case "lease":
                         # Voters may elect as soon as this write is applied, even if its response is lost. No voter
                         # grants a peer lease before then, and renewals may be slow, so fencing starts with the longer
@@ -244,7 +246,7 @@ class Voters:
         if self.names == value:
             return
         self.names = None
-        await self.instance.server.set_standby_names(value)
+        await self.instance.server.quorum.set_standby_names(value)
         self.names = value
 
     def patience(self, begun: int, latest: int, ended: Member | None) -> int:

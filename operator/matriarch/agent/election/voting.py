@@ -74,9 +74,9 @@ async def promise(instance: Instance, epoch: int, *, to_another: bool) -> dict[s
         await persist_promise(instance, epoch)
         sight = instance.sight()  # read after the promise is in force, so that it includes every peer lease granted
         instance.following = None
-        await instance.server.cut_stream()
+        await instance.server.following.cut_stream()
         with contextlib.suppress(Unavailable):  # the promise does not depend on this; replay may just be slower
-            await instance.server.end_client_sessions()
+            await instance.server.following.end_client_sessions()
         position = await instance.position()
         log.info("promised epoch %d at timeline %d, LSN %X", epoch, position.timeline, position.lsn)
         return {

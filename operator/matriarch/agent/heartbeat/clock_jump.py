@@ -49,7 +49,7 @@ async def _recheck_lease(instance: Instance) -> None:
         log.warning("the node's clock jumped; clients are blocked until the Lease is read again")
         instance.door, instance.door_reason = "closed", "the node's clock jumped"
         await apply_config(instance, standby_names(instance.lease, instance.config.wish), door="waits")
-        await instance.server.end_client_sessions()
+        await instance.server.following.end_client_sessions()
     await instance.leases.read(wait=1.0)
     instance.clock_jumped = False
     instance.nudge()

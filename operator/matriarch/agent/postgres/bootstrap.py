@@ -10,7 +10,7 @@ import os
 
 import asyncpg
 
-from matriarch.agent.postgres.external_source import ExternalSource
+from matriarch.agent.postgres.handle import ServerHandle
 from matriarch.postgres.config.pgbouncer import LOOKUP, LOOKUP_SCHEMA, POOLER_ROLE
 from matriarch.postgres.conninfo import CLONE_ROLE, REWIND_ROLE, STREAM_ROLE
 from matriarch.postgres.scram import matches, verifier
@@ -72,10 +72,15 @@ SELECT format('GRANT CONNECT ON DATABASE %I TO %I', d.datname, r.rolname) FROM p
 """  # noqa: S608 - only constants are interpolated
 
 
-class Bootstrap(ExternalSource):
+class Bootstrap:
+    """Create the roles and the application database."""
+
+    def __init__(self, handle: ServerHandle) -> None:
+        self._handle = handle
+
     async def admit(self, *, timeout: float = 10.0) -> None:
         """Grant CONNECT to Matriarch's roles wherever they lack it, including in new or newly restricted databases."""
-        async with self._sessions.new("grant CONNECT", timeout) as session:
+        async with self._handle.sessions.new("grant CONNECT", timeout) as session:
             for (statement,) in await session.fetch(_ADMIT):
                 await session.execute(statement)
 
@@ -98,7 +103,7 @@ class Bootstrap(ExternalSource):
         If this call created an empty database next to the differently named one that the data was bootstrapped with,
         return the name of that earlier database. Otherwise return an empty string.
         """
-        async with self._sessions.new("bootstrap", timeout) as session:
+        async with self._handle.sessions.new("bootstrap", timeout) as session:
             for role, rights in _ROLES.items():
                 await _ensure_role(session, role, f"{rights} NOSUPERUSER NOCREATEDB NOCREATEROLE PASSWORD NULL")
                 # A login trigger could lock these roles out by failing, blocking or writing. Most cannot write.
@@ -132,7 +137,7 @@ class Bootstrap(ExternalSource):
         await self.admit(timeout=timeout)
         # Catalog privileges are per database. Databases created later inherit them from template1.
         for each in dict.fromkeys(("postgres", "template1", *([database] if exists else []))):
-            async with self._sessions.new("bootstrap", timeout, database=each) as session:
+            async with self._handle.sessions.new("bootstrap", timeout, database=each) as session:
                 await session.execute(f"GRANT SELECT ON pg_catalog.pg_authid TO {BACKUP_ROLE}")
         return former
 

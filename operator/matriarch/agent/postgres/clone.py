@@ -19,8 +19,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from matriarch.agent.postgres import files, tls_files, tools, wal_files
-from matriarch.agent.postgres.base import DISK
+from matriarch.agent.postgres.datadir import DataDirectory
 from matriarch.agent.postgres.facts import CloneProgress, RewindResult
+from matriarch.agent.postgres.handle import DISK, ServerHandle
+from matriarch.agent.postgres.lifecycle import Lifecycle
 from matriarch.agent.postgres.waldump import WalDump
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.conninfo import CLONE_ROLE, REWIND_ROLE, Upstream, tool_conninfo
@@ -109,9 +111,16 @@ SELECT CASE WHEN pg_is_in_recovery() THEN true
 """
 
 
-class Cloning(WalDump):
-    # The source whose requested checkpoint is still running, and the earliest time for another request.
-    _hurried = ("", 0.0)
+class Cloning:
+    """Clone and rewind the data directory."""
+
+    def __init__(self, handle: ServerHandle, datadir: DataDirectory, lifecycle: Lifecycle, waldump: WalDump) -> None:
+        self._handle = handle
+        self._datadir = datadir
+        self._lifecycle = lifecycle
+        self._waldump = waldump
+        # The source whose requested checkpoint is still running, and the earliest time for another request.
+        self._hurried = ("", 0.0)
 
     async def clone(
         self, source: Upstream, *, progress: Progress | None = None, keep_old: bool = True, stall: float = 120.0
@@ -125,12 +134,12 @@ class Cloning(WalDump):
         Raise Refused while a server is running, Unavailable after `stall` seconds without progress, and Corrupt if the
         clone differs from what the source sent.
         """
-        await self._assert_stopped("clone")
+        await self._datadir.assert_stopped("clone")
         await self.assert_no_tablespaces()
-        await self._end_strays()
-        await files.in_thread(DISK, tls_files.copy_tls, self.paths)
-        new = self._folder("new")
-        for folder in (new, self._folder("wal")):
+        await self._datadir.kill_orphaned_tools()
+        await files.in_thread(DISK, tls_files.copy_tls, self._handle.paths)
+        new = self._datadir.sibling("new")
+        for folder in (new, self._datadir.sibling("wal")):
             await files.in_thread(stall, files.remove_tree, folder)
         conninfo = await self._conninfo(source, role=CLONE_ROLE, database=None, purpose="clone")
         if not keep_old:
@@ -139,10 +148,10 @@ class Cloning(WalDump):
         async with _removed_if_it_fails(new, stall):
             await self._copy_into(new, source, conninfo, stall, progress)
         # pg_basebackup has synced all files, so this rename is the commit point of the clone.
-        await files.in_thread(DISK, files.rename_durably, new, self._folder("ready"))
-        self._stream = None
-        self._as_primary = False
-        await files.in_thread(stall, self._complete_renames)
+        await files.in_thread(DISK, files.rename_durably, new, self._datadir.sibling("ready"))
+        self._handle.stream = None
+        self._handle.leads = False
+        await files.in_thread(stall, self._datadir.complete_renames)
 
     async def _copy_into(
         self, new: Path, source: Upstream, conninfo: str, stall: float, progress: Progress | None
@@ -150,9 +159,9 @@ class Cloning(WalDump):
         # Page checksums are not verified, because one bad page on the source would fail every clone after the whole
         # transfer. The manifest verifies the transfer, and physical backups verify the pages.
         copy = [
-            self._tool("pg_basebackup"), f"--pgdata={new}", f"--dbname={conninfo}", "--wal-method=stream",
+            self._handle.tool("pg_basebackup"), f"--pgdata={new}", f"--dbname={conninfo}", "--wal-method=stream",
             "--checkpoint=fast", "--no-verify-checksums", "--progress", "--no-password",
-            f"--label=clone of {self.identity.instance}",
+            f"--label=clone of {self._handle.identity.instance}",
         ]  # fmt: skip
         # Stream through the member's own slot. That advances it to the end of the clone's WAL, instead of leaving it
         # where it was created, possibly hours earlier.
@@ -165,7 +174,7 @@ class Cloning(WalDump):
         if done.status != 0:
             msg = f"{source.instance} could not be cloned: {done.complaint}"
             raise Unavailable(msg)
-        verify = [self._tool("pg_verifybackup"), "--progress", str(new)]
+        verify = [self._handle.tool("pg_verifybackup"), "--progress", str(new)]
         done = await tools.run(verify, stall=stall, on_line=_reporter("verify", progress))
         if done.status != 0:
             msg = f"the clone of {source.instance} is damaged: {done.complaint}"
@@ -177,7 +186,7 @@ class Cloning(WalDump):
 
         pg_basebackup writes a tablespace to the same path as on the source, and requires that directory to be empty.
         """
-        if await self.has_tablespaces():
+        if await self._datadir.has_tablespaces():
             msg = (
                 "cannot re-clone: the local data has a tablespace whose files would conflict with the clone. "
                 "Once the primary has no tablespaces, delete this instance's volume"
@@ -186,11 +195,13 @@ class Cloning(WalDump):
 
     def _remove_data(self) -> None:
         """Remove the data directory. Rename it first, so that what a crash leaves cannot be mistaken for valid data."""
-        new = self._folder("new")
-        files.remove_tree(self._folder("old"))  # Otherwise settle() would rename a leftover `pgdata.old` to `pgdata`.
+        new = self._datadir.sibling("new")
+        files.remove_tree(
+            self._datadir.sibling("old")
+        )  # Otherwise settle() would rename a leftover `pgdata.old` to `pgdata`.
         files.remove_tree(new)
-        if self.paths.pgdata.exists():
-            files.rename_durably(self.paths.pgdata, new)
+        if self._handle.paths.pgdata.exists():
+            files.rename_durably(self._handle.paths.pgdata, new)
             files.remove_tree(new)
 
     async def _assert_copied_by(self, source: Upstream, conninfo: str) -> None:
@@ -198,7 +209,7 @@ class Cloning(WalDump):
 
         This runs before the only local copy of the data is removed.
         """
-        ask = [self._tool("psql"), "--no-psqlrc", "--no-password", "--command=IDENTIFY_SYSTEM"]
+        ask = [self._handle.tool("psql"), "--no-psqlrc", "--no-password", "--command=IDENTIFY_SYSTEM"]
         done = await tools.run([*ask, f"--dbname={conninfo} replication=true"], timeout=30.0)
         if done.status != 0:
             msg = f"cannot start a clone from {source.instance}, so the local data is kept: {done.complaint}"
@@ -210,17 +221,17 @@ class Cloning(WalDump):
         `make` receives an empty directory, and must fill and sync it. Processes that it starts must use that directory
         as their working directory, so that a restarted agent can find and kill them.
         """
-        await self._assert_stopped("fill")
-        await self._end_strays()
-        new = self._folder("new")
+        await self._datadir.assert_stopped("fill")
+        await self._datadir.kill_orphaned_tools()
+        new = self._datadir.sibling("new")
         await files.in_thread(_REMOVAL, files.remove_tree, new)
         await files.in_thread(DISK, new.mkdir, 0o700)
         async with _removed_if_it_fails(new, _REMOVAL):
             await make(new)
-        await files.in_thread(DISK, files.rename_durably, new, self._folder("ready"))
-        self._stream = None
-        self._as_primary = False
-        await files.in_thread(_REMOVAL, self._complete_renames)
+        await files.in_thread(DISK, files.rename_durably, new, self._datadir.sibling("ready"))
+        self._handle.stream = None
+        self._handle.leads = False
+        await files.in_thread(_REMOVAL, self._datadir.complete_renames)
 
     async def rewind(self, source: Upstream, *, timeout: float = 300.0) -> RewindResult:
         """Use pg_rewind to undo the changes made here after the source's timeline forked.
@@ -229,33 +240,33 @@ class Cloning(WalDump):
         started and must be re-cloned. `timeout` is the limit in seconds for the preceding recovery, and then for each
         period without progress. Raise Refused while a server is running.
         """
-        await self._assert_stopped("rewind")
-        await self._end_strays()
-        marker = self._folder("rewinding")
+        await self._datadir.assert_stopped("rewind")
+        await self._datadir.kill_orphaned_tools()
+        marker = self._datadir.sibling("rewinding")
         if await files.in_thread(DISK, marker.exists):
             return RewindResult(done=False, unusable=True, reason="an earlier rewind did not finish")
         async with files.ends_within(timeout, "the old primary was not rewound"):
             if not await self._make_clean(timeout):
                 return RewindResult(done=False, reason="the data directory could not be shut down cleanly")
-        await files.in_thread(DISK, tls_files.copy_tls, self.paths)
+        await files.in_thread(DISK, tls_files.copy_tls, self._handle.paths)
         conninfo = await self._conninfo(source, role=REWIND_ROLE, database="postgres", purpose="rewind")
         argv = [
-            self._tool("pg_rewind"), f"--target-pgdata={self.paths.pgdata}", f"--source-server={conninfo}",
-            "--no-ensure-shutdown", "--progress",
+            self._handle.tool("pg_rewind"), f"--target-pgdata={self._handle.paths.pgdata}",
+            f"--source-server={conninfo}", "--no-ensure-shutdown", "--progress",
         ]  # fmt: skip
         tried = await _run_pg_rewind([*argv, "--dry-run"], timeout)
         if not tried.done or tried.needless:
             return tried
-        kept = self._folder("wal")
+        kept = self._datadir.sibling("wal")
         try:
-            waiting = await files.in_thread(_REMOVAL, preserve_wal, self._pg_wal, kept)
+            waiting = await files.in_thread(_REMOVAL, preserve_wal, self._handle.pg_wal, kept)
             await files.in_thread(DISK, files.write_durably, marker, f"from {source.instance}\n")
-            self._stream = None
+            self._handle.stream = None
             result = await _run_pg_rewind(argv, timeout)
             if not result.done and not result.refused:
                 return replace(result, unusable=True)
             if result.done and not result.needless:
-                back = await files.in_thread(_REMOVAL, restore_preserved_wal, self.paths.pgdata, kept, waiting)
+                back = await files.in_thread(_REMOVAL, restore_preserved_wal, self._handle.paths.pgdata, kept, waiting)
                 log.info("rewind finished; restored %d required WAL files", len(back))
             await files.in_thread(DISK, files.remove_durably, marker)
         finally:
@@ -274,9 +285,9 @@ class Cloning(WalDump):
         The result is also empty if the role may not query or request the checkpoint, because an early rewind can still
         succeed. Raise Unavailable if the source does not currently accept connections.
         """
-        await files.in_thread(DISK, tls_files.copy_tls, self.paths)
+        await files.in_thread(DISK, tls_files.copy_tls, self._handle.paths)
         conninfo = await self._conninfo(source, role=REWIND_ROLE, database="postgres", purpose="rewind")
-        ask = [self._tool("psql"), "--no-psqlrc", "--no-password", "-At", f"--dbname={conninfo}"]
+        ask = [self._handle.tool("psql"), "--no-psqlrc", "--no-password", "-At", f"--dbname={conninfo}"]
         done = await tools.run([*ask, f"--command={_HAS_BEGUN}"], timeout=_ANSWER)
         if done.status == 0 and done.out.strip() == "f":
             early = f"{source.instance} was just promoted and has not finished its first checkpoint"
@@ -294,16 +305,18 @@ class Cloning(WalDump):
 
     async def _conninfo(self, source: Upstream, *, role: str, database: str | None, purpose: str) -> str:
         if not source.outside:
-            return tool_conninfo(source, role=role, database=database, purpose=purpose, tls_folder=str(self.paths.tls))
-        present = await self._source_keys()
+            return tool_conninfo(
+                source, role=role, database=database, purpose=purpose, tls_folder=str(self._handle.paths.tls)
+            )
+        present = await self.copy_source_keys()
         return source_tool_conninfo(
-            source, purpose=purpose, folder=str(self.paths.source_keys), present=present, database=database
+            source, purpose=purpose, folder=str(self._handle.paths.source_keys), present=present, database=database
         )
 
-    async def _source_keys(self) -> tuple[str, ...]:
+    async def copy_source_keys(self) -> tuple[str, ...]:
         """Copy the source's credentials again and return their file names. Raise Unavailable if they are invalid."""
         try:
-            present, _ = await files.in_thread(DISK, tls_files.copy_source_keys, self.paths)
+            present, _ = await files.in_thread(DISK, tls_files.copy_source_keys, self._handle.paths)
         except ValueError as e:
             raise Unavailable(str(e)) from e
         return present
@@ -313,27 +326,27 @@ class Cloning(WalDump):
 
         If necessary, start a standby without an upstream to replay the local WAL, then stop it.
         """
-        control = await self.control_data()
+        control = await self._datadir.control_data()
         if control is None:
-            msg = f"there is no database in {self.paths.pgdata} to rewind"
+            msg = f"there is no database in {self._handle.paths.pgdata} to rewind"
             raise Refused(msg, reason="NoDataDirectory")
         if control.clean:
             return True
         try:
-            await self.start_standby(None, timeout=min(timeout, _READY_WITHIN))
+            await self._lifecycle.start_standby(None, timeout=min(timeout, _READY_WITHIN))
         except Unavailable:
             await self._at_rest(timeout)
-        if not await self.stop("fast", timeout):
-            await self.stop("immediate", timeout)
+        if not await self._lifecycle.stop("fast", timeout):
+            await self._lifecycle.stop("immediate", timeout)
             return False
-        control = await self.control_data()
+        control = await self._datadir.control_data()
         return control is not None and control.clean
 
     async def _at_rest(self, timeout: float) -> None:
         """Wait until all local WAL has been replayed. The standby may never accept connections (see `waldump`)."""
         end, before = asyncio.get_running_loop().time() + timeout, None
-        while self.postmaster() is not None:
-            over = self.sleeps_over()
+        while self._handle.postmaster() is not None:
+            over = self._waldump.sleeps_over()
             if over is not None and over == before:
                 return
             if asyncio.get_running_loop().time() > end:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Literal
 
 from matriarch.agent.postgres import files, processes, tools, wal_files
-from matriarch.agent.postgres.base import DISK, ServerBase
+from matriarch.agent.postgres.handle import DISK, ServerHandle
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.controldata import ControlData, parse_controldata
 from matriarch.postgres.timeline import Switch
@@ -37,7 +37,12 @@ _INITDB = (
 )
 
 
-class DataDirectory(ServerBase):
+class DataDirectory:
+    """Create, repair and inspect the data directory."""
+
+    def __init__(self, handle: ServerHandle) -> None:
+        self._handle = handle
+
     async def settle(self, *, timeout: float = 600.0) -> None:
         """Finish or undo any operation that a crash interrupted. Call this first after the agent starts.
 
@@ -45,36 +50,38 @@ class DataDirectory(ServerBase):
         """
         if await files.in_thread(DISK, self._find_postmaster):
             return
-        await self._end_strays()
-        await files.in_thread(timeout, self._complete_renames)
+        await self.kill_orphaned_tools()
+        await files.in_thread(timeout, self.complete_renames)
 
     async def initdb(self, *, timeout: float = 120.0) -> str:
         """Create an empty data directory and return its system identifier. Raise Refused if one already exists."""
         if await files.in_thread(DISK, self._anything_here):
-            msg = f"{self.paths.pgdata} already contains a database; refusing to run initdb"
+            msg = f"{self._handle.paths.pgdata} already contains a database; refusing to run initdb"
             raise Refused(msg, reason="DataDirectoryExists")
-        new = self._folder("new")
-        await self._end_strays()
+        new = self.sibling("new")
+        await self.kill_orphaned_tools()
         await files.in_thread(timeout, files.remove_tree, new)
-        done = await tools.run([self._tool("initdb"), "-D", str(new), *_INITDB], timeout=timeout)
+        done = await tools.run([self._handle.tool("initdb"), "-D", str(new), *_INITDB], timeout=timeout)
         if done.status != 0:
             msg = f"initdb failed: {done.complaint}"
             raise Unavailable(msg)
         # initdb has synced all files, so this rename is the commit point.
-        await files.in_thread(DISK, files.rename_durably, new, self.paths.pgdata)
-        self._stream = None
+        await files.in_thread(DISK, files.rename_durably, new, self._handle.paths.pgdata)
+        self._handle.stream = None
         control = await self.control_data()
         assert control is not None
         return control.system_identifier
 
     async def control_data(self, *, timeout: float = 10.0) -> ControlData | None:
         """Return the control file's content, or None without a data directory. Raise Corrupt if it is unreadable."""
-        if not await files.in_thread(DISK, (self.paths.pgdata / "global" / "pg_control").exists):
-            if await files.in_thread(DISK, self.paths.pgdata.exists):
-                msg = f"{self.paths.pgdata} has no control file: it is damaged and must be cloned or restored"
+        if not await files.in_thread(DISK, (self._handle.paths.pgdata / "global" / "pg_control").exists):
+            if await files.in_thread(DISK, self._handle.paths.pgdata.exists):
+                msg = f"{self._handle.paths.pgdata} has no control file: it is damaged and must be cloned or restored"
                 raise Corrupt(msg)
             return None
-        done = await tools.run([self._tool("pg_controldata"), "-D", str(self.paths.pgdata)], timeout=timeout)
+        done = await tools.run(
+            [self._handle.tool("pg_controldata"), "-D", str(self._handle.paths.pgdata)], timeout=timeout
+        )
         if done.status != 0:
             msg = f"the control file cannot be read: {done.complaint}"
             raise Corrupt(msg)
@@ -88,14 +95,14 @@ class DataDirectory(ServerBase):
         return await files.in_thread(DISK, self._holds)
 
     def _holds(self) -> dict[str, int]:
-        slots = [p for p in (self.paths.pgdata / "pg_replslot").glob("*") if p.suffix != ".tmp"]
+        slots = [p for p in (self._handle.paths.pgdata / "pg_replslot").glob("*") if p.suffix != ".tmp"]
         # This file has a 4-byte magic number, 16 bytes per replication origin and a 4-byte checksum. Each subscription
         # has an origin, and `max_replication_slots` limits origins too.
-        origins = self.paths.pgdata / "pg_logical" / "replorigin_checkpoint"
+        origins = self._handle.paths.pgdata / "pg_logical" / "replorigin_checkpoint"
         subscriptions = (origins.stat().st_size - 8) // 16 if origins.exists() else 0
         return {
             "max_replication_slots": max(len(slots), subscriptions),
-            "max_prepared_transactions": len(list((self.paths.pgdata / "pg_twophase").glob("*"))),
+            "max_prepared_transactions": len(list((self._handle.paths.pgdata / "pg_twophase").glob("*"))),
         }
 
     async def kind(self) -> Literal["none", "primary", "standby", "broken"]:
@@ -103,90 +110,86 @@ class DataDirectory(ServerBase):
         return await files.in_thread(DISK, self._kind)
 
     def _kind(self) -> Literal["none", "primary", "standby", "broken"]:
-        if not (self.paths.pgdata / "PG_VERSION").exists():
+        if not (self._handle.paths.pgdata / "PG_VERSION").exists():
             return "none"
-        if self._folder("rewinding").exists():
+        if self.sibling("rewinding").exists():
             return "broken"
         signs = ("standby.signal", "backup_label")
-        return "standby" if any((self.paths.pgdata / s).exists() for s in signs) else "primary"
+        return "standby" if any((self._handle.paths.pgdata / s).exists() for s in signs) else "primary"
 
     async def has_tablespaces(self) -> bool:
         """Return whether there are user-defined tablespaces, whose files are outside the data directory."""
         return await files.in_thread(DISK, self._has_tablespaces)
 
     def _has_tablespaces(self) -> bool:
-        folder = self.paths.pgdata / "pg_tblspc"
+        folder = self._handle.paths.pgdata / "pg_tblspc"
         return folder.is_dir() and any(folder.iterdir())
 
     async def history(self, *, timeout: float = 5.0) -> list[Switch]:
         """Return the history of the newest real timeline in pg_wal, oldest switch first. It is empty on timeline 1."""
-        return list(await files.in_thread(timeout, wal_files.newest_history, self._pg_wal))
+        return list(await files.in_thread(timeout, wal_files.newest_history, self._handle.pg_wal))
 
     async def former_segments(self) -> int:
         """Return the number of segments in pg_wal that belong to earlier timelines."""
-        return await files.in_thread(DISK, wal_files.former_segments, self._pg_wal)
+        return await files.in_thread(DISK, wal_files.former_segments, self._handle.pg_wal)
 
     async def prune_tombstones(self, newest_real: int | None = None) -> None:
         """Remove tombstones above the newest real timeline, which would keep a server from becoming consistent.
 
         Every start does this. `newest_real` can name a real timeline higher than any in pg_wal.
         """
-        pruned = await files.in_thread(DISK, wal_files.remove_tombstones, self._pg_wal, newest_real)
+        pruned = await files.in_thread(DISK, wal_files.remove_tombstones, self._handle.pg_wal, newest_real)
         if pruned:
             log.info("removed the tombstones of timelines %s", ", ".join(map(str, pruned)))
 
-    @property
-    def _pg_wal(self) -> Path:
-        return self.paths.pgdata / "pg_wal"
-
-    def _folder(self, suffix: str) -> Path:
-        return self.paths.pgdata.with_name(f"{self.paths.pgdata.name}.{suffix}")
+    def sibling(self, suffix: str) -> Path:
+        return self._handle.paths.pgdata.with_name(f"{self._handle.paths.pgdata.name}.{suffix}")
 
     def _anything_here(self) -> bool:
-        return any(p.exists() for p in (self.paths.pgdata, self._folder("ready"), self._folder("old")))
+        return any(p.exists() for p in (self._handle.paths.pgdata, self.sibling("ready"), self.sibling("old")))
 
-    def _complete_renames(self) -> None:
-        files.remove_tree(self._folder("new"))
-        files.remove_tree(self._folder("wal"))  # left by an unfinished rewind
-        ready, old, marker = self._folder("ready"), self._folder("old"), self._folder("rewinding")
+    def complete_renames(self) -> None:
+        files.remove_tree(self.sibling("new"))
+        files.remove_tree(self.sibling("wal"))  # left by an unfinished rewind
+        ready, old, marker = self.sibling("ready"), self.sibling("old"), self.sibling("rewinding")
         if ready.exists():
-            if self.paths.pgdata.exists():
+            if self._handle.paths.pgdata.exists():
                 files.remove_tree(old)
-                files.rename_durably(self.paths.pgdata, old)
+                files.rename_durably(self._handle.paths.pgdata, old)
             files.remove_durably(marker)  # the marker referred to the directory that is now `old`
-            files.rename_durably(ready, self.paths.pgdata)
+            files.rename_durably(ready, self._handle.paths.pgdata)
             log.info("moved a completed clone into place")
-        elif old.exists() and not self.paths.pgdata.exists():
-            files.rename_durably(old, self.paths.pgdata)
+        elif old.exists() and not self._handle.paths.pgdata.exists():
+            files.rename_durably(old, self._handle.paths.pgdata)
         files.remove_tree(old)
 
     def _find_postmaster(self) -> bool:
         """Adopt the postmaster running on the data directory, if there is one, and return whether there is."""
         try:
-            pid = int((self.paths.pgdata / "postmaster.pid").read_text().split("\n", 1)[0])
+            pid = int((self._handle.paths.pgdata / "postmaster.pid").read_text().split("\n", 1)[0])
         except (FileNotFoundError, ValueError):
             return False
         process = processes.read_process(pid)
-        if process is None or process.state in "ZX" or pid not in processes.working_in(self.paths.pgdata):
+        if process is None or process.state in "ZX" or pid not in processes.working_in(self._handle.paths.pgdata):
             return False
-        self._process = process
-        self._as_primary = not (self.paths.pgdata / "standby.signal").exists()
+        self._handle.process = process
+        self._handle.leads = not (self._handle.paths.pgdata / "standby.signal").exists()
         return True
 
-    async def _end_strays(self) -> None:
+    async def kill_orphaned_tools(self) -> None:
         """Kill the tools that a crashed agent left running, so that two never write to the same directory."""
-        for pid in processes.find_orphaned_tools(self.paths.pgdata):
+        for pid in processes.find_orphaned_tools(self._handle.paths.pgdata):
             log.warning("killing process %s, which a previous agent left running", pid)
             stray = processes.read_process(pid)
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
-            if stray is not None and not await self._wait_gone(stray, DISK):
-                msg = f"process {pid} may still write under {self.paths.volume} and cannot be killed"
+            if stray is not None and not await self._handle.wait_for_exit(stray, DISK):
+                msg = f"process {pid} may still write under {self._handle.paths.volume} and cannot be killed"
                 raise Unavailable(msg)
 
-    async def _assert_stopped(self, what: str) -> None:
+    async def assert_stopped(self, what: str) -> None:
         """Raise Refused while a server, or an orphan of a crashed server, is still using the data directory."""
-        orphans = await files.in_thread(DISK, processes.working_in, self.paths.pgdata)
-        if self.postmaster() is not None or orphans:
-            msg = f"cannot {what}: PostgreSQL processes are still using {self.paths.pgdata}; stop them first"
+        orphans = await files.in_thread(DISK, processes.working_in, self._handle.paths.pgdata)
+        if self._handle.postmaster() is not None or orphans:
+            msg = f"cannot {what}: PostgreSQL processes are still using {self._handle.paths.pgdata}; stop them first"
             raise Refused(msg, reason="StillRunning")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from matriarch.agent.postgres import tools
 from matriarch.agent.postgres.clone import Cloning
+from matriarch.agent.postgres.handle import ServerHandle
 from matriarch.common.errors import Unavailable
 from matriarch.decide.replica_cluster.source import SourceStatus
 from matriarch.postgres.conninfo import Upstream
@@ -14,14 +15,22 @@ from matriarch.postgres.source_conninfo import replication_conninfo
 from matriarch.postgres.timeline import parse_history
 
 
-class ExternalSource(Cloning):
+class ExternalSource:
+    """Query the source of a replica cluster."""
+
+    def __init__(self, handle: ServerHandle, cloning: Cloning) -> None:
+        self._handle = handle
+        self._cloning = cloning
+
     async def identify(self, source: Upstream, *, timeout: float = 15.0) -> SourceStatus:
         """Return the source's system identifier, current timeline and timeline history.
 
         Raise Unavailable with the error message from the server or libpq.
         """
-        present = await self._source_keys()
-        conninfo = replication_conninfo(source, purpose="look", folder=str(self.paths.source_keys), present=present)
+        present = await self._cloning.copy_source_keys()
+        conninfo = replication_conninfo(
+            source, purpose="look", folder=str(self._handle.paths.source_keys), present=present
+        )
         words = (await self._ask(conninfo, "IDENTIFY_SYSTEM", source, timeout)).split("|")
         try:
             identifier, timeline = str(int(words[0])), int(words[1])
@@ -38,7 +47,7 @@ class ExternalSource(Cloning):
         return SourceStatus(identifier, timeline, line)
 
     async def _ask(self, conninfo: str, command: str, source: Upstream, timeout: float) -> str:
-        argv = [self._tool("psql"), "-XAtq", "--no-password", "-c", command, conninfo]
+        argv = [self._handle.tool("psql"), "-XAtq", "--no-password", "-c", command, conninfo]
         done = await tools.run(argv, timeout=timeout)
         if done.status != 0:
             msg = f"cannot query {source.hostname} port {source.port}: {done.complaint}"

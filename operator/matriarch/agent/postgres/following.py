@@ -16,7 +16,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from matriarch.agent.postgres import files, processes, wal_files
-from matriarch.agent.postgres.base import DISK
+from matriarch.agent.postgres.handle import DISK, ServerHandle
 from matriarch.agent.postgres.lifecycle import Lifecycle
 from matriarch.agent.postgres.session import AGENT_APPLICATION
 from matriarch.common.errors import Unavailable
@@ -65,18 +65,24 @@ class _Position:
     at_end: bool
 
 
-class Following(Lifecycle):
+class Following:
+    """Change a standby's upstream, and find the end of its WAL."""
+
+    def __init__(self, handle: ServerHandle, lifecycle: Lifecycle) -> None:
+        self._handle = handle
+        self._lifecycle = lifecycle
+
     async def attach(self, upstream: Upstream, *, line: Sequence[Switch] = (), timeout: float = 30.0) -> None:
         """Start following `upstream`, normally without a restart.
 
         `line` is the history of the timeline to follow, if known. History files that belong neither to it nor to any
         local WAL are removed, which does restart the standby.
         """
-        self._running("follow an upstream")
+        self._handle.require_running("follow an upstream")
         async with files.ends_within(timeout, f"PostgreSQL was not configured to follow {upstream.instance}"):
             if line and (end := await self._end_of_wal()) is not None:
-                await self._drop_dead_branches(end, line, timeout)
-            await self._change_stream(
+                await self.drop_abandoned_timelines(end, line, timeout)
+            await self._handle.change_stream(
                 lambda s: replace(
                     s,
                     primary_conninfo=receiver_conninfo(upstream),
@@ -85,7 +91,7 @@ class Following(Lifecycle):
                 ),
                 key=True,
             )
-            await self.reload()
+            await self._handle.reload()
 
     async def cut_stream(self, *, timeout: float = 2.0) -> None:
         """Stop streaming. On return, no WAL receiver is running and no new one can connect.
@@ -93,12 +99,12 @@ class Following(Lifecycle):
         Raise Unavailable if this cannot be ensured. After a restart, the stored promise determines which upstream the
         standby may follow.
         """
-        await self._change_stream(
+        await self._handle.change_stream(
             lambda s: replace(s, primary_conninfo="", primary_slot_name="", restore_command=""), key=False
         )
-        if (postmaster := self.postmaster()) is None:
+        if (postmaster := self._handle.postmaster()) is None:
             return
-        await self.reload()
+        await self._handle.reload()
         # A child forked before the key was removed may already have read it, even if it has not set its title yet.
         # Receivers forked later cannot connect, but they are terminated too, so that the final check finds none.
         unnamed = processes.title(postmaster)
@@ -130,23 +136,23 @@ class Following(Lifecycle):
 
         Raise Unavailable if the position is not known in time, for example because the standby is not yet consistent.
         """
-        self._running("report its WAL position")
+        self._handle.require_running("report its WAL position")
         async with files.ends_within(timeout, "the local WAL was not replayed"):
-            end = await self._await_end()
-            if not self._as_primary and await self._drop_dead_branches(end, (), timeout):
-                end = await self._await_end()
+            end = await self.wait_for_end_of_wal()
+            if not self._handle.leads and await self.drop_abandoned_timelines(end, (), timeout):
+                end = await self.wait_for_end_of_wal()
             return end
 
     async def reaches(self, lsn: int) -> bool:
         """Return whether the local WAL contains the byte before `lsn`. Raise Unavailable if the disk times out."""
-        return await files.in_thread(DISK, wal_files.contains_lsn, self._pg_wal, lsn)
+        return await files.in_thread(DISK, wal_files.contains_lsn, self._handle.pg_wal, lsn)
 
     async def replayed_all(self, *, timeout: float = 10.0) -> None:
         """Wait until all WAL fetched from the source's archive has been replayed.
 
         The archive must already have stopped delivering WAL. Raise Unavailable on a timeout.
         """
-        self._running("replay the fetched WAL")
+        self._handle.require_running("replay the fetched WAL")
         async with files.ends_within(timeout, "the WAL from the source's archive was not replayed"):
             before = None
             while (row := await self._position()).in_recovery and not (row.at_end and before == row.replayed):
@@ -158,7 +164,7 @@ class Following(Lifecycle):
 
         A query on a standby can block replay, and therefore a promotion.
         """
-        row = await self._sessions.fetchrow("terminate client sessions", _END_SESSIONS, timeout=timeout)
+        row = await self._handle.sessions.fetchrow("terminate client sessions", _END_SESSIONS, timeout=timeout)
         return int(row["ended"])
 
     async def send_clients_away(self, *, timeout: float = 2.0) -> None:
@@ -168,20 +174,20 @@ class Following(Lifecycle):
         gate, so this also waits for backends that were forked earlier and are not listed yet. Do nothing if the server
         is not running. Raise Unavailable if a session does not end in time.
         """
-        if (postmaster := self.postmaster()) is None:
+        if (postmaster := self._handle.postmaster()) is None:
             return
         await asyncio.sleep(_RELOADS)
         coming = {p.pid: p for p in processes.children(postmaster) if not processes.is_logger(processes.title(p.pid))}
         async with files.ends_within(timeout, "a client session did not terminate"):
             while True:
-                rows = await self._sessions.fetch("disconnect clients", _SEND_AWAY, timeout=timeout)
+                rows = await self._handle.sessions.fetch("disconnect clients", _SEND_AWAY, timeout=timeout)
                 known = {row["pid"] for row in rows}
                 coming = {pid: p for pid, p in coming.items() if pid not in known and processes.alive(p)}
                 if not coming and not any(row["ended"] is not None for row in rows):
                     return
                 await asyncio.sleep(_POLL)
 
-    async def _await_end(self) -> WalPosition:
+    async def wait_for_end_of_wal(self) -> WalPosition:
         while True:
             if (end := await self._end_of_wal()) is not None:
                 return end
@@ -194,23 +200,23 @@ class Following(Lifecycle):
         """
         row = await self._position()
         if not row.in_recovery:
-            return await self._locate(row.lsn)
+            return await self.locate_lsn(row.lsn)
         if not row.received:
             # Require two equal readings, because the startup process also enters this wait between retries.
             await asyncio.sleep(_POLL)
             again = await self._position()
             if not (row.at_end and again.at_end and row.lsn == again.lsn):
                 return None
-        end = await self._locate(row.lsn)
+        end = await self.locate_lsn(row.lsn)
         if row.replayed == row.lsn:
             return end
-        return await files.in_thread(DISK, wal_files.without_gap, self._pg_wal, end, row.replayed)
+        return await files.in_thread(DISK, wal_files.without_gap, self._handle.pg_wal, end, row.replayed)
 
-    async def _locate(self, lsn: int) -> WalPosition:
-        return await files.in_thread(DISK, wal_files.end_of_wal, self._pg_wal, lsn)
+    async def locate_lsn(self, lsn: int) -> WalPosition:
+        return await files.in_thread(DISK, wal_files.end_of_wal, self._handle.pg_wal, lsn)
 
     async def _position(self) -> _Position:
-        row = await self._sessions.fetchrow("position", _POSITION, timeout=2.0)
+        row = await self._handle.sessions.fetchrow("position", _POSITION, timeout=2.0)
         if not row["in_recovery"]:
             flushed = row["flushed"] or 0
             return _Position(in_recovery=False, lsn=flushed, replayed=flushed, received=True, at_end=True)
@@ -223,19 +229,19 @@ class Following(Lifecycle):
             at_end=row["startup"] in WAITS_FOR_WAL,
         )
 
-    async def _drop_dead_branches(self, here: WalPosition, line: Sequence[Switch], timeout: float) -> bool:
+    async def drop_abandoned_timelines(self, here: WalPosition, line: Sequence[Switch], timeout: float) -> bool:
         """Remove history files that belong neither to the local WAL nor to `line`. Return whether there were any.
 
         Removing them restarts the standby. PostgreSQL may already have chosen such a timeline as its recovery target,
         and only a restart resets that. `here` must be the end of all local WAL.
         """
-        dead = dead_branches(await files.in_thread(DISK, wal_files.histories, self._pg_wal), here, line)
+        dead = dead_branches(await files.in_thread(DISK, wal_files.histories, self._handle.pg_wal), here, line)
         if not dead:
             return False
         log.info("timelines %s are abandoned; restarting without their history files", ", ".join(map(str, dead)))
-        if not await self.stop("fast", timeout):
+        if not await self._lifecycle.stop("fast", timeout):
             msg = "PostgreSQL did not stop, and it may still follow an abandoned timeline"
             raise Unavailable(msg)
-        await files.in_thread(DISK, wal_files.remove_histories, self._pg_wal, dead)
-        await self.start_standby(None, line=line, timeout=timeout)
+        await files.in_thread(DISK, wal_files.remove_histories, self._handle.pg_wal, dead)
+        await self._lifecycle.start_standby(None, line=line, timeout=timeout)
         return True

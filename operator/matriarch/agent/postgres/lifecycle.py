@@ -17,9 +17,10 @@ from pathlib import Path
 from typing import Literal
 
 from matriarch.agent.postgres import files, processes, tls_files, tools, wal_files
-from matriarch.agent.postgres.base import DISK
-from matriarch.agent.postgres.replacing import Replacing
-from matriarch.common.errors import Refused, Unavailable
+from matriarch.agent.postgres.datadir import DataDirectory
+from matriarch.agent.postgres.handle import DISK, ServerHandle
+from matriarch.agent.postgres.logical_slots import LogicalSlots
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.postgres.config.hba import render_hba, render_ident
 from matriarch.postgres.config.preload import CLOSED, DOOR, Door
 from matriarch.postgres.config.settings import (
@@ -50,22 +51,32 @@ def _text(file: Path) -> str:
     return file.read_text() if file.exists() else ""
 
 
-class Lifecycle(Replacing):
+class Lifecycle:
+    """Configure, start and stop the server."""
+
+    def __init__(self, handle: ServerHandle, datadir: DataDirectory, logical: LogicalSlots) -> None:
+        self._handle = handle
+        self._datadir = datadir
+        self._logical = logical
+        self._version_checked = False
+        # Cached result of `clients_wait()`, and the postmaster that it applies to.
+        self._doorkeeper: tuple[processes.Process | None, bool] | None = None
+
     async def configure(self, settings: ServerSettings, *, timeout: float = 10.0) -> bool:
         """Write the configuration files for `settings`, reload the server, and return whether anything changed.
 
         If the server is not running, only store the settings, which every start requires. `settings.standby_names`
         applies to the next start. Use `set_standby_names()` to change the quorum of a running server.
         """
-        self._settings = settings
-        self._sessions.port = settings.port
-        if self.postmaster() is None:
+        self._handle.settings = settings
+        self._handle.sessions.port = settings.port
+        if self._handle.postmaster() is None:
             return False
-        floors = await self._floors(None if self._as_primary else await self.control_data())
+        floors = await self._floors(None if self._handle.leads else await self._datadir.control_data())
         changed = await files.in_thread(timeout, self._write_files, floors)
-        self.held_up = is_raised_by_floors(settings.parameters, floors)
+        self._handle.held_up = is_raised_by_floors(settings.parameters, floors)
         if changed:
-            await self.reload()
+            await self._handle.reload()
         return changed
 
     async def set_door(self, door: Door, *, timeout: float = 5.0) -> None:
@@ -75,18 +86,18 @@ class Lifecycle(Replacing):
         clients wait, or are rejected if the image lacks the `matriarch_door` library. Raise Refused before the first
         `configure()`.
         """
-        if self._settings is None:
+        if self._handle.settings is None:
             msg = "PostgreSQL is not configured yet; call configure() first"
             raise Refused(msg, reason="NotConfigured")
-        self._settings = replace(self._settings, door=door)
-        if self.postmaster() is not None and await files.in_thread(timeout, self._write_door):
-            await self.reload()
+        self._handle.settings = replace(self._handle.settings, door=door)
+        if self._handle.postmaster() is not None and await files.in_thread(timeout, self._write_door):
+            await self._handle.reload()
 
     async def reload_tls(self) -> bool:
         """Copy the mounted certificate and reload the server if it has changed. Return whether it had."""
-        changed = await files.in_thread(DISK, tls_files.copy_tls, self.paths)
+        changed = await files.in_thread(DISK, tls_files.copy_tls, self._handle.paths)
         if changed:
-            await self.reload()
+            await self._handle.reload()
         return changed
 
     async def start_primary(self, *, timeout: float = 60.0) -> None:
@@ -96,15 +107,15 @@ class Lifecycle(Replacing):
         ready in time. After a timeout the server continues to start.
         """
         await self._prepare(primary=True, timeout=timeout)
-        if await files.in_thread(DISK, (self.paths.pgdata / "backup_label").exists):
+        if await files.in_thread(DISK, (self._handle.paths.pgdata / "backup_label").exists):
             msg = (
                 "this clone has not reached a consistent state and cannot start as primary; it must follow a "
                 "primary first"
             )
             raise Refused(msg, reason="NotConsistent")
         await files.in_thread(DISK, self._write_signal, standby=False)
-        slots = self._settings.standby_slots if self._settings else ()
-        await self._change_stream(lambda s: StreamSettings(self._first_names(s), standby_slots=slots), key=False)
+        slots = self._handle.settings.standby_slots if self._handle.settings else ()
+        await self._handle.change_stream(lambda s: StreamSettings(self._first_names(s), standby_slots=slots), key=False)
         await self._launch(timeout)
 
     async def start_standby(
@@ -140,22 +151,25 @@ class Lifecycle(Replacing):
         with `ended()`, because the archiver still runs one more command and the postmaster saves extension state such
         as that of pg_stat_statements.
         """
-        await self._sessions.close()
-        if self.postmaster() is None:
+        if mode == "fast" and self._handle.postmaster() is not None:
+            with suppress(MatriarchError):  # a slow logical consumer would delay a fast stop by a minute
+                await self._logical.end_consumers(timeout=1.0)
+        await self._handle.sessions.close()
+        if self._handle.postmaster() is None:
             return True
-        process = self._process
+        process = self._handle.process
         assert process is not None
         with suppress(ProcessLookupError):
             os.kill(process.pid, _SIGNALS[mode])
         if mode != "fast":
-            return await self._wait_gone(process, timeout)
+            return await self._handle.wait_for_exit(process, timeout)
         begun = asyncio.get_running_loop().time()
-        while not await self._wait_gone(process, min(_LAST_LOOK, timeout)):
+        while not await self._handle.wait_for_exit(process, min(_LAST_LOOK, timeout)):
             waited = asyncio.get_running_loop().time() - begun
             if waited >= timeout:
                 return False
             if waited >= _LATE_SENDERS and late:
-                for pid in set(late).intersection(self._children(processes.is_walsender)):
+                for pid in set(late).intersection(self._handle.children(processes.is_walsender)):
                     with suppress(ProcessLookupError):
                         os.kill(pid, signal.SIGTERM)
             if self._end_rejected(process) and final:
@@ -164,8 +178,8 @@ class Lifecycle(Replacing):
 
     async def ended(self, timeout: float) -> bool:
         """Wait up to `timeout` seconds for a stopping server to exit, and return whether it did."""
-        process, end = self._process, asyncio.get_running_loop().time() + timeout
-        while process is not None and not await self._wait_gone(process, _LAST_LOOK):
+        process, end = self._handle.process, asyncio.get_running_loop().time() + timeout
+        while process is not None and not await self._handle.wait_for_exit(process, _LAST_LOOK):
             if asyncio.get_running_loop().time() >= end:
                 return False
             self._end_rejected(process)
@@ -192,24 +206,24 @@ class Lifecycle(Replacing):
         return True
 
     async def _prepare(self, *, primary: bool, timeout: float, line: Sequence[Switch] = ()) -> None:
-        if self._settings is None:
+        if self._handle.settings is None:
             msg = "PostgreSQL is not configured yet; call configure() first"
             raise Refused(msg, reason="NotConfigured")
-        if not await files.in_thread(DISK, (self.paths.pgdata / "PG_VERSION").exists):
-            msg = f"there is no database in {self.paths.pgdata}"
+        if not await files.in_thread(DISK, (self._handle.paths.pgdata / "PG_VERSION").exists):
+            msg = f"there is no database in {self._handle.paths.pgdata}"
             raise Refused(msg, reason="NoDataDirectory")
-        if await files.in_thread(DISK, self._folder("rewinding").exists):
+        if await files.in_thread(DISK, self._datadir.sibling("rewinding").exists):
             msg = "a rewind of this data directory did not finish, so it must never be started; re-clone it"
             raise Refused(msg, reason="RewindUnfinished")
-        await self._assert_stopped("start the server")
+        await self._datadir.assert_stopped("start the server")
         await self._check_version(timeout)
-        await self._sessions.close()
-        self._as_primary = primary
-        self._timeline = None
-        control = await self.control_data()
+        await self._handle.sessions.close()
+        self._handle.leads = primary
+        self._handle.timeline = None
+        control = await self._datadir.control_data()
         assert control is not None
         await files.in_thread(DISK, self._forget_foreign_histories, control, tuple(line))
-        await self.prune_tombstones()
+        await self._datadir.prune_tombstones()
         floors = await self._floors(None if primary else control)
         if primary and control.state != "shut down":  # Prepared transactions may exist only in the WAL.
             floors[_PREPARED] = control.critical[_PREPARED]
@@ -217,16 +231,18 @@ class Lifecycle(Replacing):
         # No process is using the directory, so the lock files are certainly stale. In a container their PID may have
         # been reused by any process or thread, and PostgreSQL would then refuse to start. The socket's lock file is
         # outside the volume, and survives a container restart within the Pod.
-        await files.in_thread(DISK, files.remove_durably, self.paths.pgdata / "postmaster.pid")
+        await files.in_thread(DISK, files.remove_durably, self._handle.paths.pgdata / "postmaster.pid")
         await files.in_thread(DISK, self._remove_sockets)
 
     def _remove_sockets(self) -> None:
-        for left in self.paths.socket_dir.glob(".s.PGSQL.*"):
+        for left in self._handle.paths.socket_dir.glob(".s.PGSQL.*"):
             left.unlink(missing_ok=True)
 
     async def _check_version(self, timeout: float) -> None:
         if not self._version_checked:
-            check_version(parse_version((await tools.run([self._tool("postgres"), "--version"], timeout=timeout)).out))
+            check_version(
+                parse_version((await tools.run([self._handle.tool("postgres"), "--version"], timeout=timeout)).out)
+            )
             self._version_checked = True
 
     async def _floors(self, control: ControlData | None) -> dict[str, int]:
@@ -234,34 +250,36 @@ class Lifecycle(Replacing):
 
         They must cover what the data directory contains and, on a standby, the primary's values in `control`.
         """
-        held, shared = await self.holds(), control.critical if control is not None else {}
+        held, shared = await self._datadir.holds(), control.critical if control is not None else {}
         return {name: max(held.get(name, 0), shared.get(name, 0)) for name in {*held, *shared}}
 
     def _forget_foreign_histories(self, control: ControlData, line: tuple[Switch, ...]) -> None:
         newest = max(
-            control.timeline, control.minimum_recovery_timeline, wal_files.newest_segment_timeline(self._pg_wal)
+            control.timeline, control.minimum_recovery_timeline, wal_files.newest_segment_timeline(self._handle.pg_wal)
         )
-        dead = dead_branches(wal_files.histories(self._pg_wal), WalPosition(newest, 0), line)
+        dead = dead_branches(wal_files.histories(self._handle.pg_wal), WalPosition(newest, 0), line)
         if dead:
             log.info("removed the history files of timelines %s, which have no local WAL", ", ".join(map(str, dead)))
-        wal_files.remove_histories(self._pg_wal, dead)
+        wal_files.remove_histories(self._handle.pg_wal, dead)
 
     async def _launch(self, timeout: float) -> None:
         environment = tools.ENVIRONMENT | {
             "LC_ALL": "C.UTF-8",
-            "PGSERVICEFILE": str(self.paths.stream / SERVICE_FILE),
+            "PGSERVICEFILE": str(self._handle.paths.stream / SERVICE_FILE),
         }
-        self._started_with = self._main
-        pid = await self._supervisor.start_postgres([self._tool("postgres"), "-D", str(self.paths.pgdata)], environment)
-        self._process = processes.read_process(pid)
+        self._handle.started_with = self._handle.main_config
+        pid = await self._handle.supervisor.start_postgres(
+            [self._handle.tool("postgres"), "-D", str(self._handle.paths.pgdata)], environment
+        )
+        self._handle.process = processes.read_process(pid)
         end = asyncio.get_running_loop().time() + timeout
         while (left := end - asyncio.get_running_loop().time()) > 0:
-            if self.postmaster() is None:
+            if self._handle.postmaster() is None:
                 msg = "PostgreSQL exited during startup; see its log"
                 raise Unavailable(msg)
             if await files.in_thread(DISK, self._says_ready):
                 with suppress(Unavailable):
-                    await self._sessions.fetch("startup check", "SELECT 1", timeout=left)
+                    await self._handle.sessions.fetch("startup check", "SELECT 1", timeout=left)
                     return
             await asyncio.sleep(0.01)
         msg = f"PostgreSQL is still starting after {timeout:g} s"
@@ -270,16 +288,16 @@ class Lifecycle(Replacing):
     def _says_ready(self) -> bool:
         """Read the ready state from postmaster.pid, as pg_ctl does. Polling by connecting would flood the log."""
         try:
-            lines = (self.paths.pgdata / "postmaster.pid").read_text().splitlines()
+            lines = (self._handle.paths.pgdata / "postmaster.pid").read_text().splitlines()
         except FileNotFoundError:
             return False
         return len(lines) >= 8 and lines[7].strip() == "ready"
 
     async def _follow(self, upstream: Upstream | None) -> None:
         if upstream is None:
-            await self._change_stream(lambda s: StreamSettings(self._first_names(s)), key=False)
+            await self._handle.change_stream(lambda s: StreamSettings(self._first_names(s)), key=False)
             return
-        await self._change_stream(
+        await self._handle.change_stream(
             lambda s: StreamSettings(
                 self._first_names(s),
                 receiver_conninfo(upstream),
@@ -291,11 +309,11 @@ class Lifecycle(Replacing):
 
     def _first_names(self, present: StreamSettings) -> str:
         """Return the initial `synchronous_standby_names`: from the settings, never left by a crash or clone (I5)."""
-        return present.standby_names if self._settings is None else self._settings.standby_names
+        return present.standby_names if self._handle.settings is None else self._handle.settings.standby_names
 
     def _write_signal(self, *, standby: bool) -> None:
-        signal_file = self.paths.pgdata / "standby.signal"
-        files.remove_durably(self.paths.pgdata / "recovery.signal")
+        signal_file = self._handle.paths.pgdata / "standby.signal"
+        files.remove_durably(self._handle.paths.pgdata / "recovery.signal")
         if standby:
             files.write_durably(signal_file, "")
         else:
@@ -306,15 +324,15 @@ class Lifecycle(Replacing):
 
         The files are not fsynced, because every start rewrites them.
         """
-        assert self._settings is not None
-        door, closed = self._settings.door, self.paths.pgdata / CLOSED
+        assert self._handle.settings is not None
+        door, closed = self._handle.settings.door, self._handle.paths.pgdata / CLOSED
         kept = self.clients_wait()  # the library enforces the gate instead of pg_hba.conf
         # A restore also checks this file before it replaces any data.
         shut = door == "closed" or (kept and door != "open")
         if shut:
             files.write_durably(closed, door if door in ("refuses", "closed") else "", flush=False)
-        text = render_hba(superuser_access=self._settings.superuser_access, clients=door == "open" or kept)
-        changed = files.write_durably(self.paths.pgdata / "pg_hba.conf", text, flush=False)
+        text = render_hba(superuser_access=self._handle.settings.superuser_access, clients=door == "open" or kept)
+        changed = files.write_durably(self._handle.paths.pgdata / "pg_hba.conf", text, flush=False)
         if not shut:
             closed.unlink(missing_ok=True)
         return changed
@@ -324,31 +342,31 @@ class Lifecycle(Replacing):
 
         A running server may predate the current settings, so its loaded libraries are checked instead.
         """
-        pid = self.postmaster()
+        pid = self._handle.postmaster()
         if pid is None:
-            return self._settings is not None and DOOR in self._settings.preload
-        if self._doorkeeper is None or self._doorkeeper[0] != self._process:
-            self._doorkeeper = (self._process, processes.has_loaded(pid, DOOR))
+            return self._handle.settings is not None and DOOR in self._handle.settings.preload
+        if self._doorkeeper is None or self._doorkeeper[0] != self._handle.process:
+            self._doorkeeper = (self._handle.process, processes.has_loaded(pid, DOOR))
         return self._doorkeeper[1]
 
     def _write_files(self, floors: Mapping[str, int]) -> bool:
-        assert self._settings is not None
-        pgdata = self.paths.pgdata
-        self.paths.socket_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-        tls_files.copy_tls(self.paths)
-        self._main = render_main(
-            self._settings,
-            instance=self.identity.instance,
-            socket_dir=str(self.paths.socket_dir),
-            tls_folder=str(self.paths.tls),
+        assert self._handle.settings is not None
+        pgdata = self._handle.paths.pgdata
+        self._handle.paths.socket_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        tls_files.copy_tls(self._handle.paths)
+        self._handle.main_config = render_main(
+            self._handle.settings,
+            instance=self._handle.identity.instance,
+            socket_dir=str(self._handle.paths.socket_dir),
+            tls_folder=str(self._handle.paths.tls),
             floors=floors,
         )
         changed = [
             self._write_door(),
             files.write_durably(
-                pgdata / "pg_ident.conf", render_ident(self.identity.cluster, self._settings.system_user)
+                pgdata / "pg_ident.conf", render_ident(self._handle.identity.cluster, self._handle.settings.system_user)
             ),
-            files.write_durably(pgdata / MAIN_FILE, self._main),
+            files.write_durably(pgdata / MAIN_FILE, self._handle.main_config),
             files.write_durably(pgdata / "postgresql.auto.conf", _AUTO_CONF),
             # Written last, because none of the files above takes effect without it.
             files.write_durably(pgdata / "postgresql.conf", include_main(_text(pgdata / "postgresql.conf"))),

@@ -10,18 +10,17 @@ import asyncio
 import logging
 import os
 import signal
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Literal
 
 import asyncpg
 
 from matriarch.agent.postgres import files, processes
-from matriarch.agent.postgres.base import DISK
+from matriarch.agent.postgres.datadir import DataDirectory
 from matriarch.agent.postgres.facts import LogicalSlot
-from matriarch.agent.postgres.slots import Slots
-from matriarch.common.errors import MatriarchError, Unavailable
+from matriarch.agent.postgres.handle import DISK, ServerHandle
+from matriarch.common.errors import Unavailable
 
 log = logging.getLogger(__name__)
 
@@ -37,10 +36,16 @@ SELECT slot_name AS name, active_pid AS pid, synced, temporary, invalidation_rea
 _CONSUMERS = "SELECT active_pid AS pid FROM pg_replication_slots WHERE slot_type = 'logical' AND active_pid IS NOT NULL"
 
 
-class Logical(Slots):
+class LogicalSlots:
+    """Manage the logical slots that survive a failover."""
+
+    def __init__(self, handle: ServerHandle, datadir: DataDirectory) -> None:
+        self._handle = handle
+        self._datadir = datadir
+
     async def logical_slots(self, *, timeout: float = 2.0) -> list[LogicalSlot]:
         """Return the failover slots on a primary, or their copies on a standby."""
-        rows = await self._sessions.fetch("logical slots", _LOGICAL, timeout=timeout)
+        rows = await self._handle.sessions.fetch("logical slots", _LOGICAL, timeout=timeout)
         return [
             LogicalSlot(
                 name=r["name"],
@@ -55,7 +60,9 @@ class Logical(Slots):
     async def every_logical_slot(self, *, timeout: float = 2.0) -> list[str]:
         """Return the names of all logical slots, including those that would not survive a failover."""
         query = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' ORDER BY 1"
-        return [str(r["slot_name"]) for r in await self._sessions.fetch("all logical slots", query, timeout=timeout)]
+        return [
+            str(r["slot_name"]) for r in await self._handle.sessions.fetch("all logical slots", query, timeout=timeout)
+        ]
 
     async def set_standby_slots(self, names: Sequence[str], *, timeout: float = 5.0) -> None:
         """Set `synchronized_standby_slots`, and wait until a new session shows it.
@@ -63,13 +70,13 @@ class Logical(Slots):
         Logical consumers then wait for these physical slots, which must exist. The server is reloaded even if the file
         is unchanged, because it keeps its old list if a slot was missing when it last read the file.
         """
-        await self._change_stream(lambda s: replace(s, standby_slots=tuple(names)))
-        if self.postmaster() is None:
+        await self._handle.change_stream(lambda s: replace(s, standby_slots=tuple(names)))
+        if self._handle.postmaster() is None:
             return
-        await self.reload()
+        await self._handle.reload()
         end = asyncio.get_running_loop().time() + timeout
         while True:
-            async with self._sessions.new("check synchronized_standby_slots", timeout) as session:
+            async with self._handle.sessions.new("check synchronized_standby_slots", timeout) as session:
                 shown = await session.fetchval("SELECT current_setting('synchronized_standby_slots')")
             if shown == ",".join(names):
                 return
@@ -80,26 +87,12 @@ class Logical(Slots):
                 raise Unavailable(msg)
             await asyncio.sleep(0.02)
 
-    async def stop(
-        self,
-        mode: Literal["smart", "fast", "immediate"] = "fast",
-        timeout: float = 60.0,
-        *,
-        late: Collection[int] = (),
-        final: bool = False,
-    ) -> bool:
-        """Stop the server. Terminate logical consumers first, because a slow one delays a fast stop by a minute."""
-        if mode == "fast" and self.postmaster() is not None:
-            with suppress(MatriarchError):
-                await self.end_consumers(timeout=1.0)
-        return await super().stop(mode, timeout, late=late, final=final)
-
     async def end_consumers(self, *, timeout: float = 5.0) -> int:
         """Terminate the processes that are reading from logical slots, wait for them to exit, and return their number.
 
         The consumers are expected to reconnect.
         """
-        users = [r["pid"] for r in await self._sessions.fetch("consumers", _CONSUMERS, timeout=timeout)]
+        users = [r["pid"] for r in await self._handle.sessions.fetch("consumers", _CONSUMERS, timeout=timeout)]
         found = [p for pid in users if (p := processes.read_process(pid)) is not None]
         end = asyncio.get_running_loop().time() + timeout
         while left := [p for p in found if processes.alive(p)]:
@@ -119,11 +112,11 @@ class Logical(Slots):
 
         The postmaster restarts the worker only when something wakes it, which was measured to take 60 s otherwise.
         """
-        postmaster = self.postmaster()
-        if postmaster is None or not (await self._stream_settings()).primary_conninfo:
+        postmaster = self._handle.postmaster()
+        if postmaster is None or not (await self._handle.stream_settings()).primary_conninfo:
             return
         if not any(processes.is_slot_worker(processes.title(p.pid)) for p in processes.children(postmaster)):
-            await self.reload()
+            await self._handle.reload()
 
     async def remove_copies(self, names: Sequence[str]) -> None:
         """Remove synchronized slots from a stopped standby, because PostgreSQL cannot drop them while it runs.
@@ -131,9 +124,9 @@ class Logical(Slots):
         Each slot directory is renamed to `*.tmp`. PostgreSQL deletes those at its next start, as it does after a crash
         during a slot drop.
         """
-        await self._assert_stopped("remove copies of logical slots")
+        await self._datadir.assert_stopped("remove copies of logical slots")
         for name in names:
-            slot = self.paths.pgdata / "pg_replslot" / name
+            slot = self._handle.paths.pgdata / "pg_replslot" / name
             with suppress(FileNotFoundError):
                 await files.in_thread(DISK, files.rename_durably, slot, slot.with_name(f"{name}.tmp"))
 
@@ -146,7 +139,7 @@ class Logical(Slots):
         left = [s.name for s in await self.logical_slots(timeout=timeout) if not s.copy and s.pid is None]
         dropped = []
         for name in left:
-            async with self._sessions.new("drop a slot", timeout) as session:
+            async with self._handle.sessions.new("drop a slot", timeout) as session:
                 with suppress(asyncpg.ObjectInUseError, asyncpg.UndefinedObjectError):
                     await session.fetch("SELECT pg_drop_replication_slot($1) WHERE pg_is_in_recovery()", name)
                     dropped.append(name)

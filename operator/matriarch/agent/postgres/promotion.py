@@ -14,9 +14,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from matriarch.agent.postgres import files, processes, wal_files
-from matriarch.agent.postgres.base import DISK
 from matriarch.agent.postgres.facts import Promotion
 from matriarch.agent.postgres.following import Following
+from matriarch.agent.postgres.handle import DISK, ServerHandle
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.postgres.lsn import format_lsn
 
@@ -33,7 +33,13 @@ SELECT pg_is_in_recovery() AS in_recovery,
 """
 
 
-class Promoting(Following):
+class Promoter:
+    """Promote a standby."""
+
+    def __init__(self, handle: ServerHandle, following: Following) -> None:
+        self._handle = handle
+        self._following = following
+
     async def promote(self, claim: int, *, timeout: float = 10.0) -> Promotion:
         """Promote the standby onto timeline `claim`, and wait until it accepts writes.
 
@@ -44,28 +50,28 @@ class Promoting(Following):
             Unavailable: The promotion did not finish in time. It may still finish, so call again to find out.
             Corrupt: The server ended up on another timeline, and must be fenced.
         """
-        self._running("be promoted")
+        self._handle.require_running("be promoted")
         async with files.ends_within(timeout, "PostgreSQL was not promoted"):
-            state = await self._sessions.fetchrow("promote", _STATE, timeout=timeout)
+            state = await self._handle.sessions.fetchrow("promote", _STATE, timeout=timeout)
             # If standby.signal is gone, an earlier request is already promoting, and its files must not be touched.
             if state["in_recovery"] and self._standby_signal.exists():
                 await self._reserve(claim, timeout)
-                await self._sessions.fetch("promote", "SELECT pg_promote(false)", timeout=timeout)
+                await self._handle.sessions.fetch("promote", "SELECT pg_promote(false)", timeout=timeout)
                 await self._recovery_ends()
             looks = 0
             while state["in_recovery"]:
                 if looks % _WAKE_EVERY == 1:  # skip the first poll, because the promotion has usually finished by then
                     self._wake_summarizer()
-                state = await self._sessions.fetchrow("promote", _STATE, timeout=timeout)
+                state = await self._handle.sessions.fetchrow("promote", _STATE, timeout=timeout)
                 await asyncio.sleep(_POLL if state["in_recovery"] else 0)
                 looks += 1
-        self._as_primary = True
+        self._handle.leads = True
         timeline = int(state["file"][:8], 16)
-        self._timeline = timeline
+        self._handle.timeline = timeline
         if timeline != claim:
             msg = f"PostgreSQL was promoted to timeline {timeline} instead of {claim}; it must not accept writes"
             raise Corrupt(msg)
-        line = await files.in_thread(DISK, wal_files.read_history, self._pg_wal, claim)
+        line = await files.in_thread(DISK, wal_files.read_history, self._handle.pg_wal, claim)
         if not line:
             msg = f"PostgreSQL is on timeline {claim} but has no history file for it; it must not accept writes"
             raise Corrupt(msg)
@@ -76,7 +82,7 @@ class Promoting(Following):
 
     @property
     def _standby_signal(self) -> Path:
-        return self.paths.pgdata / "standby.signal"
+        return self._handle.paths.pgdata / "standby.signal"
 
     def _wake_summarizer(self) -> None:
         """Wake the WAL summarizer with SIGHUP.
@@ -84,7 +90,7 @@ class Promoting(Following):
         The end of recovery waits until the summarizer has read the whole old timeline. On a quiet server it sleeps for
         up to 30 s (walsummarizer.c in PostgreSQL 17).
         """
-        for pid in self._children(processes.is_summarizer):
+        for pid in self._handle.children(processes.is_summarizer):
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGHUP)
 
@@ -99,9 +105,9 @@ class Promoting(Following):
 
     async def _reserve(self, claim: int, timeout: float) -> None:
         """Make PostgreSQL choose `claim` as its next timeline. A switchover target keeps streaming meanwhile."""
-        end = await self._await_end()
+        end = await self._following.wait_for_end_of_wal()
         if claim <= end.timeline:
             msg = f"timeline {claim} cannot follow the local WAL's timeline {end.timeline}; claim a higher one"
             raise Refused(msg, reason="TimelineTaken")
-        await self._drop_dead_branches(end, (), timeout)
-        await files.in_thread(DISK, wal_files.write_tombstones, self._pg_wal, end.timeline, claim)
+        await self._following.drop_abandoned_timelines(end, (), timeout)
+        await files.in_thread(DISK, wal_files.write_tombstones, self._handle.pg_wal, end.timeline, claim)

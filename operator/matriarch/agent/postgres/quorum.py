@@ -16,6 +16,7 @@ import asyncpg
 
 from matriarch.agent.postgres import files, processes
 from matriarch.agent.postgres.facts import WalSender
+from matriarch.agent.postgres.handle import ServerHandle
 from matriarch.agent.postgres.status import StatusQueries
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha.fork import confirms_fork
@@ -42,7 +43,15 @@ _FAR = "SELECT count(*) AS far FROM pg_replication_slots WHERE restart_lsn < pg_
 _WAITS = "SELECT wait_event = 'SyncRep' AS waits FROM pg_stat_activity WHERE pid = $1"
 
 
-class Quorum(StatusQueries):
+class Quorum:
+    """Change and verify synchronous replication."""
+
+    def __init__(self, handle: ServerHandle, queries: StatusQueries) -> None:
+        self._handle = handle
+        self._queries = queries
+        # The `synchronous_standby_names` that new sessions were confirmed to show, and for which postmaster.
+        self._shown: tuple[processes.Process | None, str] | None = None
+
     async def set_standby_names(self, value: str, *, slots: Sequence[str] | None = None, timeout: float = 5.0) -> None:
         """Set `synchronous_standby_names`, and wait until a new session shows it, as every later backend then will.
 
@@ -50,33 +59,33 @@ class Quorum(StatusQueries):
         until `barrier()` or `probe_sync_rep()` succeeds. If the server is not running, the value applies to the next
         start.
         """
-        changed = await self._change_stream(
+        changed = await self._handle.change_stream(
             lambda s: replace(s, standby_names=value, standby_slots=s.standby_slots if slots is None else tuple(slots))
         )
-        if self._settings is not None:
-            self._settings = replace(self._settings, standby_names=value)
-        if self.postmaster() is None:
+        if self._handle.settings is not None:
+            self._handle.settings = replace(self._handle.settings, standby_names=value)
+        if self._handle.postmaster() is None:
             return
-        known = self._shown == (self._process, value)
+        known = self._shown == (self._handle.process, value)
         if changed or not known:
-            await self.reload()
+            await self._handle.reload()
         if not known:
             self._shown = None
             await self._await_shown(value, timeout)
-            self._shown = (self._process, value)
+            self._shown = (self._handle.process, value)
 
     async def standby_names(self) -> str:
         """Return the `synchronous_standby_names` last written, by this agent or an earlier one."""
-        return (await self._stream_settings()).standby_names
+        return (await self._handle.stream_settings()).standby_names
 
     async def narrow_standby_names(self, value: str) -> None:
         """Set a `synchronous_standby_names` that excludes some current standbys, without waiting for it to apply.
 
         To confirm the change, call `set_standby_names()` with the same value.
         """
-        await self._change_stream(lambda s: replace(s, standby_names=value))
+        await self._handle.change_stream(lambda s: replace(s, standby_names=value))
         self._shown = None
-        await self.reload()
+        await self._handle.reload()
 
     async def barrier(self, voters: Sequence[str], k: int, *, also: Sequence[str] = (), timeout: float = 10.0) -> None:
         """Wait until no commit can be acknowledged under an earlier `synchronous_standby_names` (S6).
@@ -95,15 +104,15 @@ class Quorum(StatusQueries):
         if k > len(set(voters)):
             msg = f"a barrier cannot require {k} voters out of {len(set(voters))}"
             raise Refused(msg, reason="InvalidQuorum")
-        value = (await self._stream_settings()).standby_names
+        value = (await self._handle.stream_settings()).standby_names
         async with files.ends_within(timeout, "the new synchronous_standby_names did not take effect in all processes"):
             await self._await_shown(value, timeout)
             named = set(voters) | set(also)
-            before = {s.pid for s in await self.replication(timeout=timeout) if s.application_name in named}
+            before = {s.pid for s in await self._queries.replication(timeout=timeout) if s.application_name in named}
             lsn = await self.write_record(timeout=timeout)
             await self.confirm_flushed(lsn, voters, k, timeout=timeout)
             passed = await self._passers(lsn, before, timeout)
-            senders = await self.replication(timeout=timeout)
+            senders = await self._queries.replication(timeout=timeout)
             await self._end_senders([s for s in senders if s.application_name in named and s.pid not in passed])
             await self.confirm_flushed(await self.write_record(timeout=timeout), voters, k, timeout=timeout)
 
@@ -114,7 +123,7 @@ class Quorum(StatusQueries):
         """
         end = asyncio.get_running_loop().time() + min(_PATIENCE, timeout)
         while True:
-            now = await self.replication(timeout=timeout)
+            now = await self._queries.replication(timeout=timeout)
             passed = {s.pid for s in now if s.pid in senders and s.flush_lsn >= lsn}
             if passed == senders or asyncio.get_running_loop().time() >= end:
                 return passed
@@ -136,7 +145,7 @@ class Quorum(StatusQueries):
 
     async def write_record(self, *, timeout: float = 2.0) -> int:
         """Write and flush a WAL record, and return its end LSN. It needs no transaction and waits for no standby."""
-        row = await self._sessions.fetchrow("write a WAL record", _RECORD, timeout=timeout)
+        row = await self._handle.sessions.fetchrow("write a WAL record", _RECORD, timeout=timeout)
         return int(row["lsn"])
 
     async def pass_segment(self, *, timeout: float = 2.0) -> None:
@@ -145,14 +154,14 @@ class Quorum(StatusQueries):
         A standby that has the first part of a record spanning two segments requests the second segment, and is rejected
         until the primary reaches it. After a promotion that cut off such a record, nothing else would write WAL.
         """
-        await self._sessions.fetch("switch the WAL segment", _NEXT_SEGMENT, timeout=timeout)
+        await self._handle.sessions.fetch("switch the WAL segment", _NEXT_SEGMENT, timeout=timeout)
 
     async def end_segment(self, *, timeout: float = 2.0) -> int:
         """Close the current WAL segment so that it is archived, unless it is empty.
 
         Return an LSN that follows all earlier WAL.
         """
-        row = await self._sessions.fetchrow("close the WAL segment", _END_SEGMENT, timeout=timeout)
+        row = await self._handle.sessions.fetchrow("close the WAL segment", _END_SEGMENT, timeout=timeout)
         return int(row["lsn"])
 
     async def write_filler(self, size: int, *, timeout: float = 2.0) -> int | None:
@@ -160,7 +169,7 @@ class Quorum(StatusQueries):
 
         Return None without writing if there are logical slots, whose consumers would receive the record.
         """
-        rows = await self._sessions.fetch("pad the WAL segment", _FILLER, size, timeout=timeout)
+        rows = await self._handle.sessions.fetch("pad the WAL segment", _FILLER, size, timeout=timeout)
         return int(rows[0]["lsn"]) if rows else None
 
     async def pass_kept_segments(self) -> None:
@@ -174,12 +183,12 @@ class Quorum(StatusQueries):
 
     async def kept_bytes(self) -> int:
         """Return how many bytes the WAL must advance before the current segment can be removed."""
-        row = await self._sessions.fetchrow("WAL retention", _KEPT, timeout=2.0)
+        row = await self._handle.sessions.fetchrow("WAL retention", _KEPT, timeout=2.0)
         return (int(row["megabytes"]) << 20) + 2 * SEGMENT_SIZE
 
     async def slots_are_near(self) -> bool:
         """Return whether every replication slot is within two segments of the current WAL position."""
-        row = await self._sessions.fetchrow("slots", _FAR, 2 * SEGMENT_SIZE, timeout=2.0)
+        row = await self._handle.sessions.fetchrow("slots", _FAR, 2 * SEGMENT_SIZE, timeout=2.0)
         return int(row["far"]) == 0
 
     async def confirm_flushed(self, lsn: int, voters: Sequence[str], k: int, *, timeout: float = 10.0) -> list[str]:
@@ -199,7 +208,7 @@ class Quorum(StatusQueries):
 
         `fork` is the switch LSN of a promotion that has just happened (see decide/ha/fork.py), or 0 if there was none.
         """
-        senders = await self.replication(timeout=timeout)
+        senders = await self._queries.replication(timeout=timeout)
         return sorted(
             {
                 s.application_name
@@ -211,13 +220,13 @@ class Quorum(StatusQueries):
 
     async def checkpoint(self, *, timeout: float = 300.0) -> None:
         """Run a checkpoint, for example before a planned shutdown. It continues on the server after a timeout."""
-        async with self._sessions.new("checkpoint", timeout) as session:
+        async with self._handle.sessions.new("checkpoint", timeout) as session:
             await session.execute("CHECKPOINT")
 
     async def _await_shown(self, value: str, timeout: float) -> None:
         end = asyncio.get_running_loop().time() + timeout
         while True:
-            async with self._sessions.new("check synchronous_standby_names", timeout) as session:
+            async with self._handle.sessions.new("check synchronous_standby_names", timeout) as session:
                 if await session.fetchval("SELECT current_setting('synchronous_standby_names')") == value:
                     return
             if asyncio.get_running_loop().time() >= end:
@@ -229,19 +238,19 @@ class Quorum(StatusQueries):
         """Terminate these WAL senders and wait for them to exit. The caller must apply a timeout."""
         found = [p for s in senders if (p := processes.read_process(s.pid)) is not None]
         for sender in senders:
-            await self._sessions.fetch(
+            await self._handle.sessions.fetch(
                 "terminate a WAL sender", "SELECT pg_terminate_backend($1)", sender.pid, timeout=2.0
             )
         while any(processes.alive(p) for p in found):  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(_POLL)
 
     async def _one_probe(self, timeout: float) -> bool:
-        async with self._sessions.new("probe", timeout, synchronous_commit="on") as session:
+        async with self._handle.sessions.new("probe", timeout, synchronous_commit="on") as session:
             pid = session.get_server_pid()
             commit = asyncio.create_task(_commit(session))
             try:
                 while not commit.done():
-                    rows = await self._sessions.fetch("probe", _WAITS, pid, timeout=timeout)
+                    rows = await self._handle.sessions.fetch("probe", _WAITS, pid, timeout=timeout)
                     if rows and rows[0]["waits"]:
                         return True
                     await asyncio.sleep(_POLL)
@@ -249,7 +258,7 @@ class Quorum(StatusQueries):
             finally:
                 # The transaction has already committed locally, so terminating its backend only ends the wait.
                 with suppress(Unavailable):
-                    await self._sessions.fetch("probe", "SELECT pg_terminate_backend($1)", pid, timeout=1.0)
+                    await self._handle.sessions.fetch("probe", "SELECT pg_terminate_backend($1)", pid, timeout=1.0)
                 session.terminate()
                 commit.cancel()
                 await asyncio.gather(commit, return_exceptions=True)

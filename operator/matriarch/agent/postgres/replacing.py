@@ -15,16 +15,22 @@ from collections.abc import Collection
 from pathlib import Path
 
 from matriarch.agent.postgres import files
-from matriarch.agent.postgres.base import DISK
 from matriarch.agent.postgres.datadir import DataDirectory
+from matriarch.agent.postgres.handle import DISK, ServerHandle
 from matriarch.common.errors import Refused
 from matriarch.postgres.restore_marker import BEFORE, MARK, RESTORED, restored_by
 
 
-class Replacing(DataDirectory):
+class RestoredData:
+    """Swap in the data of an in-place Restore, and remove what it leaves behind."""
+
+    def __init__(self, handle: ServerHandle, datadir: DataDirectory) -> None:
+        self._handle = handle
+        self._datadir = datadir
+
     async def filled_by(self) -> str:
         """Return the UID of the Restore that created the current data, or an empty string if none did."""
-        return await files.in_thread(DISK, _mark, self.paths.pgdata)
+        return await files.in_thread(DISK, _mark, self._handle.paths.pgdata)
 
     async def beside(self) -> tuple[str, ...]:
         """Return the UIDs of the Restores whose data is complete and waiting next to the data directory."""
@@ -46,23 +52,23 @@ class Replacing(DataDirectory):
 
         Raise Refused if the restored data is incomplete or a server is running. Safe to retry after any interruption.
         """
-        await self._assert_stopped("replace the data directory")
-        await self._end_strays()
+        await self._datadir.assert_stopped("replace the data directory")
+        await self._datadir.kill_orphaned_tools()
         await files.in_thread(DISK, self._exchange, restore)
-        self._stream = None
+        self._handle.stream = None
 
     def _exchange(self, restore: str) -> None:
-        waiting, kept = self._folder(RESTORED + restore), self._folder(BEFORE + restore)
+        waiting, kept = self._datadir.sibling(RESTORED + restore), self._datadir.sibling(BEFORE + restore)
         if _mark(waiting) != restore:
             raise Refused(f"{waiting} does not contain the complete data of Restore {restore}", reason="NoRestoredData")
-        if self.paths.pgdata.exists():
+        if self._handle.paths.pgdata.exists():
             if kept.exists():
                 raise Refused(
-                    f"cannot replace {self.paths.pgdata}: {kept} already exists", reason="DataDirectoryExists"
+                    f"cannot replace {self._handle.paths.pgdata}: {kept} already exists", reason="DataDirectoryExists"
                 )
-            files.rename_durably(self.paths.pgdata, kept)
-        files.remove_durably(self._folder("rewinding"))  # the marker referred to the replaced data
-        files.rename_durably(waiting, self.paths.pgdata)
+            files.rename_durably(self._handle.paths.pgdata, kept)
+        files.remove_durably(self._datadir.sibling("rewinding"))  # the marker referred to the replaced data
+        files.rename_durably(waiting, self._handle.paths.pgdata)
 
     async def forget(self, kept: Collection[str], waiting: Collection[str], *, timeout: float = 600.0) -> None:
         """Remove the data replaced by the Restores in `kept`, and the unused data of the Restores in `waiting`."""
@@ -78,8 +84,8 @@ class Replacing(DataDirectory):
                 files.remove_tree(path)
 
     def _named(self, kind: str) -> list[tuple[str, Path]]:
-        begin = f"{self.paths.pgdata.name}.{kind}"
-        found = self.paths.volume.glob(f"{begin}*")
+        begin = f"{self._handle.paths.pgdata.name}.{kind}"
+        found = self._handle.paths.volume.glob(f"{begin}*")
         return sorted((path.name.removeprefix(begin), path) for path in found)
 
 

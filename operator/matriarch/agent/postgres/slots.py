@@ -14,7 +14,8 @@ from contextlib import suppress
 import asyncpg
 
 from matriarch.agent.postgres.facts import Slot, WalSender
-from matriarch.agent.postgres.quorum import Quorum
+from matriarch.agent.postgres.handle import ServerHandle
+from matriarch.agent.postgres.status import StatusQueries
 from matriarch.postgres.conninfo import SLOT_PREFIX, STREAM_ROLE, slot_name
 
 log = logging.getLogger(__name__)
@@ -39,10 +40,16 @@ SELECT pg_drop_replication_slot($1) FROM pg_control_checkpoint()
 """
 
 
-class Slots(Quorum):
-    async def slots(self, *, timeout: float = 2.0) -> list[Slot]:
+class PhysicalSlots:
+    """Manage physical slots and WAL senders."""
+
+    def __init__(self, handle: ServerHandle, queries: StatusQueries) -> None:
+        self._handle = handle
+        self._queries = queries
+
+    async def member_slots(self, *, timeout: float = 2.0) -> list[Slot]:
         """Return the members' physical slots."""
-        rows = await self._sessions.fetch("slots", _SLOTS, SLOT_PREFIX, timeout=timeout)
+        rows = await self._handle.sessions.fetch("slots", _SLOTS, SLOT_PREFIX, timeout=timeout)
         return [
             Slot(r["name"], r["active"], r["restart"], bool(r["lost"]), r["standby"] and r["rows"], r["rows"])
             for r in rows
@@ -58,11 +65,11 @@ class Slots(Quorum):
         streams from another server. It would otherwise block vacuum indefinitely, either directly on the primary or
         through a standby's own feedback.
         """
-        present = {slot.name: slot for slot in await self.slots(timeout=timeout)}
+        present = {slot.name: slot for slot in await self.member_slots(timeout=timeout)}
         if present.keys() >= wanted.keys() and all(_is_settled(slot, wanted) for slot in present.values()):
             return  # the common case, which avoids the cost of a new session
         made_anew: set[str] = set()
-        async with self._sessions.new("slots", timeout) as session:
+        async with self._handle.sessions.new("slots", timeout) as session:
             for name, slot in present.items():
                 if not slot.active and (name not in wanted or slot.lost or slot.stale):
                     with suppress(asyncpg.ObjectInUseError, asyncpg.UndefinedObjectError):
@@ -87,10 +94,10 @@ class Slots(Quorum):
 
         `allowed` maps each application name to the IP address of its Pod.
         """
-        found = foreign_senders(await self.replication(timeout=timeout), allowed)
+        found = foreign_senders(await self._queries.replication(timeout=timeout), allowed)
         for sender in found:
             log.warning("terminating the WAL sender of %s from %s", sender.application_name, sender.address)
-            await self._sessions.fetch(
+            await self._handle.sessions.fetch(
                 "terminate a WAL sender", "SELECT pg_terminate_backend($1)", sender.pid, timeout=timeout
             )
         return found

@@ -6,9 +6,11 @@ import asyncio
 
 import asyncpg
 
+from matriarch.agent.postgres import processes
 from matriarch.agent.postgres.background_query import BackgroundQuery
 from matriarch.agent.postgres.facts import PendingRestart, ReceiverStatus, ServerStatus, WalSender
-from matriarch.agent.postgres.promotion import Promoting
+from matriarch.agent.postgres.following import Following
+from matriarch.agent.postgres.handle import ServerHandle
 from matriarch.common.errors import Unavailable
 from matriarch.decide.instance.sync_commit_overrides import SyncCommitOverride
 from matriarch.decide.instance.xid_age import XidAge
@@ -85,22 +87,29 @@ SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_logical_emit_message(true, 'mat
 """
 
 
-class StatusQueries(Promoting):
+class StatusQueries:
+    """Query the running server."""
+
+    def __init__(self, handle: ServerHandle, following: Following) -> None:
+        self._handle = handle
+        self._following = following
+        self._static: tuple[processes.Process | None, asyncpg.Record] | None = None
+
     async def status(self, *, timeout: float = 1.0) -> ServerStatus | None:
         """Return the server's status, or None if it is not running or does not respond in time."""
-        if self.postmaster() is None:
+        if self._handle.postmaster() is None:
             return None
         try:
             async with asyncio.timeout(timeout):
                 static = await self._facts_of_this_start(timeout)
-                row = await self._sessions.fetchrow("status", _STATUS, timeout=timeout)
+                row = await self._handle.sessions.fetchrow("status", _STATUS, timeout=timeout)
                 return await self._status_of(row, static)
         except (Unavailable, TimeoutError):
             return None
 
     async def replication(self, *, timeout: float = 1.0) -> list[WalSender]:
         """Return all WAL senders, including those of base backups."""
-        rows = await self._sessions.fetch("replication", _SENDERS, timeout=timeout)
+        rows = await self._handle.sessions.fetch("replication", _SENDERS, timeout=timeout)
         return [
             WalSender(
                 pid=row["pid"],
@@ -119,17 +128,17 @@ class StatusQueries(Promoting):
 
     async def lowered(self, *, timeout: float = 1.0) -> list[SyncCommitOverride]:
         """Return the roles, databases and subscriptions whose `synchronous_commit` does not wait for replicas."""
-        rows = await self._sessions.fetch("synchronous_commit overrides", _LOWERED, timeout=timeout)
+        rows = await self._handle.sessions.fetch("synchronous_commit overrides", _LOWERED, timeout=timeout)
         return [SyncCommitOverride(r["role"], r["database"], r["value"], r["subscription"]) for r in rows]
 
     async def ageing(self, *, timeout: float = 1.0) -> list[XidAge]:
         """Return the transaction ID or multixact age of every database, oldest first."""
-        rows = await self._sessions.fetch("transaction ID age", _AGEING, timeout=timeout)
+        rows = await self._handle.sessions.fetch("transaction ID age", _AGEING, timeout=timeout)
         return [XidAge(r["name"], r["age"], r["resorted"]) for r in rows]
 
     async def unsummarized(self, *, timeout: float = 5.0) -> int | None:
         """Return the bytes of WAL that the summarizer has not read yet, or None if it is off."""
-        async with self._sessions.new("WAL summaries", timeout) as session:
+        async with self._handle.sessions.new("WAL summaries", timeout) as session:
             behind = await session.fetchval(_UNSUMMARIZED)
         return None if behind is None else int(behind)
 
@@ -138,12 +147,12 @@ class StatusQueries(Promoting):
 
         Raise OSError if the server is not listening.
         """
-        return self._sessions.attempt(_CANARY)
+        return self._handle.sessions.attempt(_CANARY)
 
     async def _facts_of_this_start(self, timeout: float) -> asyncpg.Record:
-        process = self._process
+        process = self._handle.process
         if self._static is None or self._static[0] != process:
-            self._static = (process, await self._sessions.fetchrow("status", _STATIC, timeout=timeout))
+            self._static = (process, await self._handle.sessions.fetchrow("status", _STATIC, timeout=timeout))
         return self._static[1]
 
     async def _status_of(self, row: asyncpg.Record, static: asyncpg.Record) -> ServerStatus:
@@ -172,7 +181,9 @@ class StatusQueries(Promoting):
         It would not if the server started with the same line in its configuration and derived another value from it.
         Every later start would do the same, which would cause a restart loop.
         """
-        return self._started_with is None or setting_line(self._started_with, name) != setting_line(self._main, name)
+        return self._handle.started_with is None or setting_line(self._handle.started_with, name) != setting_line(
+            self._handle.main_config, name
+        )
 
     async def _timeline_of(self, row: asyncpg.Record) -> int:
         """Return the timeline of the newest WAL.
@@ -181,12 +192,14 @@ class StatusQueries(Promoting):
         """
         if not row["in_recovery"]:
             return int(row["file"][:8], 16)
-        if self._timeline is None or row["received_tli"] != self._timeline:
+        if self._handle.timeline is None or row["received_tli"] != self._handle.timeline:
             try:
-                self._timeline = (await self._locate(max(row["received"] or 0, row["replayed"] or 0))).timeline
+                self._handle.timeline = (
+                    await self._following.locate_lsn(max(row["received"] or 0, row["replayed"] or 0))
+                ).timeline
             except (Unavailable, OSError):
-                return self._timeline or row["received_tli"] or 0
-        return self._timeline
+                return self._handle.timeline or row["received_tli"] or 0
+        return self._handle.timeline
 
 
 def _receiver(row: asyncpg.Record) -> ReceiverStatus | None:

@@ -13,8 +13,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from matriarch.agent.postgres import files, processes, tools, wal_files
-from matriarch.agent.postgres.base import DISK
-from matriarch.agent.postgres.standby_repair import StandbyRepair
+from matriarch.agent.postgres.datadir import DataDirectory
+from matriarch.agent.postgres.following import Following
+from matriarch.agent.postgres.handle import DISK, ServerHandle
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.lsn import format_lsn, parse_lsn, segment_name, segment_start
 from matriarch.postgres.timeline import WalPosition
@@ -26,14 +27,21 @@ in an earlier segment.
 """
 
 
-class WalDump(StandbyRepair):
+class WalDump:
+    """Find the end of WAL when the standby does not accept connections."""
+
+    def __init__(self, handle: ServerHandle, datadir: DataDirectory, following: Following) -> None:
+        self._handle = handle
+        self._datadir = datadir
+        self._following = following
+
     def sleeps_over(self) -> tuple[int, str] | None:
         """Return the PID of the startup process and the WAL segment that it is waiting for.
 
         Return None if the process is busy or does not exist. It sleeps between retries once it has replayed all local
         WAL, whereas during replay it is running or in disk I/O.
         """
-        for pid in self._children(processes.is_startup):
+        for pid in self._handle.children(processes.is_startup):
             process, wanted = processes.read_process(pid), processes.wanted_segment(processes.title(pid))
             if process is not None and process.state == "S" and wanted:
                 return pid, wanted
@@ -46,20 +54,20 @@ class WalDump(StandbyRepair):
         while the control file shows that a crashed primary has not finished recovery, because a rewind would treat
         changes that were not yet replayed as absent. Raise Unavailable if the end cannot be found.
         """
-        control = await self.control_data()
+        control = await self._datadir.control_data()
         if control is None or not control.minimum_recovery_end:
             return None
         async with files.ends_within(timeout, "the end of the local WAL was not found"):
             before, read = 1, 0
             while before <= _FURTHEST:
-                found = await files.in_thread(DISK, wal_files.segments_around, self._pg_wal, wanted, before)
+                found = await files.in_thread(DISK, wal_files.segments_around, self._handle.pg_wal, wanted, before)
                 if len(found) == read:
                     break
                 if (end := await self._end_of(found, timeout)) is not None:
                     needed = WalPosition(control.minimum_recovery_timeline, control.minimum_recovery_end)
                     # A rewound directory has pages up to the minimum recovery point. It therefore belongs to that
                     # timeline even if the WAL for it is missing.
-                    return await self._locate(end) if end >= needed.lsn else needed
+                    return await self._following.locate_lsn(end) if end >= needed.lsn else needed
                 before, read = 2 * before, len(found)  # these segments contain only part of one long record
         msg = f"no WAL segment before {format_lsn(segment_start(wanted))} contains a complete record"
         raise Unavailable(msg)
@@ -69,10 +77,10 @@ class WalDump(StandbyRepair):
 
         Recovery crosses timelines but pg_waldump reads only one, so the segments are linked under timeline 1 names.
         """
-        folder = self.paths.run / "wal"
+        folder = self._handle.paths.run / "wal"
         names = [segment_name(1, segment_start(file.name)) for file in found]
         await files.in_thread(DISK, _link, folder, dict(zip(names, found, strict=True)))
-        argv = [self._tool("pg_waldump"), "--stats", f"--path={folder}", names[0], names[-1]]
+        argv = [self._handle.tool("pg_waldump"), "--stats", f"--path={folder}", names[0], names[-1]]
         # pg_waldump always fails at the end of the WAL, but prints the range that it read first.
         match = _STATISTICS.search((await tools.run(argv, timeout=timeout)).out)
         return None if match is None else parse_lsn(match[1])

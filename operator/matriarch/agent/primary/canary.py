@@ -63,7 +63,7 @@ class Canary:
     def _begin(self, now: int) -> None:
         self._begun = now
         try:
-            self._attempts[self._instance.server.canary()] = now
+            self._attempts[self._instance.server.queries.canary()] = now
         except OSError:
             self._failed += 1
 

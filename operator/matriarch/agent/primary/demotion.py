@@ -129,7 +129,7 @@ async def stop(instance: Instance, why: str, *, timeout: float) -> None:
     if led:
         instance.leases.authority = 0
         instance.door, instance.door_reason = "closed", why
-    if not await instance.server.stop("fast", timeout=timeout) and not await kill_postgres(instance):
+    if not await instance.server.lifecycle.stop("fast", timeout=timeout) and not await kill_postgres(instance):
         raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
     instance.server_role, instance.status, instance.following = "stopped", None, None
     if led:
@@ -210,7 +210,7 @@ async def _await_exit(instance: Instance, lease: LeaseState) -> None:
     Those are blocked on the disk, and PostgreSQL must not start while they exist.
     """
     needed = len(lease.voters) <= lease.k
-    if not await instance.server.ended(NEEDED_EXIT_WAIT if needed else EXIT_WAIT):
+    if not await instance.server.lifecycle.ended(NEEDED_EXIT_WAIT if needed else EXIT_WAIT):
         log.warning("PostgreSQL shut down cleanly, but some processes did not exit; killing them")
     await kill_postgres(instance)
 
@@ -228,7 +228,7 @@ async def switchover_candidates(instance: Instance, lease: LeaseState) -> list[M
     """
     late: set[str] = set()
     with contextlib.suppress(MatriarchError):
-        senders = await instance.server.replication()
+        senders = await instance.server.queries.replication()
         late = {s.application_name for s in senders if s.flush_lsn - s.replay_lsn > REPLAYED_ALIKE}
     priorities = instance.config.priorities if instance.config is not None else {}
     return sorted(lease.voters, key=lambda v: (str(v) in late, -priorities.get(v.instance, DEFAULT_PRIORITY)))
@@ -253,7 +253,7 @@ async def check_switchover_target(instance: Instance, to: str) -> Member:
     if instance.is_frozen(to):
         raise Refused(f"PostgreSQL on {to} does not accept connections; wait until it does", reason="Frozen")
     status = await instance.look()
-    senders = await instance.server.replication()
+    senders = await instance.server.queries.replication()
     sender = next((s for s in senders if s.application_name == str(heir) and s.role == STREAM_ROLE), None)
     if sender is None or sender.state != "streaming":
         raise Refused(f"{to} is not streaming; wait until it is", reason="NotStreaming")
@@ -274,7 +274,7 @@ async def await_replay(instance: Instance, heir: Member) -> None:
     clock = asyncio.get_running_loop().time
     end, since, upto = clock() + REPLAY_WAIT, 0.0, 0  # `upto` is the LSN sent to the target as of `since`
     while True:
-        senders = await instance.server.replication()
+        senders = await instance.server.queries.replication()
         sender = next((s for s in senders if s.application_name == str(heir) and s.role == STREAM_ROLE), None)
         if sender is None:
             raise Refused(f"{heir.instance} is not streaming; wait until it is", reason="NotStreaming")
@@ -310,7 +310,7 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
             await await_replay(instance, heir)
         # Do most of the shutdown checkpoint's work while clients are still being served.
         with contextlib.suppress(*((Unavailable,) if pod_ends else ())):
-            await instance.server.checkpoint(timeout=LAST_CHECKPOINT_WAIT if pod_ends else CHECKPOINT_WAIT)
+            await instance.server.quorum.checkpoint(timeout=LAST_CHECKPOINT_WAIT if pod_ends else CHECKPOINT_WAIT)
         if not writes_stopped:
             await instance.routing.rest(timeout=ROUTES_WAIT)
         await disable_for_shutdown(instance, NOBODY if lease.mode == "follow" else _names(instance, lease), stopping)
@@ -391,15 +391,15 @@ async def _fast_stop(instance: Instance, heir: Member) -> bool:
     """
     others: list[int] = []
     with contextlib.suppress(MatriarchError):
-        others = [s.pid for s in await instance.server.replication() if s.application_name != str(heir)]
+        others = [s.pid for s in await instance.server.queries.replication() if s.application_name != str(heir)]
     instance.door, instance.door_reason = "closed", "switchover"
-    return await instance.server.stop("fast", timeout=STOP_WAIT, late=others, final=True)
+    return await instance.server.lifecycle.stop("fast", timeout=STOP_WAIT, late=others, final=True)
 
 
 async def _read_clean_stop(instance: Instance) -> CleanStop | None:
     """Return the end of WAL after a clean shutdown. Return None after an unclean one, which leads to an election."""
     try:
-        control = await instance.server.control_data()
+        control = await instance.server.datadir.control_data()
     except (MatriarchError, OSError) as e:
         log.warning("cannot determine whether PostgreSQL shut down cleanly: %s", e)
         return None

@@ -23,7 +23,7 @@ FILL_WAIT = 3.0
 async def prepare(instance: Instance, lease: LeaseState, heir: Member) -> None:
     """Fill or switch the segment, and wait until the relevant replicas have flushed it. Errors are ignored."""
     with contextlib.suppress(MatriarchError):
-        status, senders = await instance.look(), await instance.server.replication()
+        status, senders = await instance.look(), await instance.server.queries.replication()
         if status is None or instance.config is None or instance.server_role != "primary":
             return
         if instance.space.state != "ok":  # without free space for another segment, PostgreSQL would crash
@@ -32,9 +32,9 @@ async def prepare(instance: Instance, lease: LeaseState, heir: Member) -> None:
         if instance.config.archive is not None or instance.config.archive_ready:
             await _fill(instance, heir, status.flushed_lsn)
         elif begins_segment(lease, streams, flushed=status.flushed_lsn, strangers=len(streams) < len(senders)):
-            await instance.server.pass_segment()
-            record, names = await instance.server.write_record(), [str(s.member) for s in streams]
-            await instance.server.confirm_flushed(record, names, len(names), timeout=BEGIN_WAIT)
+            await instance.server.quorum.pass_segment()
+            record, names = await instance.server.quorum.write_record(), [str(s.member) for s in streams]
+            await instance.server.quorum.confirm_flushed(record, names, len(names), timeout=BEGIN_WAIT)
 
 
 async def _fill(instance: Instance, heir: Member, at: int) -> None:
@@ -45,8 +45,8 @@ async def _fill(instance: Instance, heir: Member, at: int) -> None:
     clock = asyncio.get_running_loop().time
     end, late = end_of_segment(at + SPARED), clock() + FILL_WAIT
     while (size := filler(end - at)) and clock() < late:
-        written = await instance.server.write_filler(size, timeout=late - clock())
+        written = await instance.server.quorum.write_filler(size, timeout=late - clock())
         if written is None:
             return
-        await instance.server.confirm_flushed(written, [str(heir)], 1, timeout=late - clock())
+        await instance.server.quorum.confirm_flushed(written, [str(heir)], 1, timeout=late - clock())
         at = written

@@ -149,7 +149,7 @@ class Leadership:
             await self._attempt("synchronous_commit overrides", self._lowered())
             await self._attempt("transaction ID age", self._ageing())
             if instance.door == "open":
-                await self._attempt("CONNECT privileges", instance.server.admit(timeout=1.0))
+                await self._attempt("CONNECT privileges", instance.server.bootstrap.admit(timeout=1.0))
         if self.bootstrapped and self._due("passwords", PASSWORDS_EVERY):
             self.bootstrapped = not self._has_other_passwords(config)
         late = lease.opened and instance.door != "open"  # opening the gate takes priority
@@ -181,7 +181,7 @@ class Leadership:
 
     async def _senders(self) -> list[WalSender] | None:
         try:
-            senders = await self.instance.server.replication()
+            senders = await self.instance.server.queries.replication()
         except Unavailable as e:
             self.instance.warnings["replication"] = str(e)
             return None
@@ -194,7 +194,7 @@ class Leadership:
         lease = self.instance.lease
         if lease is None or lease.promoting is None or not self.instance.is_holder:
             return
-        line = await self.instance.server.history()
+        line = await self.instance.server.datadir.history()
         if not line or line[-1].timeline != lease.promoting.timeline:
             return
         await self._change(lambda s: lease_changes.history_recorded(s, line))
@@ -207,7 +207,7 @@ class Leadership:
         password, superuser = _passwords(config)
         if password is None:
             raise Unavailable("the application's password is not mounted yet")
-        former = await instance.server.bootstrap_sql(
+        former = await instance.server.bootstrap.bootstrap_sql(
             config.database, config.owner, password, superuser, opened=lease.opened
         )
         if former:
@@ -237,16 +237,18 @@ class Leadership:
         """
         lease = self.instance.lease
         waits = lease is not None and lease.mode == "quorum"
-        self.instance.lowered = sync_commit_overrides.warnings(await self.instance.server.lowered()) if waits else ()
+        self.instance.lowered = (
+            sync_commit_overrides.warnings(await self.instance.server.queries.lowered()) if waits else ()
+        )
 
     async def _ageing(self) -> None:
-        self.instance.ageing = xid_age.warnings(await self.instance.server.ageing())
+        self.instance.ageing = xid_age.warnings(await self.instance.server.queries.ageing())
 
     # --- replicas ---------------------------------------------------------------------------------------------
 
     async def _slots(self) -> None:
         instance = self.instance
-        await instance.server.ensure_slots({slot_name(i): instance.relayed.get(i) for i in instance.others})
+        await instance.server.slots.ensure_slots({slot_name(i): instance.relayed.get(i) for i in instance.others})
 
     async def _foreign(self, senders: list[WalSender]) -> None:
         """Terminate WAL senders of foreign clients. Only the cluster's own Pods may count as voters (S7)."""
@@ -255,7 +257,7 @@ class Leadership:
         places = ReplicaAddresses(self.instance.addresses)
         if not foreign_senders(senders, places):
             return
-        ended = await self.instance.server.terminate_foreign_walsenders(places)
+        ended = await self.instance.server.slots.terminate_foreign_walsenders(places)
         for s in ended:
             log.warning(
                 "terminated a WAL sender that belongs to no cluster member: %s from %s", s.application_name, s.address
@@ -271,7 +273,7 @@ class Leadership:
         if lease.mode == "quorum":
             names = {str(v): v for v in lease.voters}
             if instance.door != "open" or len(instance.confirmed) < len(names):
-                held = await instance.server.flushed_by(self.voters.record, list(names), fork=self.voters.fork)
+                held = await instance.server.quorum.flushed_by(self.voters.record, list(names), fork=self.voters.fork)
                 self.voters.whole |= {names[h] for h in held if h in names}
                 instance.confirmed = tuple(sorted(self.voters.whole & set(lease.voters)))
             closed = len(instance.confirmed) < lease.k and f"{len(instance.confirmed)} of {lease.k} voters confirmed"
@@ -289,7 +291,7 @@ class Leadership:
         # Without free space for another segment, PostgreSQL would crash.
         if waits and instance.space.state == "ok" and self._passed < MAX_SEGMENT_SWITCHES and self._due("segment", 3.0):
             self._passed += 1
-            await instance.server.pass_segment()
+            await instance.server.quorum.pass_segment()
         if closed or left > 0:
             instance.door_reason = closed or "the previous primary's lease has not expired yet"
             return
@@ -309,11 +311,11 @@ class Leadership:
         rule = self.voters.wanted_names(lease)
         if rule is not None and not instance.leases.settled:
             # A previous agent process may have sent a Lease update with fewer voters, which can still be applied.
-            rule = combine_quorums(await instance.server.standby_names(), rule)
+            rule = combine_quorums(await instance.server.quorum.standby_names(), rule)
         if rule is not None and rule != self.voters.names:
             # Set the rule before the gate opens. Clients are waiting, so verifying it is left to the next round.
             self.voters.names = None
-            await instance.server.narrow_standby_names(rule)
+            await instance.server.quorum.narrow_standby_names(rule)
         await apply_config(instance, standby_names(lease, config.wish), door="open")
         instance.door, instance.door_reason = "open", ""
         self._opened = boottime()

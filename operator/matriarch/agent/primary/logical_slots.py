@@ -57,7 +57,7 @@ class LogicalConsumers:
         """
         await self._set(synchronized_after(change, streaming, self._present))
         if must_disconnect_consumers(change, self._used, self._number):
-            ended = await self._instance.server.end_consumers()
+            ended = await self._instance.server.logical.end_consumers()
             if ended:
                 log.info(
                     "terminated %d logical slot consumers, which may have read WAL that the new voters lack", ended
@@ -70,7 +70,7 @@ class LogicalConsumers:
         self._known = False
         self._used |= set(wanted)
         self._number = min(self._number, len(wanted))
-        await self._instance.server.set_standby_slots([slot_name(m.instance) for m in wanted], timeout=2.0)
+        await self._instance.server.logical.set_standby_slots([slot_name(m.instance) for m in wanted], timeout=2.0)
         self._present, self._known = wanted, True
 
 
@@ -83,7 +83,7 @@ async def await_copies(instance: Instance, heir: Member) -> None:
     end = boottime() + COPIES_WAIT
     while True:
         try:
-            here = [s.name for s in await instance.server.logical_slots() if s.whole]
+            here = [s.name for s in await instance.server.logical.logical_slots() if s.whole]
             told = await instance.peers.get(heir.instance, "/v1/status", timeout=2.0) if here else {}
         except (Unavailable, Refused, MatriarchError) as e:
             log.warning("cannot check the logical slots of %s: %s", heir.instance, e)

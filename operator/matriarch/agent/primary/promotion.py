@@ -82,7 +82,7 @@ class Holder:
             instance.server_role, instance.starts_primary = "starting", True
             instance.state, instance.reason = "starting", "recovers"
             try:
-                await instance.server.start_primary(timeout=START_WAIT)
+                await instance.server.lifecycle.start_primary(timeout=START_WAIT)
             except Unavailable as e:
                 if instance.server.postmaster() is None and (
                     changed := await last_good_config.changed_parameters(instance)
@@ -103,7 +103,7 @@ class Holder:
         instance = self._instance
         try:
             with instance.wanted_stop():
-                return await instance.server.promote(claim)
+                return await instance.server.promotion.promote(claim)
         except Refused as e:
             if e.reason != "TimelineTaken":
                 raise
@@ -168,10 +168,10 @@ class Holder:
             try:
                 before: list[Awaitable[object]] = [
                     instance.sync_beats(),
-                    instance.server.set_standby_names(
+                    instance.server.quorum.set_standby_names(
                         names, slots=[slot_name(m.instance) for m in synchronized_voters(lease)]
                     ),
-                    instance.server.ensure_slots(others),  # the voters need these to attach
+                    instance.server.slots.ensure_slots(others),  # the voters need these to attach
                     self._close_door(names, promoting),
                 ]
                 await asyncio.gather(*before)
@@ -196,9 +196,9 @@ class Holder:
             (boottime() - prepared) // MILLISECOND,
         )
         # Terminate sessions that got in while the gate was closing, so that none is left when it opens.
-        await instance.server.end_client_sessions()
+        await instance.server.following.end_client_sessions()
         # Write and flush a record. PostgreSQL's own newest record may still be waiting for the WAL writer.
-        record = await instance.server.write_record()
+        record = await instance.server.quorum.write_record()
         fork = promotion.switch_lsn
         self.leadership = Leadership(instance, record, self._door_not_before(lease), fork, names, routing)
         await self.leadership.hurry(ended=self.won.ended if self.won is not None else None)
@@ -207,7 +207,7 @@ class Holder:
     async def _close_door(self, names: str, promoting: ExitStack) -> None:
         await summarizer.disable_for_promotion(self._instance, promoting)
         await apply_config(self._instance, names, door="waits")
-        await self._instance.server.end_client_sessions()
+        await self._instance.server.following.end_client_sessions()
 
     def _door_not_before(self, lease: LeaseState) -> int:
         if self.won is not None and self.won.epoch <= lease.epoch:
@@ -226,8 +226,8 @@ class Holder:
             assert lease is not None
             instance.starts_primary = True  # a previous agent may have started it; an exit now counts as a primary's
             await instance.look()
-            record = await instance.server.write_record()
-            line = await instance.server.history()
+            record = await instance.server.quorum.write_record()
+            line = await instance.server.datadir.history()
             fork = line[-1].lsn if line else 0
             leadership = Leadership(instance, record, self._door_not_before(lease), fork)
             await leadership.voters.adopt()
@@ -258,7 +258,7 @@ class Holder:
                 await instance.leases.swap(base, wanted)
             except LeaseChanged as e:
                 raise Unavailable(str(e)) from e
-            await instance.server.cut_stream()
+            await instance.server.following.cut_stream()
         self.won = ElectionResult(epoch, 0, base.state.holder if instance.holder_ends == seen.epoch else None)
         return 0.0
 

@@ -38,7 +38,7 @@ async def step_down(instance: Instance) -> None:
                 followed = await _is_followed(instance, lease)
                 _disable_canary(instance)
                 # The shutdown completes when the streaming replicas have all WAL.
-                if not await instance.server.stop("fast", timeout=1.0) or not followed:
+                if not await instance.server.lifecycle.stop("fast", timeout=1.0) or not followed:
                     return  # "fenced" would allow an immediate election, losing WAL that only this volume has
             await demotion.fence(instance, "the Pod is terminating with too short a grace period")
             return
@@ -57,24 +57,26 @@ async def step_down(instance: Instance) -> None:
                 break  # there is no time to try another target, and the server still has to shut down cleanly
         if lease.mode == "async":
             _disable_canary(instance)
-            await instance.server.stop("fast", timeout=20.0)
+            await instance.server.lifecycle.stop("fast", timeout=20.0)
             return  # "fenced" would allow an immediate election, losing WAL that only this volume has
         with instance.wanted_stop():
             # No replica can take over now, so stop cleanly for the restart.
-            await instance.server.stop("fast", timeout=20.0)
+            await instance.server.lifecycle.stop("fast", timeout=20.0)
             await demotion.fence(instance, "the Pod is terminating, and no switchover to a replica is possible")
         return
     if instance.server_role == "primary" and not await _short_grace(instance):
         with suppress(MatriarchError):  # do most of the shutdown checkpoint while clients can still connect
-            await instance.server.checkpoint(timeout=demotion.LAST_CHECKPOINT_WAIT)
+            await instance.server.quorum.checkpoint(timeout=demotion.LAST_CHECKPOINT_WAIT)
     instance.stopping += 1  # permanently
     if lease is not None and lease.filling is not None:
         await demotion.stop(instance, "a Restore is replacing the data", timeout=45.0)
         return
     copies: list[int] = []
     with suppress(MatriarchError):  # a clone in progress has to start over anyway
-        copies = [s.pid for s in await instance.server.replication() if s.role == CLONE_ROLE]
-    gone = await instance.server.stop("fast", timeout=45.0, late=copies) or await demotion.kill_postgres(instance)
+        copies = [s.pid for s in await instance.server.queries.replication() if s.role == CLONE_ROLE]
+    gone = await instance.server.lifecycle.stop("fast", timeout=45.0, late=copies) or await demotion.kill_postgres(
+        instance
+    )
     if gone and instance.is_holder and lease is not None and lease.mode == "quorum":
         # This instance holds the Lease but had no primary to hand over. Voters would not elect while heartbeats arrive.
         instance.mute = True
@@ -92,7 +94,7 @@ async def _await_switchover(instance: Instance) -> None:
 async def _is_followed(instance: Instance, lease: LeaseState) -> bool:
     """Return whether any voter is streaming. If none is, a shutdown does not wait for WAL to be replicated."""
     try:
-        senders = await instance.server.replication()
+        senders = await instance.server.queries.replication()
     except MatriarchError:
         return False
     voters = {str(v) for v in lease.voters}

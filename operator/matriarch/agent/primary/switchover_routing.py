@@ -54,7 +54,7 @@ async def expect_clients(instance: Instance, epoch: int, *, ends: bool = False) 
     if lease is None or lease.epoch != epoch or instance.is_holder or instance.server_role != "standby":
         raise Refused(f"{instance.env.instance} is not a standby at epoch {epoch}", reason="NotAnHeir")
     instance.holder_ends = epoch if ends else 0
-    if not instance.server.clients_wait():
+    if not instance.server.lifecycle.clients_wait():
         return {"waits": False}
     instance.clients_expected_until = boottime() + EXPECTED
     await apply_config(instance, NOBODY, door="waits")

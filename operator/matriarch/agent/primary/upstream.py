@@ -33,17 +33,17 @@ async def report_upstream(instance: Instance, asks: str, *, frozen: bool = False
     else:
         instance.frozen.pop(asks, None)
     wanted = slot_name(asks)
-    slot = next((s for s in await instance.server.slots() if s.name == wanted), None)
-    senders = await instance.server.replication()
+    slot = next((s for s in await instance.server.slots.member_slots() if s.name == wanted), None)
+    senders = await instance.server.queries.replication()
     streaming = {Member.parse(s.application_name) for s in senders if s.role == STREAM_ROLE and s.state == "streaming"}
     status = instance.status
     return {
         "slot": "missing" if slot is None else "lost" if slot.lost else "there",
-        "oldest_lsn": format_lsn(await instance.server.oldest_wal()),
+        "oldest_lsn": format_lsn(await instance.server.repair.oldest_wal()),
         "flushed_lsn": format_lsn(status.position.lsn if status else 0),
         "others": sum(v in streaming for v in lease.voters if v.instance != asks),
         "used_bytes": max(0, instance.space.total_bytes - instance.space.free_bytes - instance.space.ballast_bytes),
-        "tablespaces": await instance.server.has_tablespaces(),
+        "tablespaces": await instance.server.datadir.has_tablespaces(),
     }
 
 

@@ -37,8 +37,8 @@ class Cascade:
         own = instance.env.instance
         try:
             others = {slot_name(i): None for i in config.instances if i != own}
-            await instance.server.ensure_slots(others)
-            senders = await instance.server.replication()
+            await instance.server.slots.ensure_slots(others)
+            senders = await instance.server.queries.replication()
             streaming = {
                 m.instance
                 for s in senders

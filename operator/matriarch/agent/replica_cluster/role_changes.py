@@ -95,10 +95,10 @@ async def promote_if_requested(instance: Instance, status: ServerStatus, archive
         return False
     async with instance.control, archive.closed():
         # No WAL arrives from the source after this, so the new timeline begins at the current end of WAL.
-        await instance.server.cut_stream()
+        await instance.server.following.cut_stream()
         instance.following = None
         if archive.wish is not None:
-            await instance.server.replayed_all()
+            await instance.server.following.replayed_all()
         position = await instance.position()
         base = await instance.leases.read(wait=2.0)
         looked = await instance.look()
@@ -184,7 +184,9 @@ class Demotion:
         await self._look_for_slots()
         await self._look_for_lag()
         log.warning("demoting this cluster, as requested by spec.replica.enabled")
-        await instance.server.checkpoint(timeout=CHECKPOINT_WAIT)  # do most of the work while clients can still write
+        await instance.server.quorum.checkpoint(
+            timeout=CHECKPOINT_WAIT
+        )  # do most of the work while clients can still write
         heard = await _promised(instance)
         stopping = contextlib.ExitStack()
         try:
@@ -242,7 +244,7 @@ class Demotion:
         if not config.replica.host:
             return
         try:
-            says = await instance.server.identify(config.replica.upstream(instance.env))
+            says = await instance.server.source.identify(config.replica.upstream(instance.env))
         except Unavailable as e:
             log.warning("cannot identify the source, demoting anyway: %s", e)
             return
@@ -261,7 +263,7 @@ class Demotion:
         No other site has them, and a slot left here would block vacuum on the next primary forever.
         """
         instance = self._instance
-        names = await instance.server.every_logical_slot()
+        names = await instance.server.logical.every_logical_slot()
         if names:
             why = (
                 f"the logical slots {', '.join(names)} cannot move to another site: stop their consumers and "
@@ -292,7 +294,7 @@ class Demotion:
         """
         instance = self._instance
         status = await instance.look()
-        for sender in await instance.server.replication():
+        for sender in await instance.server.queries.replication():
             if status is None or sender.role == STREAM_ROLE or sender.state not in ("streaming", "catchup"):
                 continue
             if not sender.flush_lsn:
@@ -312,10 +314,10 @@ class Demotion:
         """
         instance, env = self._instance, self._instance.env
         instance.door, instance.door_reason = "closed", "this cluster is becoming a replica cluster"
-        if not await instance.server.stop("fast", timeout=STOP_WAIT):
+        if not await instance.server.lifecycle.stop("fast", timeout=STOP_WAIT):
             await instance.supervisor.end_others(5.0)
         instance.server_role, instance.status, instance.following = "stopped", None, None
-        control = await instance.server.control_data()
+        control = await instance.server.datadir.control_data()
         lease = instance.lease
         if control is None or control.state != "shut down" or lease is None:
             raise Unavailable("PostgreSQL did not stop cleanly; the demotion is retried in a minute")
@@ -351,7 +353,7 @@ async def check_designation_target(instance: Instance, to: str) -> Member:
         raise Refused(f"{to} is already the designated primary", reason="AlreadyPrimary")
     if instance.config is not None and to in instance.config.nonvoting:
         raise Refused(f"{to} is a delayed or cascading replica; choose another instance", reason="NeverPrimary")
-    for sender in await instance.server.replication():
+    for sender in await instance.server.queries.replication():
         member = Member.parse(sender.application_name)
         if member and member.instance == to and sender.role == STREAM_ROLE and sender.state == "streaming":
             return member

@@ -21,8 +21,8 @@ from pathlib import Path
 from matriarch.agent.config import ArchiveSettings
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres import files
-from matriarch.agent.postgres.base import DISK
 from matriarch.agent.postgres.facts import CloneProgress, ServerStatus
+from matriarch.agent.postgres.handle import DISK
 from matriarch.agent.ticks import sleep_aligned
 from matriarch.agent.volume.archiving import config_for
 from matriarch.common.errors import MatriarchError, Unavailable
@@ -256,7 +256,7 @@ class SourceArchive:
                 await child.wait()
 
         try:
-            await self._instance.server.fill(make)
+            await self._instance.server.cloning.fill(make)
         finally:
             self._asked = 0.0  # the reader was stopped during the clone, which does not count as an outage
 

@@ -146,7 +146,7 @@ class SourceFollower:
         instance = self._instance
         if instance.terminating or boottime() < self._no_restart_before:
             return False
-        if not (await instance.server.replay()).paused or not (lacks := await instance.server.lacking()):
+        if not (await instance.server.repair.replay()).paused or not (lacks := await instance.server.repair.lacking()):
             return False  # replay is running, or a user paused it on purpose
         self._no_restart_before = boottime() + RESTART_EVERY
         message = (
@@ -198,7 +198,7 @@ class SourceFollower:
         self._by_archive, away = False, ""
         if self._config().host:
             try:
-                found = await self._instance.server.identify(self.upstream())
+                found = await self._instance.server.source.identify(self.upstream())
             except Unavailable as e:
                 if self.archive.wish is None:
                     raise
@@ -272,7 +272,7 @@ class SourceFollower:
             if not instance.is_holder or instance.lease is None or instance.lease.mode != "follow":
                 return  # the Lease changed while waiting for the lock
             with instance.wanted_stop():  # removing an abandoned timeline's history restarts the standby
-                await instance.server.attach(self.upstream(), line=line)
+                await instance.server.following.attach(self.upstream(), line=line)
             self._attached = boottime()
             if instance.following != self.key:
                 instance.following = self.key
@@ -321,7 +321,7 @@ class SourceFollower:
             if by_archive:
                 await self.archive.copy(lease.system_identifier, self._progress_in_place)
             else:
-                await instance.server.clone(self.upstream(), progress=self._progress)
+                await instance.server.cloning.clone(self.upstream(), progress=self._progress)
             self._made, self._rewinds = True, Rewinds()
             log.info("cloned from %s as %s", host, instance.me)
         finally:
@@ -335,7 +335,7 @@ class SourceFollower:
         if not self._config().host:
             return False
         try:
-            says = await self._instance.server.identify(self.upstream())
+            says = await self._instance.server.source.identify(self.upstream())
         except Unavailable as e:
             if self.archive.wish is None:
                 raise
@@ -373,7 +373,7 @@ class SourceFollower:
         instance.busy, instance.state = "rewinding", "rewinding"
         try:
             await self._stop()
-            result = await instance.server.rewind(self.upstream())
+            result = await instance.server.cloning.rewind(self.upstream())
             log.info("rewind: %s", result)
             self._made = result.done
             self._rewinds.note(result, boottime())
@@ -386,7 +386,7 @@ class SourceFollower:
         instance = self._instance
         async with instance.control:
             with instance.wanted_stop():
-                stopped = await instance.server.stop("fast", timeout=30.0)
+                stopped = await instance.server.lifecycle.stop("fast", timeout=30.0)
                 if not stopped and not await instance.supervisor.end_others(5.0):
                     raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
                 instance.server_role, instance.status, instance.following = "stopped", None, None

@@ -21,10 +21,10 @@ class ConnectionProbe:
         if self._instance.server_role != "standby":
             self._knock = None
         elif self._knock is not None:
-            self._knock = frozen.update_probe(self._knock, server.turns(), now)
+            self._knock = frozen.update_probe(self._knock, server.repair.turns(), now)
         elif now - self._begun >= KNOCK_EVERY:
             self._begun = now
-            turns = server.turns()  # read this first, because the postmaster may respond immediately
-            if turns is not None and server.knock():
+            turns = server.repair.turns()  # read this first, because the postmaster may respond immediately
+            if turns is not None and server.repair.knock():
                 self._knock = ProbeAttempt(turns, now, now)
         return frozen.frozen_since(self._knock)

@@ -109,7 +109,7 @@ class Follower:
             self._made_from = None
             await apply_config(instance, NOBODY, door=standby_gate_state(instance))
             slots = [slot_name(m.instance) for m in synchronized_if_elected(lease, me)]
-            await instance.server.set_standby_names(names_if_elected(lease, me), slots=slots)
+            await instance.server.quorum.set_standby_names(names_if_elected(lease, me), slots=slots)
             if boottime() - self._slots_at > SLOTS_EVERY:
                 self._slots_at = boottime()
                 if instance.cascades and not instance.copies_slots and await self._forget_copies():
@@ -136,7 +136,7 @@ class Follower:
     async def _replayed_all(self) -> bool:
         try:
             with self._instance.wanted_stop():  # for the same reason as in Instance.position()
-                await self._instance.server.vote_position(timeout=0.5)
+                await self._instance.server.following.vote_position(timeout=0.5)
         except Unavailable:
             return False
         return True
@@ -230,7 +230,7 @@ class Follower:
             source, at = self._relay.source(holder, address)
             self._copies_slots = self._shall_copy_slots
             with instance.wanted_stop():  # removing an abandoned timeline's history restarts the standby
-                await instance.server.attach(self.upstream(source, at), line=line)
+                await instance.server.following.attach(self.upstream(source, at), line=line)
             instance.following = (holder, at)
             log_transition(instance, "attach")
             self._unready.forget()
@@ -251,9 +251,9 @@ class Follower:
         except (Unavailable, Refused, KeyError, ValueError):
             flushed = {}
         try:
-            await instance.server.ensure_slots({slot_name(i): flushed.get(i) for i in instance.others})
-            await instance.server.wake_slot_worker()
-            for name in await instance.server.drop_leftovers():
+            await instance.server.slots.ensure_slots({slot_name(i): flushed.get(i) for i in instance.others})
+            await instance.server.logical.wake_slot_worker()
+            for name in await instance.server.logical.drop_leftovers():
                 log.info(
                     "dropped logical slot %s, left from when this instance was primary; it will be synchronized "
                     "from %s",
@@ -273,13 +273,13 @@ class Follower:
         PostgreSQL invalidates its copies when their rows or WAL are removed.
         """
         instance = self._instance
-        copies = [s.name for s in await instance.server.logical_slots() if s.copy and s.whole]
+        copies = [s.name for s in await instance.server.logical.logical_slots() if s.copy and s.whole]
         if not copies:
             return False
         log.info("restarting to remove the copies of the logical slots %s", ", ".join(copies))
         async with instance.control:
             await self._stop()
-            await instance.server.remove_copies(copies)
+            await instance.server.logical.remove_copies(copies)
         return True
 
     async def _keep_warm(self, lease: LeaseState) -> None:
@@ -315,7 +315,7 @@ class Follower:
                 instance.following = None
                 await self._stop()
             try:
-                result = await instance.server.rewind(self.upstream(holder, address))
+                result = await instance.server.cloning.rewind(self.upstream(holder, address))
             except Unavailable as e:  # for example, the crash recovery before the rewind times out on every attempt
                 result = RewindResult(done=False, reason=str(e))
             log.info("rewind: %s", result)
@@ -335,11 +335,15 @@ class Follower:
             raise Unavailable(f"the address of {holder.instance} is unknown")
         rest = [v for v in lease.voters if v != instance.me]
         # A data directory left by an unfinished rewind cannot vote, so there is no reason to keep it.
-        if instance.me in lease.voters and len(rest) >= max(lease.k, 1) and await instance.server.kind() != "broken":
+        if (
+            instance.me in lease.voters
+            and len(rest) >= max(lease.k, 1)
+            and await instance.server.datadir.kind() != "broken"
+        ):
             # This volume's data may be needed until the other voters are known to have it (I8, S1).
             raise Unavailable(f"{holder.instance} must remove this instance from the voters first")
         # Replacing the data of a system that a Restore superseded does not count as a repair.
-        again = await instance.server.kind() != "none" and instance.system_identifier not in lease.replaced
+        again = await instance.server.datadir.kind() != "none" and instance.system_identifier not in lease.replaced
         await self._assert_no_tablespaces(holder)
         await _reachable(address)  # check before giving up this member's vote
         if again:
@@ -359,7 +363,7 @@ class Follower:
             )
             # Before the first start, replica repair has not requested the primary's report yet.
             source = self.doctor.source or await upstream.request_upstream_report(instance, holder)
-            await instance.server.clone(
+            await instance.server.cloning.clone(
                 self.upstream(holder, address), progress=self._progress, keep_old=self._both_fit(source)
             )
             self._made_from = holder
@@ -377,12 +381,12 @@ class Follower:
     async def _assert_no_tablespaces(self, holder: Member) -> None:
         """Refuse before any data is removed: a re-clone fails with tablespaces, though a first clone may work."""
         server, source = self._instance.server, self.doctor.source
-        if source is not None and source.tablespaces and await server.kind() != "none":
+        if source is not None and source.tablespaces and await server.datadir.kind() != "none":
             raise Unavailable(
                 f"{holder.instance} has a tablespace, which prevents a re-clone, so the local data is kept: "
                 "move its tables into the default tablespace and drop it"
             )
-        await server.assert_no_tablespaces()
+        await server.cloning.assert_no_tablespaces()
 
     def _both_fit(self, source: PrimaryReport | None) -> bool:
         """Return whether the clone fits beside the existing data, in which case a failed clone loses nothing."""
@@ -419,7 +423,9 @@ class Follower:
     async def _stop(self) -> None:
         instance = self._instance
         with instance.wanted_stop():
-            if not await instance.server.stop("fast", timeout=30.0) and not await instance.supervisor.end_others(5.0):
+            if not await instance.server.lifecycle.stop(
+                "fast", timeout=30.0
+            ) and not await instance.supervisor.end_others(5.0):
                 raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
             instance.server_role, instance.status, instance.following = "stopped", None, None
 

@@ -40,7 +40,7 @@ class OfflineWalPosition:
     async def end(self) -> WalPosition | None:
         """Poll once, and return the end of WAL or None if it is not known yet. Streaming is stopped before a result."""
         instance, now = self._instance, boottime()
-        over = instance.server.sleeps_over()
+        over = instance.server.waldump.sleeps_over()
         known = self._over is not None and now - self._looked_at < UNSEEN_FOR
         self._looked_at = now
         if not known or over != self._over:
@@ -53,9 +53,9 @@ class OfflineWalPosition:
                 return None
             self._tried_at = now
             async with instance.control:
-                await instance.server.cut_stream()
+                await instance.server.following.cut_stream()
                 instance.following = None
-            self._asking = asyncio.create_task(instance.server.unasked_end(over[1]))
+            self._asking = asyncio.create_task(instance.server.waldump.unasked_end(over[1]))
         if not self._asking.done():
             return None
         try:

@@ -152,13 +152,17 @@ class ReplicaRepair:
             space=instance.space,
         )
         if status is None:
-            title, computed = instance.server.startup()
+            title, computed = instance.server.repair.startup()
             stands = title == self._startup[0] and 0 <= computed - self._startup[1] < rules.WORK
             still = before.start_still_since if stands and s.server == "starting" else now
             self._startup = self._startup if stands else (title, computed)
             # A running server can also miss a query, and a delayed replica sleeps on old WAL on purpose.
-            receives = server == "starting" and instance.server.receives()
-            over = instance.server.sleeps_over() if server == "starting" and stands and not instance.delay else None
+            receives = server == "starting" and instance.server.repair.receives()
+            over = (
+                instance.server.waldump.sleeps_over()
+                if server == "starting" and stands and not instance.delay
+                else None
+            )
             self._signs = replace(
                 s,
                 start_still_since=still if s.server == "starting" else 0,
@@ -180,10 +184,10 @@ class ReplicaRepair:
         paused, lacks, patience, works = before.paused_since, before.lacks, before.reader_patience, False
         held, at_end = before.held, False
         with contextlib.suppress(Unavailable):
-            replay = await instance.server.replay()
+            replay = await instance.server.repair.replay()
             works, at_end = replay.works, replay.at_end
             patience = None if replay.patience_ms is None else replay.patience_ms * 1_000_000
-            lacks = await instance.server.lacking() if replay.paused else ()
+            lacks = await instance.server.repair.lacking() if replay.paused else ()
             held = replay.paused and behind and not lacks
             paused = (paused or now) if replay.paused and not held else 0
         has_more = status.received_lsn is None or replayed < received
@@ -277,20 +281,20 @@ class ReplicaRepair:
         instance, server = self._instance, self._instance.server
         match remedy:
             case "carry-on":
-                server.carry_on()
+                server.repair.carry_on()
             case "attach":
                 await self._again()
             case "restart-receiver":
-                await server.restart_receiver()
+                await server.repair.restart_receiver()
             case "new-slot":  # the primary recreates the slot at its next check, which this request triggers
                 await self._join()
             case "resume-replay":
-                await server.resume_replay()
+                await server.repair.resume_replay()
             case "end-readers":
-                await server.end_client_sessions()
+                await server.following.end_client_sessions()
             case "free-space":
                 if instance.server_role == "standby" and instance.status is not None:
-                    await server.free_kept_wal()
+                    await server.repair.free_kept_wal()
             case "restart":
                 await self._stop()
             case "wait" | "clone":

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from matriarch.agent.clock import SECOND, boottime
-from matriarch.agent.postgres.clone import Cloning
 from matriarch.agent.postgres.facts import RewindResult
+from matriarch.agent.postgres.server import Server
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.conninfo import Upstream
 
@@ -31,10 +31,10 @@ class Rewinds:
     def failed(self) -> bool:
         return self.failures >= FAILURES
 
-    async def may_begin(self, server: Cloning, source: Upstream) -> bool:
+    async def may_begin(self, server: Server, source: Upstream) -> bool:
         """Return whether the source is ready for a rewind. Call this first, so that the server keeps running if not."""
         try:
-            why = await server.awaits_checkpoint(source)
+            why = await server.cloning.awaits_checkpoint(source)
         except Unavailable as e:
             self.note(RewindResult(done=False, refused=True, reason=str(e)), boottime())
             return False

@@ -159,7 +159,7 @@ async def suspend_streaming(instance: Instance) -> float:
     """Stop streaming on a full volume. The standby keeps running and can vote, and resumes when there is free space."""
     if instance.following is not None:
         async with instance.control:
-            await instance.server.cut_stream()
+            await instance.server.following.cut_stream()
             instance.following = None
         log.warning("the volume is full: stopped receiving WAL")
     instance.state, instance.reason = "waiting", rules.advice(instance.space, leads=False)

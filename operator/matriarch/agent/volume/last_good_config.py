@@ -16,7 +16,7 @@ _STARTED_WITH = "started_with"
 
 def record_good_start(instance: Instance) -> None:
     """Record the settings of the current start as working. Call this while PostgreSQL accepts connections."""
-    settings = instance.server.started_with
+    settings = instance.server.handle.started_with
     if settings is None or settings is instance.ran_with:
         return
     instance.ran_with = settings
@@ -29,7 +29,7 @@ async def changed_parameters(instance: Instance) -> tuple[str, ...]:
     Only parameters that need a restart are included, because the others were already in force. The result is also empty
     if no working settings are known, as on a new volume.
     """
-    now = instance.server.started_with
+    now = instance.server.handle.started_with
     if now is None or now is instance.ran_with:
         return ()
     kept = await asyncio.to_thread(instance.files.settings) if instance.ran_with is None else None

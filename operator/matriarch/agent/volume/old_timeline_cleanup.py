@@ -48,14 +48,14 @@ class OldTimelineCleanup:
         role, total = instance.server_role, instance.space.total_bytes
         if role not in ("primary", "standby") or not total or instance.busy:
             return
-        former = await instance.server.former_segments()
+        former = await instance.server.datadir.former_segments()
         if not should_drop_old_wal(former, total):
             self._pause, self._in_vain = EVERY, 0
             return
         if role == "primary" and former != self._in_vain:
             await self._go_on()
-        await instance.server.checkpoint()
-        left = await instance.server.former_segments()
+        await instance.server.quorum.checkpoint()
+        left = await instance.server.datadir.former_segments()
         log.info("WAL of old timelines: %d segments before the checkpoint, %d after", former, left)
         # If switching segments did not help, repeat it only when the count changes. It writes WAL that others must
         # keep.
@@ -69,9 +69,9 @@ class OldTimelineCleanup:
         """
         instance = self._instance
         pending = int((instance.archive or {}).get("pending") or 0)
-        needed = await instance.server.kept_bytes()
+        needed = await instance.server.quorum.kept_bytes()
         if instance.door != "open" or pending > BACKLOG or instance.space.free_bytes < 3 * needed:
             return
-        if not await instance.server.slots_are_near():
+        if not await instance.server.quorum.slots_are_near():
             return
-        await instance.server.pass_kept_segments()
+        await instance.server.quorum.pass_kept_segments()

@@ -74,7 +74,7 @@ class Summarizer:
             return
         if instance.server_role not in ("primary", "standby") or instance.busy or not instance.summarizes:
             return  # if `summarizes` is false here, a planned stop is in progress
-        before, self._failed = self._failed, await instance.server.summarizer_failed()
+        before, self._failed = self._failed, await instance.server.repair.summarizer_failed()
         if not (before and self._failed and instance.summarizes):
             return
         again = self._on_since and now - self._on_since < CALM
@@ -93,7 +93,7 @@ async def disable_for_promotion(instance: Instance, promoting: ExitStack) -> Non
     earlier attempt that timed out may have turned it off. Errors are only logged.
     """
     try:
-        if instance.summarizes and await instance.server.summarizer_failed(timeout=0.5, or_off=True):
+        if instance.summarizes and await instance.server.repair.summarizer_failed(timeout=0.5, or_off=True):
             log.info("the WAL summarizer failed and would delay the promotion: disabling it until the promotion ends")
             instance.summarizes = False
             promoting.callback(_enable_again, instance)
@@ -109,13 +109,13 @@ async def disable_for_shutdown(instance: Instance, names: str, stopping: ExitSta
     """
     try:
         if instance.summarizes:
-            if not await instance.server.summarizer_failed():
+            if not await instance.server.repair.summarizer_failed():
                 return
             log.info("the WAL summarizer failed and would delay the shutdown: disabling it first")
             instance.summarizes = False
             stopping.callback(_enable_again, instance)
             await apply_config(instance, names, door="open" if instance.door == "open" else "waits")
-        await instance.server.summarizer_gone()
+        await instance.server.repair.summarizer_gone()
     except (MatriarchError, OSError) as e:
         log.warning("WAL summarizer: %s", e)
 

@@ -28,6 +28,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.postgres.conninfo import STREAM_ROLE
 from matriarch.postgres.timeline import WalPosition
 from tests.unit.decide.cluster.test_rollout import ready
+from tests.unit.support.agent_fakes import FakeServer
 from tests.unit.support.herd import QUORUM, A, B, C, Herd
 
 MIB = 1 << 20
@@ -166,7 +167,7 @@ def primary(looks: Sequence[WalSender], lease: LeaseState = QUORUM, frozen: Sequ
 
     return SimpleNamespace(
         lease=lease, me=A, is_holder=True, server_role="primary", look=look, env=SimpleNamespace(instance="orders-1"),
-        server=SimpleNamespace(replication=replication), switchover={}, nudge=lambda: None,
+        server=FakeServer(replication=replication), switchover={}, nudge=lambda: None,
         is_frozen=frozen.__contains__,
     )  # fmt: skip
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from matriarch.agent.postgres import base, files
-from matriarch.agent.postgres.base import ServerBase
+from matriarch.agent.postgres import files, handle
 from matriarch.agent.postgres.facts import Identity, Paths
+from matriarch.agent.postgres.handle import ServerHandle
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.config.settings import STREAM_FILE, StreamSettings, parse_stream
 
@@ -24,9 +24,9 @@ async def test_what_is_given_back_after_a_write_that_hung_is_what_the_file_says(
     paths = Paths(volume=tmp_path, run=tmp_path / "run")
     paths.pgdata.mkdir()
     supervisor: Any = None
-    server = ServerBase(paths, Identity("orders", "prod", "orders-1", "aa", ""), supervisor)
-    assert await server._change_stream(lambda _: OLD)
-    assert not await server._change_stream(lambda _: OLD)
+    server = ServerHandle(paths, Identity("orders", "prod", "orders-1", "aa", ""), supervisor)
+    assert await server.change_stream(lambda _: OLD)
+    assert not await server.change_stream(lambda _: OLD)
 
     goes_on, landed, write = threading.Event(), threading.Event(), files.write_durably
 
@@ -37,12 +37,12 @@ async def test_what_is_given_back_after_a_write_that_hung_is_what_the_file_says(
         finally:
             landed.set()
 
-    monkeypatch.setattr(base, "DISK", 0.2)
+    monkeypatch.setattr(handle, "DISK", 0.2)
     monkeypatch.setattr(files, "write_durably", hangs)
     with pytest.raises(Unavailable):
-        await server._change_stream(lambda _: NEW)
-    monkeypatch.setattr(base, "DISK", 5.0)
-    back = asyncio.create_task(server._change_stream(lambda _: OLD))
+        await server.change_stream(lambda _: NEW)
+    monkeypatch.setattr(handle, "DISK", 5.0)
+    back = asyncio.create_task(server.change_stream(lambda _: OLD))
     await asyncio.sleep(0.1)
     goes_on.set()
     await back

@@ -12,14 +12,14 @@ import pytest
 
 from matriarch.agent.loop import Loop
 from matriarch.agent.postgres import files
-from matriarch.agent.postgres.facts import Identity, Paths
-from matriarch.agent.postgres.replacing import Replacing
+from matriarch.agent.postgres.server import Identity, Paths, Server
 from matriarch.agent.volume.replaced_data import ReplacedData
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.lease_changes import initial, mark_restored, suspended
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.restore_marker import MARK
+from tests.unit.support.agent_fakes import FakeServer
 
 LED = LeaseState(epoch=3, holder=Member("orders-1", "a"), bootstrap="orders-1", system_identifier="7")
 
@@ -42,8 +42,8 @@ def directory(path: Path, content: str, restore: str = "") -> None:
         (path / MARK).write_text(json.dumps({"restore": restore, "result": {}}))
 
 
-def server(volume: Path) -> Replacing:
-    return Replacing(
+def server(volume: Path) -> Server:
+    return Server(
         Paths(volume=volume, run=volume / "run"), Identity("orders", "p", "orders-1", "", ""), cast(Any, None)
     )
 
@@ -59,13 +59,13 @@ def test_what_was_restored_is_the_data_and_what_was_there_is_kept(volume: Path) 
     (volume / "pgdata.rewinding").mkdir()
     (volume / "pgdata.rewinding").rmdir()
     one = server(volume)
-    assert asyncio.run(one.beside()) == ("r1",)
-    assert asyncio.run(one.filled_by()) == ""
-    asyncio.run(one.exchange("r1"))
+    assert asyncio.run(one.restored.beside()) == ("r1",)
+    assert asyncio.run(one.restored.filled_by()) == ""
+    asyncio.run(one.restored.exchange("r1"))
     assert contents(volume) == EXCHANGED
-    assert asyncio.run(one.filled_by()) == "r1"
-    assert asyncio.run(one.beside()) == ()
-    assert asyncio.run(one.kept()) == ("r1",)
+    assert asyncio.run(one.restored.filled_by()) == "r1"
+    assert asyncio.run(one.restored.beside()) == ()
+    assert asyncio.run(one.restored.kept()) == ("r1",)
 
 
 @pytest.mark.parametrize("step", range(1, 5))
@@ -91,36 +91,36 @@ def test_killed_anywhere_it_is_finished_by_the_next(
             patch.setattr(files, name, dies)
         if step <= 3:
             with pytest.raises(Killed):
-                server(volume)._exchange("r1")
+                server(volume).restored._exchange("r1")
         else:
-            server(volume)._exchange("r1")
+            server(volume).restored._exchange("r1")
             assert calls == 3, "a step has come that is not tested"
     again = server(volume)
-    asyncio.run(again.settle())  # as an agent begins: nothing of it is thrown away
+    asyncio.run(again.datadir.settle())  # as an agent begins: nothing of it is thrown away
     assert set(contents(volume).values()) == {"old", "new"}
-    if asyncio.run(again.filled_by()) != "r1":  # what the role asks
-        asyncio.run(again.exchange("r1"))
+    if asyncio.run(again.restored.filled_by()) != "r1":  # what the role asks
+        asyncio.run(again.restored.exchange("r1"))
     assert contents(volume) == EXCHANGED
 
 
 def test_only_what_is_whole_and_of_that_restore_takes_the_place(volume: Path) -> None:
     one = server(volume)
     with pytest.raises(Refused, match="does not contain the complete data"):
-        asyncio.run(one.exchange("r2"))
+        asyncio.run(one.restored.exchange("r2"))
     (volume / "pgdata.restored-r1" / MARK).unlink()
-    assert asyncio.run(one.beside()) == ()
+    assert asyncio.run(one.restored.beside()) == ()
     with pytest.raises(Refused, match="does not contain the complete data"):
-        asyncio.run(one.exchange("r1"))
+        asyncio.run(one.restored.exchange("r1"))
     (volume / "pgdata.restored-r1" / MARK).write_text(json.dumps({"restore": "r3"}))
     with pytest.raises(Refused, match="does not contain the complete data"):
-        asyncio.run(one.exchange("r1"))
+        asyncio.run(one.restored.exchange("r1"))
     assert contents(volume) == {"pgdata": "old", "pgdata.restored-r1": "new"}
 
 
 def test_data_that_is_kept_is_never_written_over(volume: Path) -> None:
     directory(volume / "pgdata.before-r1", "older")
     with pytest.raises(Refused, match="already exists"):
-        asyncio.run(server(volume).exchange("r1"))
+        asyncio.run(server(volume).restored.exchange("r1"))
     assert contents(volume)["pgdata"] == "old"
 
 
@@ -184,7 +184,7 @@ def test_data_that_cannot_be_read_does_not_stand_in_the_way_of_what_replaces_it(
         raise Corrupt("no control file")
 
     def looking(lease: LeaseState) -> Loop:
-        one = SimpleNamespace(server=SimpleNamespace(control_data=damaged), lease=lease, system_identifier="")
+        one = SimpleNamespace(server=FakeServer(control_data=damaged), lease=lease, system_identifier="")
         loop = Loop.__new__(Loop)
         loop._instance, loop._timeline = cast(Any, one), 0
         loop._follower = cast(Any, SimpleNamespace(doctor=SimpleNamespace(unreadable=lambda _: False)))

@@ -20,6 +20,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space, State
 from matriarch.postgres.standby_names import render_names
 from tests.unit.project.test_mutants import mutated
+from tests.unit.support.agent_fakes import FakeServer
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 CLAIM = 7
@@ -75,7 +76,7 @@ class World:
         self.made: Any = SimpleNamespace(
             lease=LEASE, config=SimpleNamespace(number=2, required=False, wish=None), is_holder=True, confirmed=(),
             door="closed", door_reason="", clock_jumped=False, status=SimpleNamespace(timeline=self.seen), guarded=True,
-            server=SimpleNamespace(
+            server=FakeServer(
                 flushed_by=flushed_by, replication=replication, pass_segment=pass_segment,
                 narrow_standby_names=narrow_standby_names, standby_names=standby_names,
             ),
@@ -206,7 +207,7 @@ async def test_a_bootstrap_that_fails_waits_for_the_clients_and_then_between_its
     for part in (leadership.voters, leadership.destinations):
         monkeypatch.setattr(part, "keep", nothing)
     monkeypatch.setattr(leadership, "_bootstrap", fails)
-    world.made.server.admit, world.made.routing.forget_labels = nothing, lambda: None
+    world.made.server.bootstrap.admit, world.made.routing.forget_labels = nothing, lambda: None
     await leadership.tick()
     assert (world.made.door, tries) == ("closed", [])
     world.confirms = 1
@@ -244,7 +245,7 @@ async def test_voters_are_asked_for_this_epochs_first_record_and_all_since_the_f
         asked.append((lsn, fork))
         return names
 
-    world.made.server.flushed_by = flushed_by
+    world.made.server.quorum.flushed_by = flushed_by
     await leadership.door()
     assert asked == [(500, 400)]
 

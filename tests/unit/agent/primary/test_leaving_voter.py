@@ -18,6 +18,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.cluster import actions
 from matriarch.decide.ha.lease import Promotion
 from tests.unit.agent.primary.test_stuck_primary import Cluster
+from tests.unit.support.agent_fakes import FakeServer
 from tests.unit.support.cluster_world import names
 from tests.unit.support.cluster_world import world as cluster
 from tests.unit.support.herd import QUORUM, A, B, C
@@ -42,7 +43,7 @@ def world(monkeypatch: pytest.MonkeyPatch, of: str = "1") -> tuple[Any, list[set
     async def no_answer(*_: object, **__: object) -> Any:
         raise Unavailable("no answer")
 
-    made.server = SimpleNamespace(  # type: ignore[assignment]
+    made.server = FakeServer(  # type: ignore[assignment]
         ensure_slots=ensure_slots, promote=nothing, set_standby_names=nothing, end_client_sessions=nothing,
         summarizer_failed=nothing, write_record=nothing, wake_slot_worker=nothing, drop_leftovers=no_answer,
     )  # fmt: skip

@@ -21,6 +21,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.postgres.timeline import WalPosition
 from tests.unit.agent.primary.test_mode_change import NAMES, QUORUM, A, B, C, Stage
 from tests.unit.agent.primary.test_stuck_primary import TWO, Cluster
+from tests.unit.support.agent_fakes import FakeServer
 from tests.unit.support.herd import Postgres
 
 WAIT = 300 * MILLISECOND
@@ -100,7 +101,7 @@ async def test_the_heir_knows_it_of_the_epoch_that_it_inherits(
     monkeypatch.setattr(demotion, "target_has_replayed", done)
     monkeypatch.setattr(promotion, "persist_promise", done)
     monkeypatch.setattr(Instance, "position", lambda _: position())
-    heir.server = SimpleNamespace(cut_stream=done)  # type: ignore[assignment]
+    heir.server = FakeServer(cut_stream=done)  # type: ignore[assignment]
     holder = Holder(heir)
     await holder.inherit()
     assert heir.is_holder
@@ -150,7 +151,7 @@ async def test_a_winner_hands_its_door_the_fork_and_its_predecessors_time(monkey
         return SimpleNamespace(hurry=done)
 
     calls = ("promote", "set_standby_names", "ensure_slots", "end_client_sessions", "write_record", "summarizer_failed")
-    a.server, a.routing = SimpleNamespace(**dict.fromkeys(calls, done)), SimpleNamespace(lead_here=done)
+    a.server, a.routing = FakeServer(**dict.fromkeys(calls, done)), SimpleNamespace(lead_here=done)
     monkeypatch.setattr(promotion, "apply_config", done)
     monkeypatch.setattr(promotion, "Leadership", leadership)
     holder = Holder(a)

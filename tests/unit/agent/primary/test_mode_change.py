@@ -35,6 +35,7 @@ from matriarch.postgres.conninfo import STREAM_ROLE
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.standby_names import render_names
 from matriarch.postgres.timeline import WalPosition
+from tests.unit.support.agent_fakes import FakeServer
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 NAMES = (A.instance, B.instance, C.instance)
@@ -118,7 +119,7 @@ class Beats:
         await asyncio.sleep(0.01)
 
 
-class Postgres:
+class Postgres(FakeServer):
     """Remembers what it was told; `fail`: the call that does not answer."""
 
     def __init__(self) -> None:

@@ -29,6 +29,7 @@ from matriarch.decide.ha.lease import LeaseState, Promotion
 from matriarch.decide.ha.lease_changes import suspended
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.timeline import WalPosition
+from tests.unit.support.agent_fakes import FakeServer
 from tests.unit.support.herd import QUORUM, A, Api, B, C, Postgres
 
 
@@ -75,7 +76,7 @@ class Cluster:
             addresses={f"orders-{i}": str(i) for i in (1, 2, 3)},
             served=self.now,
         )
-        made.server.status = hangs  # type: ignore[method-assign]
+        made.server.queries.status = hangs  # type: ignore[method-assign]
         made.leases.seen(self.api.object)
         made.status = SimpleNamespace(position=WalPosition(1, 1))  # type: ignore[assignment]
         return made
@@ -234,7 +235,7 @@ async def test_a_holder_that_fell_silent_is_heard_again_once_postgresql_leads_an
     async def done(*_: object, **__: object) -> Any:
         return SimpleNamespace(timeline=2, switch_lsn=100)
 
-    a.server = SimpleNamespace(  # type: ignore[assignment]
+    a.server = FakeServer(  # type: ignore[assignment]
         start_primary=done,
         promote=done,
         summarizer_failed=done,
@@ -298,7 +299,7 @@ async def test_a_primary_that_ends_beside_a_new_agent_is_a_primary_that_ended(mo
     async def fence(_: Instance, reason: str) -> None:
         why.append(reason)
 
-    a.server = SimpleNamespace(write_record=nothing, history=nothing)  # type: ignore[assignment]
+    a.server = FakeServer(write_record=nothing, history=nothing)  # type: ignore[assignment]
     monkeypatch.setattr(Instance, "look", nothing)
     monkeypatch.setattr(
         promotion, "Leadership", lambda *_: SimpleNamespace(tick=nothing, voters=SimpleNamespace(adopt=nothing))

@@ -16,6 +16,7 @@ from matriarch.agent.replica_cluster import role_changes
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha.lease import CleanStop
 from matriarch.resources.pod import GRACE
+from tests.unit.support.agent_fakes import FakeServer
 from tests.unit.support.herd import QUORUM, B
 
 
@@ -45,7 +46,7 @@ async def test_it_is_called_off_whatever_went_wrong(
 
     monkeypatch.setattr(poolers, "resume", resume)
     instance: Any = SimpleNamespace(
-        lease=QUORUM, switchover={}, server=SimpleNamespace(checkpoint=checkpoint), server_role="primary",
+        lease=QUORUM, switchover={}, server=FakeServer(checkpoint=checkpoint), server_role="primary",
         nudge=lambda: None,
     )  # fmt: skip
     with pytest.raises(raised):
@@ -72,7 +73,7 @@ async def test_a_checkpoint_that_takes_long_ends_it_only_where_there_is_time(
 
     monkeypatch.setattr(poolers, "resume", resume)
     instance: Any = SimpleNamespace(
-        lease=QUORUM, switchover={}, server=SimpleNamespace(checkpoint=checkpoint), server_role="primary",
+        lease=QUORUM, switchover={}, server=FakeServer(checkpoint=checkpoint), server_role="primary",
         nudge=lambda: None, routing=SimpleNamespace(rest=rest),
     )  # fmt: skip
     with pytest.raises(Unavailable):
@@ -104,7 +105,7 @@ async def test_nothing_is_stopped_when_the_api_server_went_away_meanwhile(monkey
     monkeypatch.setattr(demotion, "_names", lambda *_: "")
     monkeypatch.setattr(demotion, "_fast_stop", stop)
     instance: Any = SimpleNamespace(
-        lease=QUORUM, switchover={}, server=SimpleNamespace(checkpoint=done), server_role="primary",
+        lease=QUORUM, switchover={}, server=FakeServer(checkpoint=done), server_role="primary",
         nudge=lambda: None, routing=SimpleNamespace(rest=done), leases=SimpleNamespace(read=read),
         control=asyncio.Lock(), is_holder=True, terminating=False,
     )  # fmt: skip
@@ -129,7 +130,7 @@ async def test_poolers_are_not_paused_by_one_that_leads_no_more(monkeypatch: pyt
     monkeypatch.setattr(demotion, "_names", lambda *_: "")
     monkeypatch.setattr(poolers, "pause", pause)
     instance: Any = SimpleNamespace(
-        lease=QUORUM, switchover={}, server=SimpleNamespace(checkpoint=checkpoint), server_role="primary",
+        lease=QUORUM, switchover={}, server=FakeServer(checkpoint=checkpoint), server_role="primary",
         nudge=lambda: None, routing=SimpleNamespace(rest=done), is_holder=True,
     )  # fmt: skip
     with pytest.raises(Unavailable, match="no longer the primary"):
@@ -197,7 +198,7 @@ async def test_postgresql_exits_by_itself_once_the_heir_is_named_and_no_deadline
     monkeypatch.setattr(demotion, "_names", lambda *_: "")
     instance: Any = SimpleNamespace(
         lease=replace(QUORUM, voters=(B,)) if needed else QUORUM,
-        switchover={}, server=SimpleNamespace(checkpoint=step(""), ended=ended),
+        switchover={}, server=FakeServer(checkpoint=step(""), ended=ended),
         server_role="primary", nudge=lambda: None, routing=SimpleNamespace(rest=step("")), disarm=step("disarm"),
         leases=SimpleNamespace(read=step(""), change=change), control=asyncio.Lock(), is_holder=True,
         wanted_stop=wanted_stop, quiet_since=0, terminating=False,

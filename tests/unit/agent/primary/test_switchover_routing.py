@@ -13,6 +13,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.routing import CLOSE_AFTER_MOVE
+from tests.unit.support.agent_fakes import FakeServer
 
 A, B = Member("orders-1", "1" * 12), Member("orders-2", "2" * 12)
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B,), k=1, opened=True)
@@ -27,7 +28,7 @@ class _Side:
         self.env = SimpleNamespace(instance=B.instance)
         self.clients_expected_until, self.applied, self.follows_line = 0, (1,), True
         self.kube = SimpleNamespace(away_at=0)
-        self.server = SimpleNamespace(clients_wait=lambda: waits)
+        self.server = FakeServer(clients_wait=lambda: waits)
         self.written: list[dict[str, Any]] = []
         self.peers = self.routing = self
         self._says = says

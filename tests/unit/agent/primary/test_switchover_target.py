@@ -19,6 +19,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha.election import REPLAYED_ALIKE
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.conninfo import STREAM_ROLE
+from tests.unit.support.agent_fakes import FakeServer
 from tests.unit.support.herd import QUORUM, B, C
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
@@ -72,7 +73,7 @@ async def test_a_pod_that_ends_hands_over_to_the_best(
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
     instance: Any = SimpleNamespace(
         lease=QUORUM, server_role="primary", is_holder=True, config=SimpleNamespace(priorities=priorities),
-        server=SimpleNamespace(replication=replication), switchover={},
+        server=FakeServer(replication=replication), switchover={},
     )  # fmt: skip
     await shutdown.step_down(instance)
     assert chosen == [heir]
@@ -115,7 +116,7 @@ async def test_an_async_primary_says_nothing_before_its_replicas_have_all(
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
     instance: Any = SimpleNamespace(
         lease=replace(QUORUM, mode="async", k=0), server_role="primary", is_holder=True, wanted_stop=nullcontext,
-        server=SimpleNamespace(stop=stop, replication=replication), door="open", stopping=0, switchover={},
+        server=FakeServer(stop=stop, replication=replication), door="open", stopping=0, switchover={},
     )  # fmt: skip
     await shutdown.step_down(instance)
     watched.append(Canary(instance)._is_watched(boottime() + 60 * SECOND))  # while clients are seen off
@@ -156,7 +157,7 @@ async def test_a_hand_over_that_fails_still_ends_postgresql_in_order(
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
     instance: Any = SimpleNamespace(
         lease=replace(QUORUM, mode=mode), server_role="primary", is_holder=True, wanted_stop=nullcontext, config=None,
-        server=SimpleNamespace(stop=stop, replication=replication), door="open", stopping=0, switchover={},
+        server=FakeServer(stop=stop, replication=replication), door="open", stopping=0, switchover={},
     )  # fmt: skip
     await shutdown.step_down(instance)
     assert done == ["switchover", "stop", *(["fence"] if mode == "quorum" else [])]
@@ -175,7 +176,7 @@ def ending(done: list[str], **state: object) -> Any:
     async def disarm() -> None:
         done.append("disarm")
 
-    server = SimpleNamespace(stop=stop, replication=replication)
+    server = FakeServer(stop=stop, replication=replication)
     usual = {"lease": QUORUM, "is_holder": True, "switchover": {}, "stopping": 0, "mute": False, "config": None}
     return SimpleNamespace(**{**usual, **state}, server=server, disarm=disarm)
 

@@ -41,6 +41,7 @@ from matriarch.resources.pod import pod, pod_hash
 from tests.api_manifests import REPLICA, S3, SOURCE_ARCHIVE, manifest
 from tests.unit.decide.replica_cluster.test_rules import FOLLOWS, HERE
 from tests.unit.decide.replica_cluster.test_status import NOW, facts
+from tests.unit.support.agent_fakes import FakeServer
 
 ENVIRONMENT = Environment("dr", "n", "dr-1", "10.0.0.1", "pod", "node", "claim")
 ALONE = {"enabled": True, "source": {"archive": SOURCE_ARCHIVE}}
@@ -223,7 +224,7 @@ async def test_the_time_of_a_copy_is_no_outage_of_the_archive() -> None:
     archive = reader(FollowerReport(timeline=2))
     archive._asked -= 3600
     fill = AsyncMock(side_effect=Unavailable("the store does not answer"))
-    archive._instance.server = SimpleNamespace(fill=fill)  # type: ignore[assignment]  # all it needs
+    archive._instance.server = FakeServer(fill=fill)  # type: ignore[assignment]  # all it needs
     with pytest.raises(Unavailable):
         await archive.copy("7", lambda _: None)
     assert archive.unfinished(server(HERE), wanted=True), "the reader has yet to begin"
@@ -268,7 +269,7 @@ async def test_what_was_read_ahead_is_removed_after_a_promotion(tmp_path: Path) 
     spool = tmp_path / "source-spool"
     spool.mkdir()
     (spool / "000000010000000000000005").touch()
-    server = SimpleNamespace(paths=SimpleNamespace(volume=tmp_path))
+    server = FakeServer(paths=SimpleNamespace(volume=tmp_path))
     instance: Any = SimpleNamespace(
         config=None, lease=replace(FOLLOWS, mode="follow"), system_identifier="", busy="", server=server
     )

@@ -16,6 +16,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space
 from matriarch.decide.instance.replica_repair import PrimaryReport, RepairHistory, choose_repair, diagnose
 from matriarch.postgres.timeline import WalPosition
+from tests.unit.support.agent_fakes import FakeServer
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1, opened=True)
@@ -40,7 +41,7 @@ class Standby:
         self.receiver = SimpleNamespace(status="streaming") if streams else None
         instance: Any = SimpleNamespace(
             lease=LEASE, me=B, server_role="standby", ends=[], space=Space(), delay=delay, frozen_since=0,
-            server=SimpleNamespace(replay=replay, lacking=lacking), kube=None,
+            server=FakeServer(replay=replay, lacking=lacking), kube=None,
             env=SimpleNamespace(node="n", instance="orders-2"),
         )  # fmt: skip
         self.doctor = ReplicaRepair(instance, again=replay, stop=replay, clone=replay)

@@ -20,6 +20,7 @@ from matriarch.agent.standby.rewinds import PAUSE, REFUSALS, SOON, Rewinds
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space
+from tests.unit.support.agent_fakes import FakeServer
 
 HOLDER = Member("orders-1", "a")
 REFUSED = RewindResult(done=False, refused=True, reason="too many clients already")
@@ -30,7 +31,7 @@ def follower(monkeypatch: pytest.MonkeyPatch) -> Follower:
     now = 1000 * SECOND
     for module in (follow, rewinds):
         monkeypatch.setattr(module, "boottime", lambda: now)
-    server = SimpleNamespace(
+    server = FakeServer(
         stop=AsyncMock(return_value=True),
         rewind=AsyncMock(return_value=REFUSED),
         awaits_checkpoint=AsyncMock(return_value=""),
@@ -63,7 +64,7 @@ async def test_the_next_waits_with_the_server_up(follower: Follower, monkeypatch
     monkeypatch.setattr(follow.attach, "verdict", lambda _: SimpleNamespace(kind="rewind", why="past the fork"))
     assert await follower._decide(lease, instance.me, HOLDER, "10.0.0.1") == 0
     assert await follower._decide(lease, instance.me, HOLDER, "10.0.0.1") == 1
-    assert instance.server.rewind.await_count == instance.server.stop.await_count == 1
+    assert instance.server.cloning.rewind.await_count == instance.server.lifecycle.stop.await_count == 1
     assert instance.reason == "past the fork; too many clients already"
 
 
@@ -91,7 +92,7 @@ async def test_a_delayed_replica_that_somebody_paused_is_not_rewound(
 
 @pytest.mark.parametrize(("unusable", "tries"), [(False, 2), (True, 1)])
 async def test_what_fails_here_does(follower: Follower, unusable: bool, tries: int) -> None:
-    follower._instance.server.rewind = AsyncMock(  # type: ignore[method-assign]
+    follower._instance.server.cloning.rewind = AsyncMock(  # type: ignore[method-assign]
         return_value=RewindResult(done=False, unusable=unusable)
     )
     for _ in range(tries):
@@ -107,14 +108,14 @@ async def test_a_promise_made_meanwhile_keeps_it_from_the_old_holder(
     instance: Any = follower._instance
     lease: Any = SimpleNamespace(epoch=5, holder=HOLDER, mode="quorum", promoting=None, lineage=())
     instance.__dict__.update(lease=lease, promised=5, following=None, addresses={"orders-1": "10.0.0.1"})
-    instance.server.attach = AsyncMock()
+    instance.server.following.attach = AsyncMock()
     monkeypatch.setattr(follow, "log_transition", lambda *_: None)
     async with instance.control:  # as an election has it
         attaching = asyncio.create_task(follower._attach(lease, HOLDER, "10.0.0.1", ready=True))
         await asyncio.sleep(0)
         instance.promised = promised
     await attaching
-    assert instance.server.attach.await_count == attached
+    assert instance.server.following.attach.await_count == attached
     follower._made_from = HOLDER
     assert (follower.first_upstream(lease) is not None) == bool(attached)
 
@@ -146,7 +147,7 @@ async def test_an_election_meanwhile_ends_it(follower: Follower, holder: str, pr
     instance: Any = follower._instance
     instance.lease, instance.promised = SimpleNamespace(holder=Member(holder, "a"), epoch=5, mode="quorum"), promised
     assert await follower._rewind(HOLDER, "10.0.0.1")
-    assert instance.server.stop.await_count == instance.server.rewind.await_count == 0
+    assert instance.server.lifecycle.stop.await_count == instance.server.cloning.rewind.await_count == 0
     assert instance.busy == ""
 
 
@@ -154,12 +155,12 @@ async def test_a_promise_from_before_it_followed_another_cluster_holds_up_nothin
     instance: Any = follower._instance
     instance.lease, instance.promised = SimpleNamespace(holder=HOLDER, epoch=5, mode="follow"), 6
     await follower._rewind(HOLDER, "10.0.0.1")
-    assert instance.server.rewind.await_count == 1
+    assert instance.server.cloning.rewind.await_count == 1
 
 
 async def test_a_designated_primary_copies_a_source_that_never_lets_it_rewind() -> None:
     """The source is of somebody else's site, and sends WAL all the same."""
-    server = SimpleNamespace(awaits_checkpoint=AsyncMock(side_effect=Unavailable("no connection")), rewind=AsyncMock())
+    server = FakeServer(awaits_checkpoint=AsyncMock(side_effect=Unavailable("no connection")), rewind=AsyncMock())
     follower = SourceFollower.__new__(SourceFollower)
     parts: Any = {
         "_instance": SimpleNamespace(server=server), "_rewinds": Rewinds(refusals=REFUSALS),

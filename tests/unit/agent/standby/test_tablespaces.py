@@ -15,6 +15,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space
+from tests.unit.support.agent_fakes import FakeServer
 
 A, B = Member("orders-1", "a"), Member("orders-2", "b")
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(), k=1, opened=True)
@@ -22,7 +23,7 @@ LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voter
 
 def _instance(member: Member, **server: Any) -> Any:
     return SimpleNamespace(
-        me=member, lease=LEASE, feeds=True, status=None, space=Space(), kube=None, server=SimpleNamespace(**server),
+        me=member, lease=LEASE, feeds=True, status=None, space=Space(), kube=None, server=FakeServer(**server),
         env=SimpleNamespace(pod_ip="10.0.0.9", instance=member.instance, node="n"), addresses={A.instance: "10.0.0.1"},
         system_identifier="7", frozen={}, frozen_since=0,
     )  # fmt: skip
@@ -32,7 +33,7 @@ def _instance(member: Member, **server: Any) -> Any:
 async def test_the_primary_is_asked_first(monkeypatch: pytest.MonkeyPatch, has: bool) -> None:
     nothing = AsyncMock(return_value=[])
     holder = _instance(
-        A, slots=nothing, replication=nothing, oldest_wal=AsyncMock(return_value=0),
+        A, member_slots=nothing, replication=nothing, oldest_wal=AsyncMock(return_value=0),
         has_tablespaces=AsyncMock(return_value=has),
     )  # fmt: skip
     here = _instance(B, kind=AsyncMock(return_value="standby"), assert_no_tablespaces=AsyncMock())
@@ -42,7 +43,7 @@ async def test_the_primary_is_asked_first(monkeypatch: pytest.MonkeyPatch, has: 
     monkeypatch.setattr(follow, "_reachable", AsyncMock(side_effect=Unavailable("so far")))
     with pytest.raises(Unavailable, match="orders-1 has a tablespace" if has else "so far"):
         await follower.clone(LEASE, A)
-    here.server.kind.return_value = "none"  # a new volume
+    here.server.datadir.kind.return_value = "none"  # a new volume
     with pytest.raises(Unavailable, match="so far"):
         await follower.clone(LEASE, A)
 

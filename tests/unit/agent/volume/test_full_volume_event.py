@@ -10,6 +10,7 @@ import pytest
 
 from matriarch.agent.volume.disk_space import DiskSpaceMonitor
 from matriarch.decide.instance.disk_space import Space
+from tests.unit.support.agent_fakes import FakeServer
 
 MB = 1 << 20
 
@@ -26,7 +27,7 @@ async def test_it_is_told_once(left: int) -> None:
     )
     instance: Any = SimpleNamespace(
         space=Space(), is_holder=True, server_role="primary", lease=None, ends=[], warnings={}, nudge=lambda: None,
-        env=SimpleNamespace(instance="orders-1"), server=SimpleNamespace(postmaster=lambda: 1),
+        env=SimpleNamespace(instance="orders-1"), server=FakeServer(postmaster=lambda: 1),
     )  # fmt: skip
     notices = AsyncMock()
     volume = DiskSpaceMonitor(instance, reserve, notices)

@@ -19,6 +19,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space
 from matriarch.decide.instance.replica_repair import PrimaryReport
 from matriarch.postgres.config.settings import ServerSettings, render_main
+from tests.unit.support.agent_fakes import FakeServer
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1, opened=True)
@@ -44,7 +45,7 @@ async def test_what_a_failed_start_is_put_down_to(
     files = MemberFiles(tmp_path / "member")
     if before is not None:
         files.write_settings({"started_with": main(**before)})
-    instance: Any = SimpleNamespace(server=SimpleNamespace(started_with=main(**now)), files=files, ran_with=None)
+    instance: Any = SimpleNamespace(server=FakeServer(started_with=main(**now)), files=files, ran_with=None)
     assert await last_good_config.changed_parameters(instance) == names
     last_good_config.record_good_start(instance)  # it took connections after all
     assert await last_good_config.changed_parameters(instance) == ()
@@ -62,7 +63,7 @@ class Standby:
             lease=LEASE, me=B, server_role="stopped", is_holder=False, terminating=False, stopping=0, busy="", ends=[],
             config=object(), ran_with=before, illness=None, reason="", starved_since=None, frozen_since=0, delay=0,
             leases=SimpleNamespace(renewal_seen=0), routing=SimpleNamespace(leads_to=lambda *_: True), space=Space(),
-            server=SimpleNamespace(started_with=main(huge_pages="on"), startup=lambda: ("", 0.0)),
+            server=FakeServer(started_with=main(huge_pages="on"), startup=lambda: ("", 0.0)),
             files=MemberFiles(folder / "member"), env=SimpleNamespace(instance="orders-2", node="n"), kube=None,
             peers=SimpleNamespace(post=AsyncMock()),
         )  # fmt: skip

@@ -12,6 +12,7 @@ from matriarch.agent.clock import SECOND
 from matriarch.agent.volume import summarizer
 from matriarch.agent.volume.summarizer import CALM, FIRST_REST, LONGEST_REST, Summarizer
 from matriarch.common.errors import Unavailable
+from tests.unit.support.agent_fakes import FakeServer
 
 
 class World:
@@ -20,7 +21,7 @@ class World:
         monkeypatch.setattr(summarizer, "boottime", lambda: self.now)
         self.instance: Any = SimpleNamespace(
             server_role="standby", busy="", summarizes=True, nudge=lambda: None, warnings={},
-            server=SimpleNamespace(summarizer_failed=self._failed),
+            server=FakeServer(summarizer_failed=self._failed),
         )  # fmt: skip
         self.summarizer = Summarizer(self.instance)
 
@@ -92,7 +93,7 @@ class Stop:
         self.doors: list[str] = []
         self.stopping = ExitStack()
         self.instance: Any = SimpleNamespace(
-            server=SimpleNamespace(summarizer_failed=self._failed, summarizer_gone=self._gone), summarizes=True,
+            server=FakeServer(summarizer_failed=self._failed, summarizer_gone=self._gone), summarizes=True,
             door=door,
         )  # fmt: skip
         monkeypatch.setattr(summarizer, "apply_config", self._apply)

@@ -15,6 +15,7 @@ from matriarch.agent.volume.disk_space import DiskSpaceMonitor
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import GB, Space
+from tests.unit.support.agent_fakes import FakeServer
 
 A, B = Member("orders-1", "a"), Member("orders-2", "b")
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B,), k=1, opened=True)
@@ -32,7 +33,7 @@ class Primary:
         self.query = pgdata / "base" / "pgsql_tmp" / "pgsql_tmp41.0.fileset" / "0.0"
         self.query.parent.mkdir(parents=True)
         disk = {"total_bytes": 100 * GB, "free_bytes": 90 * GB}
-        server = SimpleNamespace(postmaster=lambda: 1, paths=SimpleNamespace(pgdata=pgdata))
+        server = FakeServer(postmaster=lambda: 1, paths=SimpleNamespace(pgdata=pgdata))
         instance: Any = SimpleNamespace(
             space=Space(), is_holder=True, server_role="primary", lease=LEASE, door="open", busy="", switchover={},
             ends=[], warnings={}, nudge=lambda: None, env=SimpleNamespace(instance="orders-1"), server=server,

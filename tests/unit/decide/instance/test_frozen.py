@@ -18,12 +18,13 @@ from matriarch.common.errors import Refused
 from matriarch.decide.instance.frozen import BELIEVED_FOR, KNOCK_EVERY, SECOND
 from tests.unit.agent.election.test_late_replay import END, herd_of, primary, sender
 from tests.unit.agent.primary.test_destinations import ADDRESSES, _Peers, _sender, _told
+from tests.unit.support.agent_fakes import FakeServer
 from tests.unit.support.herd import A, B, C
 
 Turns = tuple[int, int] | None
 
 
-class Postmaster:
+class Postmaster(FakeServer):
     """`ran` says at each instant (ns) how often it had run, with its pid."""
 
     def __init__(self, ran: Callable[[int], Turns], *, listens: bool = True) -> None:
@@ -101,8 +102,8 @@ async def test_readers_are_led_elsewhere_until_it_says_otherwise(monkeypatch: py
         monkeypatch.setattr(module, "boottime", lambda: now)
     nothing, peers = AsyncMock(return_value=[]), _Peers()
     peers.says = {"lets_in": True}
-    server = SimpleNamespace(
-        slots=nothing, replication=nothing, oldest_wal=AsyncMock(return_value=0), has_tablespaces=nothing
+    server = FakeServer(
+        member_slots=nothing, replication=nothing, oldest_wal=AsyncMock(return_value=0), has_tablespaces=nothing
     )
     holder: Any = SimpleNamespace(
         config=SimpleNamespace(instances=tuple(ADDRESSES), delays={}), addresses=ADDRESSES, peers=peers, frozen={},
@@ -156,8 +157,8 @@ async def test_while_the_api_server_refuses_the_holder_a_new_pod_says_itself_whe
     holder: Any = SimpleNamespace(
         addresses={"orders-2": "10.0.0.2"}, frozen={}, lease=SimpleNamespace(voters=()), feeds=True, status=None,
         leases=SimpleNamespace(away=away), space=SimpleNamespace(total_bytes=0, free_bytes=0, ballast_bytes=0),
-        server=SimpleNamespace(
-            slots=nothing, replication=nothing, oldest_wal=AsyncMock(return_value=0), has_tablespaces=nothing
+        server=FakeServer(
+            member_slots=nothing, replication=nothing, oldest_wal=AsyncMock(return_value=0), has_tablespaces=nothing
         ),
     )  # fmt: skip
     await upstream.report_upstream(holder, "orders-2", address="10.0.0.22")

@@ -25,6 +25,7 @@ from matriarch.decide.instance.replication_stall import (
     stall_start,
 )
 from matriarch.postgres.timeline import WalPosition
+from tests.unit.support.agent_fakes import FakeServer
 
 NOW = 1000 * SECOND
 LEFT_OUT = StallFacts(NOW, waits=True, renewed=NOW - SECOND, holder_serves=True, has_readers=False)
@@ -69,7 +70,7 @@ class _Standby:
             config=None, frozen_since=0,
             feeds=False, is_holder=False, terminating=False, stopping=0, status=object(), ends=[], space=Space(),
             leases=SimpleNamespace(renewal_seen=NOW), routing=SimpleNamespace(leads_to=lambda *to: to in self.routes),
-            server=SimpleNamespace(replay=away), peers=SimpleNamespace(post=away), kube=None, illness=None,
+            server=FakeServer(replay=away), peers=SimpleNamespace(post=away), kube=None, illness=None,
             files=SimpleNamespace(doctor=lambda: None), env=SimpleNamespace(instance="orders-3", node="n"),
         )  # fmt: skip
         instance.__dict__.update(more)

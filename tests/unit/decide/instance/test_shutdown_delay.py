@@ -16,6 +16,7 @@ from matriarch.agent.main import Agent
 from matriarch.agent.primary import shutdown
 from matriarch.decide.instance import routing
 from matriarch.decide.instance.routing import AFTER_MOVE, LONGEST, SECOND, ShutdownFacts, should_delay_exit
+from tests.unit.support.agent_fakes import FakeServer
 
 T = 1000 * SECOND
 
@@ -131,7 +132,7 @@ async def test_clients_are_seen_off_after_the_handover_and_while_the_watches_run
         return ()
 
     made.instance = SimpleNamespace(  # type: ignore[assignment]
-        terminating=False, peers=part, kube=part, lease=lease, server=SimpleNamespace(kept=kept)
+        terminating=False, peers=part, kube=part, lease=lease, server=FakeServer(kept=kept)
     )
     made.loop = made.api = part  # type: ignore[assignment]
     made.work = set()

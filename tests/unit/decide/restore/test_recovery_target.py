@@ -27,6 +27,7 @@ from matriarch.engines.postgresql.recovery.volume import _replay_to_target_or_en
 from matriarch.jobs.spec import RecoverTask, RecoveryTarget, VerifyTask, WalPoint
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository.stores.base import Store
+from tests.unit.support.agent_fakes import FakeServer
 from tests.unit.support.archive_world import MemoryStore
 from tests.unit.support.restore_world import NOW, WRONG_KEY, facts, work
 
@@ -172,7 +173,7 @@ async def test_what_an_agent_vouches_for(given: dict[str, Any], outcome: str | N
         archive=given.get("archive", {"error": ""}),
         env=SimpleNamespace(instance="orders-1"),
         look=look,
-        server=SimpleNamespace(end_segment=end_segment),
+        server=FakeServer(end_segment=end_segment),
     )
     api = Api.__new__(Api)
     api._instance = cast("Instance", instance)

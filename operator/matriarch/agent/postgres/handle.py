@@ -8,9 +8,8 @@ import os
 import signal
 import threading
 from collections.abc import Callable
+from pathlib import Path
 from typing import TYPE_CHECKING
-
-import asyncpg
 
 from matriarch.agent.postgres import files, processes, tls_files
 from matriarch.agent.postgres.session import Sessions
@@ -26,51 +25,41 @@ log = logging.getLogger(__name__)
 DISK = 5.0  # Timeout in seconds for small file operations. A slower disk is a reason to fail over.
 
 
-class ServerBase:
+class ServerHandle:
+    """The running postmaster, its settings and the agent's sessions. Every part holds the same handle."""
+
     def __init__(self, paths: Paths, identity: Identity, supervisor: SupervisorClient) -> None:
         self.paths = paths
         self.identity = identity
-        self._supervisor = supervisor
-        self._sessions = Sessions(paths.socket_dir)
-        self._settings: ServerSettings | None = None
+        self.supervisor = supervisor
+        self.sessions = Sessions(paths.socket_dir)
+        self.settings: ServerSettings | None = None
         # True while the files have higher limits than the spec and must be rewritten later (see
         # `settings.is_raised_by_floors`).
         self.held_up = False
-        self._stream: StreamSettings | None = None  # cached content of the stream file; None until read
+        self.stream: StreamSettings | None = None  # cached content of the stream file; None until read
         self._stream_turn = asyncio.Lock()
         self._stream_files = threading.Lock()
         self._written: StreamSettings | None = None  # what this process last wrote; None if uncertain
         self._stream_sequence = 0
-        self._main = ""  # matriarch.conf as last written
-        # matriarch.conf as of the last start, or None if an earlier agent process started the server.
-        self._started_with: str | None = None
-        self._process: processes.Process | None = None
-        self._version_checked = False
-        self._static: tuple[processes.Process | None, asyncpg.Record] | None = None
-        self._as_primary = False  # whether the running server was started as a primary or promoted
-        # The `synchronous_standby_names` that new sessions were confirmed to show, and for which postmaster.
-        self._shown: tuple[processes.Process | None, str] | None = None
-        # Cached result of `clients_wait()`, and the postmaster that it applies to.
-        self._doorkeeper: tuple[processes.Process | None, bool] | None = None
-        self._timeline: int | None = None  # canonical timeline of the newest WAL, as last observed
+        self.main_config = ""  # matriarch.conf as last written
+        # matriarch.conf as of the last start, successful or not. None if an earlier agent started the server.
+        self.started_with: str | None = None
+        self.process: processes.Process | None = None
+        self.leads = False  # whether the running server was started as a primary or promoted
+        self.timeline: int | None = None  # canonical timeline of the newest WAL, as last observed
 
     @property
-    def leads(self) -> bool:
-        """Whether the running server was started as a primary or has been promoted."""
-        return self._as_primary
-
-    @property
-    def started_with(self) -> str | None:
-        """matriarch.conf as of the last start, successful or not. None if an earlier agent started the server."""
-        return self._started_with
+    def pg_wal(self) -> Path:
+        return self.paths.pgdata / "pg_wal"
 
     def postmaster(self) -> int | None:
         """Return the postmaster's PID, or None if it is not running. Reads only /proc, never the disk."""
-        if self._process is not None and not processes.alive(self._process):
-            self._process = None
-        return None if self._process is None else self._process.pid
+        if self.process is not None and not processes.alive(self.process):
+            self.process = None
+        return None if self.process is None else self.process.pid
 
-    def _children(self, wanted: Callable[[str], bool]) -> list[int]:
+    def children(self, wanted: Callable[[str], bool]) -> list[int]:
         postmaster = self.postmaster()
         if postmaster is None:
             return []
@@ -83,35 +72,35 @@ class ServerBase:
 
     async def close(self) -> None:
         """Close the agent's own sessions and leave the server running."""
-        await self._sessions.close()
+        await self.sessions.close()
 
-    def _tool(self, name: str) -> str:
+    def tool(self, name: str) -> str:
         return str(self.paths.bin / name)
 
-    def _running(self, what: str) -> int:
+    def require_running(self, what: str) -> int:
         pid = self.postmaster()
         if pid is None:
             msg = f"PostgreSQL is not running, so it cannot {what}"
             raise Unavailable(msg)
         return pid
 
-    async def _stream_settings(self) -> StreamSettings:
+    async def stream_settings(self) -> StreamSettings:
         """Return the replication settings stored in the stream file.
 
         A damaged file yields the strictest settings: no upstream, and a quorum that no standby can satisfy.
         """
-        if self._stream is None:
+        if self.stream is None:
             try:
                 text = await files.in_thread(DISK, (self.paths.pgdata / STREAM_FILE).read_text)
-                self._stream = parse_stream(text)
+                self.stream = parse_stream(text)
             except FileNotFoundError:
-                self._stream = StreamSettings(self._settings.standby_names) if self._settings else StreamSettings()
+                self.stream = StreamSettings(self.settings.standby_names) if self.settings else StreamSettings()
             except ValueError as error:
                 log.warning("the replication settings file is damaged; using the strictest defaults: %s", error)
-                self._stream = StreamSettings()
-        return self._stream
+                self.stream = StreamSettings()
+        return self.stream
 
-    async def _change_stream(
+    async def change_stream(
         self, change: Callable[[StreamSettings], StreamSettings], *, key: bool | None = None
     ) -> bool:
         """Apply `change` to the stream file and return whether the file changed.
@@ -121,15 +110,15 @@ class ServerBase:
         the disk.
         """
         async with self._stream_turn:
-            before = await self._stream_settings()
+            before = await self.stream_settings()
             wanted = change(before)
             if key is None and wanted == before == self._written:
                 return False  # the common case on every poll; no other process writes the file
             # The content is unknown until the write returns, because a write that timed out may still complete.
-            self._stream = self._written = None
+            self.stream = self._written = None
             self._stream_sequence += 1
             changed = await files.in_thread(DISK, self._write_stream, self._stream_sequence, wanted, key)
-            self._stream = self._written = wanted
+            self.stream = self._written = wanted
             return changed
 
     def _write_stream(self, sequence: int, wanted: StreamSettings, key: bool | None) -> bool:
@@ -143,7 +132,7 @@ class ServerBase:
                 tls_files.remove_receiver_credentials(self.paths)
             return files.write_durably(self.paths.pgdata / STREAM_FILE, render_stream(wanted), flush=False)
 
-    async def _wait_gone(self, process: processes.Process, timeout: float) -> bool:
+    async def wait_for_exit(self, process: processes.Process, timeout: float) -> bool:
         """Wait for the process to exit. Return False if it is still running after `timeout` seconds."""
         end = asyncio.get_running_loop().time() + timeout
         while processes.alive(process):
