@@ -1,0 +1,21 @@
+"""Open a database of either engine for migrations."""
+
+from __future__ import annotations
+
+from contextlib import AbstractAsyncContextManager
+
+from matriarch.common.database_url import is_sqlite_url, sqlite_path
+from matriarch.migrations.drivers.base import Database, Timeouts
+
+__all__ = ["Database", "Timeouts", "open_database"]
+
+
+def open_database(url: str) -> AbstractAsyncContextManager[Database]:
+    """Open the database at Prisma's `DATABASE_URL`. Raises MatriarchError."""
+    if is_sqlite_url(url):
+        from matriarch.migrations.drivers.sqlite import open_sqlite
+
+        return open_sqlite(sqlite_path(url))
+    from matriarch.migrations.drivers.postgresql import open_postgresql
+
+    return open_postgresql(url)

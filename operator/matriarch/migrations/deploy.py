@@ -1,0 +1,146 @@
+"""Deploy the pending migrations, and resolve a failed one."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass, replace
+from typing import Literal
+
+from matriarch.common.errors import MatriarchError, Refused
+from matriarch.migrations.drivers.base import Database, Timeouts
+from matriarch.migrations.history import HISTORY_TABLES, new_row, now
+from matriarch.migrations.plan import Plan, check_plan, read_plan
+from matriarch.migrations.reasons import MigrationReason
+from matriarch.migrations.runner import AppliedMigration, Failure, apply_migration
+from matriarch.migrations.source import MigrationSource
+
+DEFAULT_TIMEOUTS = Timeouts()
+
+
+@dataclass(frozen=True, slots=True)
+class DeployProgress:
+    step: Literal["Waiting", "Applying", "Applied"]  # Waiting: another deploy holds the lock
+    migration: str = ""
+    done: int = 0
+    total: int = 0
+    seconds: float = 0.0  # the duration of an applied migration
+
+
+ProgressCallback = Callable[[DeployProgress], None]
+
+
+@dataclass(frozen=True, slots=True)
+class DeployResult:
+    plan: Plan  # as it was before the deploy
+    applied: tuple[AppliedMigration, ...] = ()
+    invalid_indexes: tuple[str, ...] = ()
+    failure: Failure | None = None
+
+
+class DeployFailed(MatriarchError):  # noqa: N818 - named after the outcome
+    """A migration started and did not finish. `result` says what was applied."""
+
+    def __init__(self, result: DeployResult, failure: Failure) -> None:
+        earlier = f" Applied before it: {len(result.applied)} of {len(result.plan.pending)} pending migrations."
+        fix = (
+            "Repair the cause, then run `matriarch migrate resolve` with --rolled-back or --applied, or restore the "
+            "backup."
+            if failure.needs_resolve
+            else "Deploy again."
+        )
+        super().__init__(f"Migration {failure.migration} failed. {failure.message}{earlier} {fix}")
+        self.reason = failure.reason
+        self.result = result
+        self.failure = failure
+
+
+def ignore_progress(progress: DeployProgress) -> None:
+    """The default progress callback."""
+
+
+async def deploy(
+    database: Database,
+    source: MigrationSource,
+    *,
+    allow_destructive: Collection[str] = (),
+    allow_missing: bool = False,
+    timeouts: Timeouts = DEFAULT_TIMEOUTS,
+    progress: ProgressCallback = ignore_progress,
+    on_plan: Callable[[Plan], None] | None = None,
+    before_changes: Callable[[Plan], Awaitable[None]] | None = None,
+) -> DeployResult:
+    """Apply the pending migrations in order.
+
+    `on_plan` receives the plan before it is checked. `before_changes` runs under the deploy lock if the plan is accepted
+    and something is pending, and stops the deploy if it raises. Raises DeployFailed. Any other MatriarchError means that
+    no migration has started.
+    """
+    source.check_engine(database.engine)
+    table = HISTORY_TABLES[source.tool]
+    async with database.deploy_lock(timeouts, lambda: progress(DeployProgress("Waiting"))):
+        plan = await read_plan(database, source)
+        if on_plan is not None:
+            on_plan(plan)
+        check_plan(plan, allow_destructive, allow_missing=allow_missing)
+        pending = set(plan.pending)
+        if not pending:
+            return DeployResult(plan, invalid_indexes=plan.invalid_indexes)
+        if before_changes is not None:
+            await before_changes(plan)
+        await database.create_history(table)
+        applied: list[AppliedMigration] = []
+        failure = None
+        for file in (file for file in source.files if file.name in pending):
+            progress(DeployProgress("Applying", file.name, len(applied), len(pending)))
+            outcome = await apply_migration(database, file, table)
+            if isinstance(outcome, Failure):
+                failure = outcome
+                break
+            applied.append(outcome)
+            progress(DeployProgress("Applied", file.name, len(applied), len(pending), outcome.seconds))
+        result = DeployResult(plan, tuple(applied), plan.invalid_indexes, failure)
+        with contextlib.suppress(MatriarchError):  # A lost connection must not hide what was applied.
+            await database.reset_session()
+            result = replace(result, invalid_indexes=await database.invalid_indexes())
+    if failure is not None:
+        raise DeployFailed(result, failure)
+    return result
+
+
+async def resolve(
+    database: Database,
+    source: MigrationSource,
+    name: str,
+    resolution: Literal["applied", "rolled-back"],
+    *,
+    timeouts: Timeouts = DEFAULT_TIMEOUTS,
+    progress: ProgressCallback = ignore_progress,
+) -> None:
+    """Record a migration as applied or as rolled back, without running anything. Raises Refused (NotResolvable).
+
+    `applied` also accepts a pending migration, which is how an existing database gets its baseline.
+    """
+    source.check_engine(database.engine)
+    table = HISTORY_TABLES[source.tool]
+    file = next((file for file in source.files if file.name == name), None)
+    async with database.deploy_lock(timeouts, lambda: progress(DeployProgress("Waiting"))):
+        rows = [row for row in await database.read_history(table) or () if row.migration_name == name]
+        current = [row for row in rows if row.rolled_back_at is None]
+        changes = [replace(row, rolled_back_at=now()) for row in current if row.finished_at is None]
+        is_applied = len(changes) < len(current)
+        if is_applied and (resolution == "applied" or not changes):
+            raise _not_resolvable(f"Migration {name} is already applied. To undo it, write a new migration.")
+        if resolution == "applied":
+            if file is None:
+                raise _not_resolvable(f"The directory has no migration named {name}.")
+            row = new_row(file)
+            changes.append(replace(row, finished_at=row.started_at, logs=""))
+        elif not rows:
+            raise _not_resolvable(f"The history has no failed migration named {name}.")
+        await database.create_history(table)
+        await database.save_history(table, changes)
+
+
+def _not_resolvable(message: str) -> Refused:
+    return Refused(f"{message} `matriarch migrate status` lists the migrations.", reason=MigrationReason.NOT_RESOLVABLE)

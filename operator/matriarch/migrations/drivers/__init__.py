@@ -1,0 +1,1 @@
+"""One implementation of `Database` for each engine."""

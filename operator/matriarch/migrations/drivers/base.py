@@ -1,0 +1,126 @@
+"""The interface between the migration runner and a database engine."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
+from typing import Protocol
+
+from matriarch.common.errors import Unavailable
+from matriarch.migrations.history import HistoryRow
+from matriarch.migrations.reasons import MigrationReason
+from matriarch.migrations.source import Engine
+from matriarch.migrations.steps import Step
+
+LOCK_MODES = ("AccessShareLock", "RowShareLock", "RowExclusiveLock", "ShareUpdateExclusiveLock", "ShareLock",
+              "ShareRowExclusiveLock", "ExclusiveLock", "AccessExclusiveLock", "DatabaseWriteLock")  # fmt: skip
+"""From the weakest to the strongest. The last is SQLite's only lock."""
+
+
+@dataclass(frozen=True, slots=True)
+class Timeouts:
+    """Limits in seconds. 0 switches off the lock or statement timeout."""
+
+    lock: float = 10.0  # for a statement to get a lock; the application's queries queue behind it meanwhile
+    statement: float = 3600.0
+    deploy_lock: float = 600.0  # for another deploy to finish
+
+
+@dataclass(frozen=True, slots=True)
+class Lock:
+    mode: str  # one of LOCK_MODES
+    table: str | None = None
+
+    def strength(self) -> int:
+        return LOCK_MODES.index(self.mode)
+
+
+@dataclass(frozen=True, slots=True)
+class Column:
+    name: str
+    id: int | None = None  # PostgreSQL's attnum, which survives a rename
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    schema: str  # empty for SQLite
+    name: str
+    columns: tuple[Column, ...]
+    id: int | None = None  # PostgreSQL's OID, which survives a rename
+    rows: int | None = None  # None if the rows were not counted, or the role may not read them
+
+    @property
+    def label(self) -> str:
+        return self.name if self.schema in ("", "public") else f"{self.schema}.{self.name}"
+
+
+@dataclass(slots=True)
+class StepError(Exception):
+    """A step failed. If it was transactional, it was rolled back, unless `uncertain` is set."""
+
+    reason: MigrationReason
+    message: str  # the database's own, without row data
+    line: int | None = None
+    uncertain: bool = False  # the connection was lost while the step may have been committing
+    needs_commits: bool = False  # the statements cannot share a transaction
+
+
+class Database(Protocol):
+    """An open database. Methods raise Refused (DatabaseRefused) or Unavailable (DatabaseUnavailable)."""
+
+    engine: Engine
+    schema: str  # the schema of the history table; empty for SQLite
+
+    def deploy_lock(self, timeouts: Timeouts, on_wait: Callable[[], None]) -> AbstractAsyncContextManager[None]:
+        """Exclude other deploys, and apply the timeouts. Raises Unavailable (DeployInProgress)."""
+
+    async def read_history(self, table: str) -> tuple[HistoryRow, ...] | None:
+        """Return the rows, or None if the history table does not exist."""
+
+    async def create_history(self, table: str) -> None:
+        """Create the history table and its schema unless they exist."""
+
+    async def save_history(self, table: str, rows: Sequence[HistoryRow]) -> None:
+        """Insert or update the rows in one transaction."""
+
+    async def run_step(
+        self, step: Step, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
+    ) -> Lock | None:
+        """Run the step and then save the history row, in the same transaction if there is one. Raises StepError.
+
+        With `observe_locks`, return the strongest lock on a table that existed before the step.
+        """
+
+    async def reset_session(self) -> None:
+        """Undo the session settings of a migration, so that they do not affect the next one."""
+
+    async def read_tables(self, *, count_rows: bool = False) -> tuple[Table, ...]:
+        """Return the application's tables in all schemas, without history tables and those of extensions."""
+
+    async def invalid_indexes(self) -> tuple[str, ...]: ...
+
+    async def is_development(self) -> bool: ...
+
+    async def set_development(self, *, marked: bool) -> None:
+        """Set or remove the development mark. The mark is not valid for a copy of the database."""
+
+    async def erase(self, other_schemas: Sequence[str]) -> None:
+        """Drop everything in the database's own schema, and the other schemas."""
+
+
+async def poll_lock(try_lock: Callable[[], Awaitable[bool]], timeout: float, on_wait: Callable[[], None]) -> None:
+    """Poll until the deploy lock is taken. A blocking wait would deadlock with CREATE INDEX CONCURRENTLY."""
+    if await try_lock():
+        return
+    on_wait()
+    deadline = time.monotonic() + timeout
+    while not await try_lock():
+        if time.monotonic() >= deadline:
+            raise Unavailable(
+                f"Another deploy still holds the migration lock after {timeout:g} s. Try again when it has finished.",
+                reason=MigrationReason.DEPLOY_IN_PROGRESS,
+            )
+        await asyncio.sleep(0.2)

@@ -1,0 +1,328 @@
+"""Run migrations on PostgreSQL, in a session that has the same settings as the application's."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from dataclasses import astuple, replace
+from datetime import datetime
+from typing import Any
+from urllib.parse import urlencode
+
+import asyncpg
+
+from matriarch.common.error_text import safe_error_text
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.server import _SHARED, CONNECT_TIMEOUT, Server, Session, _explain_connect
+from matriarch.migrations.drivers.base import LOCK_MODES, Column, Lock, StepError, Table, Timeouts, poll_lock
+from matriarch.migrations.history import HISTORY_TABLES, HistoryRow
+from matriarch.migrations.reasons import MigrationReason
+from matriarch.migrations.source import Engine
+from matriarch.migrations.statements import QUALIFIED, Statement, parse_name, quote
+from matriarch.migrations.steps import CONCURRENT, Step
+
+ADVISORY_LOCK = 72707369  # Prisma's key, so that its deploys and ours exclude each other
+
+_ERRORS = (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)
+_REASONS = {
+    "55P03": MigrationReason.LOCK_TIMEOUT,
+    "40P01": MigrationReason.LOCK_TIMEOUT,
+    "40001": MigrationReason.LOCK_TIMEOUT,
+    "57014": MigrationReason.STATEMENT_TIMEOUT,
+}
+_NEEDS_COMMITS = ("55P04", "2D000")  # a new enum value was used; a procedure tried to commit
+_SEPARATOR = "\n;"  # A statement can end with a line comment.
+_MARK = "matriarch:development"
+
+_CREATE_HISTORY = """CREATE TABLE {} (
+    id VARCHAR(36) PRIMARY KEY NOT NULL,
+    checksum VARCHAR(64) NOT NULL,
+    finished_at TIMESTAMPTZ,
+    migration_name VARCHAR(255) NOT NULL,
+    logs TEXT,
+    rolled_back_at TIMESTAMPTZ,
+    started_at TIMESTAMPTZ NOT NULL DEFAULT now(),
+    applied_steps_count INTEGER NOT NULL DEFAULT 0
+)"""
+_COLUMNS = "id, checksum, finished_at, migration_name, logs, rolled_back_at, started_at, applied_steps_count"
+_SAVE_ROW = """
+    INSERT INTO {} ({}) VALUES ($1, $2, $3::text::timestamptz, $4, $5, $6::text::timestamptz, $7::text::timestamptz, $8)
+    ON CONFLICT (id) DO UPDATE SET finished_at = excluded.finished_at, logs = excluded.logs,
+        rolled_back_at = excluded.rolled_back_at, applied_steps_count = excluded.applied_steps_count
+"""
+_DEFAULT_SCHEMA = """
+    SELECT coalesce((SELECT n.nspname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+                     WHERE c.relname = ANY($1) AND pg_table_is_visible(c.oid) LIMIT 1), current_schema(), 'public')
+"""
+_TABLES = """
+    SELECT c.oid, n.nspname, c.relname, a.names, a.numbers,
+           has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AS readable
+    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace,
+         LATERAL (SELECT array_agg(attname::text ORDER BY attnum) AS names, array_agg(attnum ORDER BY attnum) AS numbers
+                  FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped) a
+    WHERE c.relkind IN ('r', 'p') AND n.nspname !~ '^pg_' AND n.nspname <> 'information_schema'
+      AND c.relname <> ALL($1)
+      AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e')
+    ORDER BY 2, 3
+"""
+# A lock on an index blocks the queries on its table, so it is reported for the table.
+_RELATION_TABLES = """
+    SELECT c.oid, CASE n.nspname WHEN 'public' THEN '' ELSE n.nspname || '.' END || t.relname
+    FROM pg_class c LEFT JOIN pg_index i ON i.indexrelid = c.oid
+    JOIN pg_class t ON t.oid = coalesce(i.indrelid, c.oid) JOIN pg_namespace n ON n.oid = t.relnamespace
+    WHERE t.relkind IN ('r', 'p', 'm', 'v') AND n.nspname !~ '^pg_' AND n.nspname <> 'information_schema'
+      AND t.relname <> ALL($1)
+"""
+_OWN_LOCKS = "SELECT relation, mode FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation' ORDER BY 1"
+_IDENTITY = """
+    SELECT datname, shobj_description(oid, 'pg_database'), (SELECT system_identifier FROM pg_control_system()), oid
+    FROM pg_database WHERE datname = current_database()
+"""
+
+
+@contextlib.asynccontextmanager
+async def open_postgresql(url: str) -> AsyncIterator[PostgresDatabase]:
+    server = Server.from_url(url)
+    session = await _connect(server)
+    try:
+        with _translate_errors():
+            if await session.fetchval("SELECT pg_is_in_recovery()"):
+                raise Unavailable(
+                    f"{server.address} is a standby. Migrations need the primary.", reason=Reason.TARGET_IS_REPLICA
+                )
+            schema = server.schema or await session.fetchval(_DEFAULT_SCHEMA, list(HISTORY_TABLES.values()))
+        yield PostgresDatabase(session, schema)
+    finally:
+        with contextlib.suppress(*_ERRORS):
+            await session.close(timeout=5)  # This also cancels a running statement.
+
+
+async def _connect(server: Server) -> Session:
+    """Connect without the settings of `Server.connect`, which suit dumps and would change what a migration does."""
+    shared = {name: value for name, value in server.settings.items() if name in _SHARED}
+    if ":" in shared.get("host", ""):
+        shared["host"] = ",".join(f"[{host}]" if ":" in host else host for host in shared["host"].split(","))
+    settings = {"application_name": "matriarch migrate"}
+    if "options" in server.settings:
+        settings["options"] = server.settings["options"]
+    if server.schema:
+        settings["search_path"] = quote(server.schema)
+    try:
+        return await asyncpg.connect(
+            f"postgresql:///?{urlencode(shared)}",
+            password=server.password,
+            timeout=CONNECT_TIMEOUT,
+            statement_cache_size=0,
+            connection_class=Session,
+            server_settings=settings,
+        )
+    except (*_ERRORS, ValueError) as error:
+        raise _explain_connect(error, server.address, server.database) from error
+
+
+class PostgresDatabase:
+    engine: Engine = "postgresql"
+
+    def __init__(self, session: Session, schema: str) -> None:
+        self.schema = schema
+        self._session = session
+        self._settings = ""  # the SET statements that every migration starts with
+        self._begin = "BEGIN"
+
+    @contextlib.asynccontextmanager
+    async def deploy_lock(self, timeouts: Timeouts, on_wait: Callable[[], None]) -> AsyncIterator[None]:
+        async def try_lock() -> bool:
+            return bool((await self._fetch("SELECT pg_try_advisory_lock($1)", ADVISORY_LOCK))[0][0])
+
+        await self._configure(timeouts)
+        await poll_lock(try_lock, timeouts.deploy_lock, on_wait)
+        try:
+            yield
+        finally:
+            with contextlib.suppress(*_ERRORS):
+                await self._session.execute(f"SELECT pg_advisory_unlock({ADVISORY_LOCK})", timeout=5)
+
+    async def _configure(self, timeouts: Timeouts) -> None:
+        settings = {
+            "lock_timeout": round(timeouts.lock * 1000),
+            "statement_timeout": round(timeouts.statement * 1000),
+            # The server must release the locks of a client whose node has vanished.
+            "tcp_keepalives_idle": 30,
+            "tcp_keepalives_interval": 10,
+            "tcp_keepalives_count": 3,
+        }
+        if self._session.get_server_version().major >= 14:
+            settings["idle_session_timeout"] = 0  # The session holds the deploy lock while the backup runs.
+            # Roll back at once if the client is killed. Servers on some platforms reject this setting.
+            check = "client_connection_check_interval"
+            with contextlib.suppress(Refused):
+                await self._fetch("SELECT set_config($1, '1s', true)", check)
+                self._begin = f"BEGIN; SET LOCAL {check} = '1s'"
+        self._settings = "".join(f"SET {name} = {value};" for name, value in settings.items())
+        await self.reset_session()
+
+    async def reset_session(self) -> None:
+        with _translate_errors():
+            await self._session.execute(f"RESET ROLE; RESET ALL; {self._settings}")
+
+    async def read_history(self, table: str) -> tuple[HistoryRow, ...] | None:
+        if not await self._exists(table):
+            return None
+        rows = await self._fetch(f"SELECT {_COLUMNS} FROM {quote(self.schema, table)} ORDER BY started_at")  # noqa: S608
+        return tuple(HistoryRow(*map(_from_sql, row)) for row in rows)
+
+    async def _exists(self, table: str) -> bool:
+        return bool(await self._fetch("SELECT FROM pg_tables WHERE (schemaname, tablename) = ($1, $2)", self.schema, table))
+
+    async def create_history(self, table: str) -> None:
+        # IF NOT EXISTS would demand the CREATE privilege even if there is nothing to create.
+        if not await self._fetch("SELECT FROM pg_namespace WHERE nspname = $1", self.schema):
+            await self._fetch(f"CREATE SCHEMA {quote(self.schema)}")
+        if not await self._exists(table):
+            await self._fetch(_CREATE_HISTORY.format(quote(self.schema, table)))
+
+    async def save_history(self, table: str, rows: Sequence[HistoryRow]) -> None:
+        with _translate_errors():
+            await self._session.executemany(self._save_row(table), [astuple(row) for row in rows])
+
+    def _save_row(self, table: str) -> str:
+        return _SAVE_ROW.format(quote(self.schema, table), _COLUMNS)
+
+    async def run_step(
+        self, step: Step, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
+    ) -> Lock | None:
+        session, lock = self._session, None
+        script = _SEPARATOR.join(statement.text for statement in step.statements)
+        may_have_committed = not step.transactional
+        try:
+            tables = await session.fetch(_RELATION_TABLES, list(HISTORY_TABLES.values())) if observe_locks else []
+            if step.transactional:
+                await session.execute(self._begin)
+                if script:
+                    await session.execute(script)
+                if observe_locks:
+                    lock = await self._strongest_lock({row[0]: row[1] for row in tables})
+                # Deferred triggers run as the migration's role. The history is written as the login role.
+                await session.execute("SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL ROLE TO DEFAULT")
+            else:
+                await self._run_outside_transaction(step.statements[0])
+                lock = _documented_lock(step.statements[0]) if observe_locks else None
+            await session.execute(self._save_row(table), *astuple(make_row()))
+            if step.transactional:
+                may_have_committed = True
+                await session.execute("COMMIT")
+        except _ERRORS as error:
+            if _is_connection_error(error):
+                raise StepError(
+                    MigrationReason.CONNECTION_LOST, safe_error_text(error), uncertain=may_have_committed
+                ) from error
+            with contextlib.suppress(*_ERRORS):
+                await session.execute("ROLLBACK")
+            state = getattr(error, "sqlstate", "")
+            raise StepError(
+                _REASONS.get(state, MigrationReason.FAILED),
+                f"{safe_error_text(error)} (SQLSTATE {state})",
+                _error_line(step, script, getattr(error, "position", None)),
+                needs_commits=state in _NEEDS_COMMITS,
+            ) from error
+        return lock
+
+    async def _run_outside_transaction(self, statement: Statement) -> None:
+        if not statement.match(CONCURRENT):
+            await self._session.execute(statement.text)
+            return
+        # Its waits block no queries, and a lock timeout would leave an invalid index. The statement timeout remains.
+        previous = await self._session.fetchval("SHOW lock_timeout")
+        await self._session.execute("SET lock_timeout = 0")
+        await self._session.execute(statement.text)
+        await self._session.execute("SELECT set_config('lock_timeout', $1, false)", previous)
+
+    async def _strongest_lock(self, tables: dict[int, str]) -> Lock | None:
+        held = await self._session.fetch(_OWN_LOCKS)
+        locks = [Lock(mode, tables[oid]) for oid, mode in held if oid in tables and mode in LOCK_MODES]
+        return max(locks, key=Lock.strength, default=None)
+
+    async def read_tables(self, *, count_rows: bool = False) -> tuple[Table, ...]:
+        tables = []
+        for oid, schema, name, names, numbers, readable in await self._fetch(_TABLES, list(HISTORY_TABLES.values())):
+            table = Table(schema, name, tuple(map(Column, names or (), numbers or ())), oid)
+            if count_rows and readable:
+                counted = await self._fetch(f"SELECT count(*) FROM {quote(schema, name)}")  # noqa: S608
+                table = replace(table, rows=counted[0][0])
+            tables.append(table)
+        return tuple(tables)
+
+    async def invalid_indexes(self) -> tuple[str, ...]:
+        rows = await self._fetch("SELECT indexrelid::regclass::text FROM pg_index WHERE NOT indisvalid ORDER BY 1")
+        return tuple(row[0] for row in rows)
+
+    async def _read_mark(self) -> tuple[str, list[str], str]:
+        """Return the database's name, the lines of its comment, and the line that marks this very database."""
+        ((name, comment, system, oid),) = await self._fetch(_IDENTITY)
+        return name, (comment or "").splitlines(), f"{_MARK} {system}/{oid}"
+
+    async def is_development(self) -> bool:
+        _, lines, mark = await self._read_mark()
+        return mark in lines
+
+    async def set_development(self, *, marked: bool) -> None:
+        name, lines, mark = await self._read_mark()
+        lines = [line for line in lines if not line.startswith(_MARK)] + ([mark] if marked else [])
+        build = "SELECT format('COMMENT ON DATABASE %I IS %L', $1::text, $2::text)"
+        await self._fetch((await self._fetch(build, name, "\n".join(lines)))[0][0])
+
+    async def erase(self, other_schemas: Sequence[str]) -> None:
+        schemas = ", ".join(map(quote, {self.schema, *other_schemas}))
+        with _translate_errors():
+            await self._session.execute(f"DROP SCHEMA IF EXISTS {schemas} CASCADE; CREATE SCHEMA {quote(self.schema)}")
+
+    async def _fetch(self, query: str, *arguments: object) -> list[asyncpg.Record]:
+        with _translate_errors():
+            return await self._session.fetch(query, *arguments)
+
+
+def _from_sql(value: Any) -> Any:
+    return value.isoformat() if isinstance(value, datetime) else value
+
+
+def _is_connection_error(error: Exception) -> bool:
+    return not isinstance(error, asyncpg.PostgresError) or getattr(error, "sqlstate", "").startswith(("08", "57P"))
+
+
+@contextlib.contextmanager
+def _translate_errors() -> Iterator[None]:
+    try:
+        yield
+    except _ERRORS as error:
+        if _is_connection_error(error) or getattr(error, "sqlstate", "") in _REASONS:
+            raise Unavailable(
+                f"PostgreSQL did not respond: {safe_error_text(error)}. Try again.",
+                reason=MigrationReason.DATABASE_UNAVAILABLE,
+            ) from error
+        raise Refused(
+            f"PostgreSQL rejected a statement of the migration runner: {safe_error_text(error)}. Check that the role "
+            "owns the database and the schema.",
+            reason=MigrationReason.DATABASE_REFUSED,
+        ) from error
+
+
+def _error_line(step: Step, script: str, position: str | None) -> int | None:
+    """Return the line in the file for a position in the script. The server reports one only for some errors."""
+    if position is None:
+        return step.line if len(step.statements) == 1 else None
+    offset = min(int(position) - 1, len(script))
+    for statement in step.statements:
+        if offset < len(statement.text) + len(_SEPARATOR):
+            return statement.line + statement.text.count("\n", 0, offset)
+        offset -= len(statement.text) + len(_SEPARATOR)
+    return None
+
+
+def _documented_lock(statement: Statement) -> Lock | None:
+    """Return the lock of a statement outside a transaction, which has released it before it can be observed."""
+    if statement.match(CONCURRENT) or statement.match(r"VACUUM\b(?!.*\bFULL\b)"):
+        found = statement.match(rf"(?:CREATE .*? ON(?: ONLY)?|ALTER TABLE|REINDEX TABLE CONCURRENTLY) ({QUALIFIED})")
+        table = ".".join(parse_name(found[1], "postgresql")).removeprefix("public.") if found else None
+        return Lock("ShareUpdateExclusiveLock", table)
+    return Lock("AccessExclusiveLock") if statement.match(r"(VACUUM|CLUSTER|REINDEX)\b") else None

@@ -1,0 +1,283 @@
+"""Run migrations on a SQLite file.
+
+Deploys exclude each other with a lock file beside the database. Prisma's exclusive locking mode is not used, because it
+fails while the application or Litestream has the database open.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import fcntl
+import math
+import os
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, TypeVar
+
+import apsw
+
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.migrations.drivers.base import Column, Lock, StepError, Table, Timeouts, poll_lock
+from matriarch.migrations.history import HISTORY_TABLES, HistoryRow
+from matriarch.migrations.reasons import MigrationReason
+from matriarch.migrations.source import Engine
+from matriarch.migrations.statements import quote
+from matriarch.migrations.steps import Step
+
+T = TypeVar("T")
+
+_CREATE_HISTORY = """CREATE TABLE IF NOT EXISTS {} (
+    "id" TEXT PRIMARY KEY NOT NULL,
+    "checksum" TEXT NOT NULL,
+    "finished_at" DATETIME,
+    "migration_name" TEXT NOT NULL,
+    "logs" TEXT,
+    "rolled_back_at" DATETIME,
+    "started_at" DATETIME NOT NULL DEFAULT current_timestamp,
+    "applied_steps_count" INTEGER UNSIGNED NOT NULL DEFAULT 0
+)"""
+_COLUMNS = "id, checksum, finished_at, migration_name, logs, rolled_back_at, started_at, applied_steps_count"
+_TIMES = (2, 5, 6)  # positions in _COLUMNS
+_SAVE_ROW = """
+    INSERT INTO {} ({}) VALUES (?, ?, ?, ?, ?, ?, ?, ?)
+    ON CONFLICT (id) DO UPDATE SET finished_at = excluded.finished_at, logs = excluded.logs,
+        rolled_back_at = excluded.rolled_back_at, applied_steps_count = excluded.applied_steps_count
+"""
+_TABLES = """
+    SELECT name FROM pragma_table_list WHERE schema = 'main' AND type IN ('table', 'virtual')
+    AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '_litestream_*' ORDER BY name
+"""
+_LONGEST_BUSY_TIMEOUT = 2**31 - 1  # milliseconds
+
+
+@contextlib.asynccontextmanager
+async def open_sqlite(path: Path) -> AsyncIterator[SqliteDatabase]:
+    database = SqliteDatabase(path.resolve())  # noqa: ASYNC240 - a local file
+    try:
+        yield database
+    finally:
+        database.close()
+
+
+class SqliteDatabase:
+    """A SQLite file. A file that does not exist reads as empty, and is created when the deploy lock is taken."""
+
+    engine: Engine = "sqlite"
+    schema = ""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._mark = path.with_name(f"{path.name}-development")
+        self._timeouts = Timeouts()
+        self._deadline = math.inf  # of the running statement
+        self._cancelled = False
+        with self._translate_errors():
+            self._connection = self._connect(str(path) if path.exists() else ":memory:")
+
+    def _connect(self, name: str) -> apsw.Connection:
+        connection = apsw.Connection(name)
+        connection.set_busy_timeout(round(self._timeouts.lock * 1000) or _LONGEST_BUSY_TIMEOUT)
+        connection.set_progress_handler(lambda: self._cancelled or time.monotonic() > self._deadline, 100_000)
+        connection.pragma("foreign_keys", 1)  # as in Prisma's connections
+        return connection
+
+    def close(self) -> None:
+        self._connection.close()
+
+    @contextlib.asynccontextmanager
+    async def deploy_lock(self, timeouts: Timeouts, on_wait: Callable[[], None]) -> AsyncIterator[None]:
+        lock_path = self._path.with_name(f"{self._path.name}-migrate.lock")
+
+        async def try_lock() -> bool:
+            with self._translate_errors():
+                self._path.parent.mkdir(parents=True, exist_ok=True)
+                return _try_lock_file(lock_path, held)
+
+        with contextlib.ExitStack() as held:
+            await poll_lock(try_lock, timeouts.deploy_lock, on_wait)
+            self._timeouts = timeouts
+            with self._translate_errors():
+                self._connection.close()
+                self._connection = self._connect(str(self._path))
+            yield
+
+    async def reset_session(self) -> None:
+        await self._query(
+            "PRAGMA legacy_alter_table = OFF; PRAGMA ignore_check_constraints = OFF; PRAGMA writable_schema = OFF"
+        )
+
+    async def read_history(self, table: str) -> tuple[HistoryRow, ...] | None:
+        if not await self._query("SELECT 1 FROM sqlite_schema WHERE name = ?", table):
+            return None
+        rows = await self._query(f"SELECT {_COLUMNS} FROM {quote(table)} ORDER BY rowid")  # noqa: S608
+        return tuple(HistoryRow(*_convert_times(row, _read_time)) for row in rows)
+
+    async def create_history(self, table: str) -> None:
+        await self._query(_CREATE_HISTORY.format(quote(table)))
+
+    async def save_history(self, table: str, rows: Sequence[HistoryRow]) -> None:
+        def save() -> None:
+            with self._transaction():
+                for row in rows:
+                    self._save_row(table, row)
+
+        await self._in_thread(save)
+
+    def _save_row(self, table: str, row: HistoryRow) -> None:
+        values = [getattr(row, name) for name in _COLUMNS.split(", ")]
+        self._connection.execute(_SAVE_ROW.format(quote(table), _COLUMNS), _convert_times(values, _write_time))
+
+    async def run_step(
+        self, step: Step, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
+    ) -> Lock | None:
+        await self._in_thread(lambda: self._run_step(step, table, make_row))
+        return Lock("DatabaseWriteLock") if observe_locks else None
+
+    def _run_step(self, step: Step, table: str, make_row: Callable[[], HistoryRow]) -> None:
+        line = None
+        try:
+            self._connection.pragma("foreign_keys", step.foreign_keys)  # This has no effect inside a transaction.
+            with self._transaction() if step.transactional else contextlib.nullcontext():
+                orphans = Counter[str]() if step.foreign_keys else self._count_orphans()
+                for statement in step.statements:
+                    line = statement.line
+                    self._execute(statement.text)
+                line = None
+                if not step.foreign_keys and (added := self._count_orphans() - orphans):
+                    tables = ", ".join(f"{count} in {name}" for name, count in added.items())
+                    raise StepError(MigrationReason.FAILED, f"rows would violate a foreign key: {tables}")
+                self._save_row(table, make_row())
+        except apsw.Error as error:
+            reasons: dict[type, MigrationReason] = {
+                apsw.BusyError: MigrationReason.LOCK_TIMEOUT,
+                apsw.InterruptError: MigrationReason.STATEMENT_TIMEOUT,
+            }
+            raise StepError(reasons.get(type(error), MigrationReason.FAILED), str(error), line) from error
+
+    def _execute(self, sql: str) -> None:
+        self._deadline = time.monotonic() + (self._timeouts.statement or math.inf)
+        try:
+            if self._cancelled:
+                raise apsw.InterruptError("interrupted")
+            with contextlib.suppress(UnicodeDecodeError):  # in a result, which is discarded anyway
+                for _ in self._connection.execute(sql, can_cache=False):
+                    pass
+        finally:
+            self._deadline = math.inf
+
+    def _count_orphans(self) -> Counter[str]:
+        """Count the rows that violate a foreign key, by table."""
+        orphans = Counter[str]()
+        for (name,) in self._connection.execute(_TABLES).fetchall():
+            with contextlib.suppress(apsw.SQLError):  # SQLite cannot check a key whose parent columns are not unique.
+                orphans[str(name)] = self._connection.execute("SELECT count(*) FROM pragma_foreign_key_check(?)", (name,)).get
+        return orphans
+
+    @contextlib.contextmanager
+    def _transaction(self) -> Iterator[None]:
+        self._connection.execute("BEGIN IMMEDIATE")
+        try:
+            yield
+            self._connection.execute("COMMIT")
+        finally:
+            if self._connection.in_transaction:
+                self._connection.execute("ROLLBACK")
+
+    async def read_tables(self, *, count_rows: bool = False) -> tuple[Table, ...]:
+        def read(name: str) -> Table:
+            table = Table("", name, ())
+            with contextlib.suppress(apsw.SQLError):  # a virtual table whose module is not loaded
+                columns = self._connection.execute("SELECT name FROM pragma_table_info(?)", (name,))
+                table = replace(table, columns=tuple(Column(str(column)) for (column,) in columns))
+                if count_rows:
+                    table = replace(table, rows=self._connection.execute(f"SELECT count(*) FROM {quote(name)}").get)  # noqa: S608
+            return table
+
+        names = [name for (name,) in await self._query(_TABLES) if name not in HISTORY_TABLES.values()]
+        return await self._in_thread(lambda: tuple(map(read, names)))
+
+    async def invalid_indexes(self) -> tuple[str, ...]:
+        return ()
+
+    async def is_development(self) -> bool:
+        with self._translate_errors():
+            return self._mark.is_file() and self._mark.read_bytes() == bytes(self._path)
+
+    async def set_development(self, *, marked: bool) -> None:
+        with self._translate_errors():
+            if marked:
+                self._mark.write_bytes(bytes(self._path))
+            else:
+                self._mark.unlink(missing_ok=True)
+
+    async def erase(self, other_schemas: Sequence[str]) -> None:
+        # Unlike deleting the file, this is safe while other processes have it open.
+        await self._query("SELECT count(*) FROM sqlite_schema")  # Reading the schema first preserves WAL mode.
+        self._connection.config(apsw.SQLITE_DBCONFIG_RESET_DATABASE, 1)
+        try:
+            await self._query("VACUUM")
+        finally:
+            self._connection.config(apsw.SQLITE_DBCONFIG_RESET_DATABASE, 0)
+
+    async def _query(self, sql: str, *arguments: str) -> list[Any]:
+        return await self._in_thread(lambda: self._connection.execute(sql, arguments).fetchall())
+
+    async def _in_thread(self, work: Callable[[], T]) -> T:
+        """Run `work` in a thread. On cancellation, interrupt its statement and wait for the rollback."""
+        task = asyncio.ensure_future(asyncio.to_thread(work))
+        try:
+            with self._translate_errors():
+                return await asyncio.shield(task)
+        except asyncio.CancelledError:
+            self._cancelled = True
+            await asyncio.gather(task, return_exceptions=True)
+            self._cancelled = False
+            raise
+
+    @contextlib.contextmanager
+    def _translate_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except apsw.BusyError as error:
+            raise Unavailable(
+                f"Another process has kept {self._path} locked for {self._timeouts.lock:g} s. Try again.",
+                reason=MigrationReason.DATABASE_UNAVAILABLE,
+            ) from error
+        except (apsw.Error, OSError) as error:
+            raise Refused(
+                f"Cannot use the SQLite database {self._path}: {error}. Check the path and its permissions.",
+                reason=MigrationReason.DATABASE_REFUSED,
+            ) from error
+
+
+def _try_lock_file(path: Path, held: contextlib.ExitStack) -> bool:
+    """Lock the file without waiting. On success, `held` deletes and unlocks it when it closes."""
+    with contextlib.ExitStack() as attempt:
+        file = attempt.enter_context(path.open("ab"))
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if not os.path.samestat(os.fstat(file.fileno()), path.stat()):
+                return False  # The previous deploy deleted the file after we had opened it.
+        except (BlockingIOError, FileNotFoundError):
+            return False
+        attempt.callback(path.unlink, missing_ok=True)
+        held.push(attempt.pop_all())
+        return True
+
+
+def _convert_times(values: Sequence[Any], convert: Callable[[Any], Any]) -> list[Any]:
+    return [convert(value) if index in _TIMES and value is not None else value for index, value in enumerate(values)]
+
+
+def _read_time(value: float | str) -> str:
+    """Prisma's native engine stores epoch milliseconds. Its driver adapters and SQL defaults store text."""
+    return value if isinstance(value, str) else datetime.fromtimestamp(value / 1000, UTC).isoformat()
+
+
+def _write_time(value: str) -> int:
+    return round(datetime.fromisoformat(value).timestamp() * 1000)

@@ -1,0 +1,28 @@
+"""The reasons that migration errors carry. They appear in JSON output, Job results and conditions."""
+
+from __future__ import annotations
+
+import enum
+
+
+class MigrationReason(enum.StrEnum):
+    # The deploy was refused, and nothing was changed.
+    BAD_SOURCE = "BadMigrationSource"  # the directory or one of its files cannot be used
+    WRONG_PROVIDER = "WrongProvider"  # migration_lock.toml names another engine
+    PRISMA_UNSUPPORTED = "PrismaUnsupported"  # a project of Prisma 8
+    CHANGED = "MigrationChanged"
+    MISSING = "MigrationMissing"
+    UNRESOLVED = "UnresolvedMigration"  # an earlier deploy failed
+    NOT_BASELINED = "NotBaselined"  # the database has tables, but no history
+    DESTRUCTIVE = "DestructiveMigration"
+    NOT_RESOLVABLE = "NotResolvable"
+    NOT_DEVELOPMENT = "NotDevelopment"
+    DATABASE_REFUSED = "DatabaseRefused"  # the database rejected one of the runner's own statements
+    DEPLOY_IN_PROGRESS = "DeployInProgress"  # temporary: another deploy holds the lock
+    DATABASE_UNAVAILABLE = "DatabaseUnavailable"  # temporary
+    REHEARSAL_FAILED = "RehearsalFailed"
+    # A migration started and did not finish. `Failure.outcome` says what it left behind.
+    FAILED = "MigrationFailed"
+    LOCK_TIMEOUT = "LockTimeout"  # includes deadlocks and serialization failures
+    STATEMENT_TIMEOUT = "StatementTimeout"
+    CONNECTION_LOST = "ConnectionLost"

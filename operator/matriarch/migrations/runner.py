@@ -1,0 +1,112 @@
+"""Apply one migration, and keep its history row true.
+
+Each step commits together with the history row. An atomic migration therefore either has a finished row or has left
+nothing behind, even if the client is killed or the server fails over. The row of any other migration records how far it
+got.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Literal
+
+from matriarch.common.errors import MatriarchError
+from matriarch.migrations.drivers.base import Database, Lock, StepError
+from matriarch.migrations.history import HistoryRow, new_row, now
+from matriarch.migrations.reasons import MigrationReason
+from matriarch.migrations.source import MigrationFile
+from matriarch.migrations.steps import Step, is_atomic, plan_steps
+
+Outcome = Literal["RolledBack", "Partial", "Unknown"]
+
+
+@dataclass(frozen=True, slots=True)
+class AppliedMigration:
+    name: str
+    seconds: float
+    atomic: bool = True
+    lock: Lock | None = None  # the strongest, if locks were observed
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    migration: str
+    reason: str
+    outcome: Outcome
+    message: str  # the database's error, and what the migration left behind
+    needs_resolve: bool  # False if the history needs no repair, so that the deploy can simply be repeated
+    line: int | None = None
+
+
+async def apply_migration(
+    database: Database, file: MigrationFile, table: str, *, observe_locks: bool = False, separately: bool = False
+) -> AppliedMigration | Failure:
+    """Run the file and record it in the history table. The caller holds the deploy lock."""
+    steps = plan_steps(file, database.engine, separately=separately)
+    row, started, locks = new_row(file), time.monotonic(), []
+    for index, step in enumerate(steps):
+        try:
+            if index == 0:
+                await database.reset_session()
+                if not step.transactional:
+                    await database.save_history(table, [_row_before(row, steps, 0)])
+        except MatriarchError as error:
+            message = f"{error} The migration was not started."
+            return Failure(file.name, getattr(error, "reason", ""), "RolledBack", message, needs_resolve=False)
+        try:
+            make_row = partial(_row_before, row, steps, index + 1)
+            locks.append(await database.run_step(step, table, make_row, observe_locks=observe_locks))
+        except StepError as error:
+            if error.needs_commits and index == 0 and step.transactional and not separately:
+                return await apply_migration(database, file, table, observe_locks=observe_locks, separately=True)
+            failure = describe_failure(file.name, steps, index, error)
+            if failure.needs_resolve:
+                with contextlib.suppress(MatriarchError):  # The row then stays as the last step left it.
+                    await database.reset_session()
+                    await database.save_history(table, [replace(row, logs=failure.message)])
+            return failure
+    strongest = max(filter(None, locks), key=Lock.strength, default=None)
+    return AppliedMigration(file.name, round(time.monotonic() - started, 3), is_atomic(steps), strongest)
+
+
+def _row_before(row: HistoryRow, steps: Sequence[Step], index: int) -> HistoryRow:
+    """Return the history row for the time when all steps before `index` have committed."""
+    if index == len(steps):
+        return replace(row, finished_at=now(), applied_steps_count=1)
+    step = steps[index]
+    progress = f"The statements before line {step.line} were applied. " if index else ""
+    rest = "The rest was not." if step.transactional else f"The statement at line {step.line} may have been applied."
+    return replace(row, logs=f"The migration is still running or was interrupted. {progress}{rest}")
+
+
+def describe_failure(name: str, steps: Sequence[Step], index: int, error: StepError) -> Failure:
+    """Say what remains of a migration whose step `index` failed. Pure."""
+    step = steps[index]
+    earlier = f"The statements before line {step.line} were applied. " if index else ""
+    outcome: Outcome
+    if error.uncertain and is_atomic(steps):
+        outcome, remains = "Unknown", "It was either applied completely or not at all. The history shows which."
+    elif error.uncertain:
+        outcome, remains = "Unknown", f"{earlier}It is unknown whether the step at line {step.line} was applied."
+    elif not step.transactional:
+        outcome = "Partial"
+        remains = f"{earlier}The failed statement ran outside a transaction and may have left changes behind."
+    elif index:
+        outcome, remains = "Partial", f"{earlier}The rest was not."
+    else:
+        outcome, remains = "RolledBack", "It was rolled back, and none of its statements were applied."
+    # A timeout or a lost connection is no fault of the file. If nothing remains, the migration stays pending.
+    clean = outcome == "RolledBack" or is_atomic(steps)
+    needs_resolve = error.reason == MigrationReason.FAILED or not clean
+    cause = {
+        MigrationReason.CONNECTION_LOST: "The connection was lost: ",
+        MigrationReason.LOCK_TIMEOUT: "It did not get a lock: ",
+        MigrationReason.STATEMENT_TIMEOUT: "A statement timed out or was cancelled: ",
+    }.get(error.reason, "")
+    place = f"Line {error.line}: " if error.line else ""
+    message = f"{place}{cause}{error.message.rstrip('.')}. {remains}"
+    return Failure(name, error.reason, outcome, message, needs_resolve, error.line)

@@ -1,0 +1,108 @@
+"""Split a migration file into statements. Pure.
+
+This is a tokenizer, not a parser. It accepts any text and leaves syntax errors to the database.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from matriarch.migrations.source import Engine
+
+IDENTIFIER = r"""(?:"(?:[^"]|"")+"|`[^`]+`|\[[^\]]+\]|[\w$]+)"""
+QUALIFIED = rf"{IDENTIFIER}(?: ?\. ?{IDENTIFIER})*"
+
+_COMMON = r"(?P<comment>--[^\n]*|/\*) | (?P<sign>[();])"
+_TOKENS = {
+    "postgresql": re.compile(
+        rf"""{_COMMON} | (?P<name>"[^"]*")
+        | (?P<string>(?<![\w$])[eE]'(?:[^'\\]+|''|\\.)*+' | '(?:[^']+|'')*+'
+                     | (?<![\w$])(?P<tag>\$(?:[^\W\d]\w*)?\$).*?(?P=tag))""",
+        re.VERBOSE | re.DOTALL,
+    ),
+    "sqlite": re.compile(
+        rf"""{_COMMON} | (?P<name>"[^"]*"|`[^`]*`|\[[^\]]*\]) | (?P<string>'(?:[^']+|'')*+')""", re.VERBOSE
+    ),
+}
+_COMMENT_MARK = re.compile(r"/\*|\*/")
+# These statements have a body with semicolons in it, which ends with `; END`.
+_HAS_BODY = {
+    "postgresql": re.compile(r"CREATE (OR REPLACE )?(FUNCTION|PROCEDURE) .*\bBEGIN ATOMIC\b(?! END$)", re.IGNORECASE),
+    "sqlite": re.compile(r"CREATE (TEMP |TEMPORARY )?TRIGGER\b", re.IGNORECASE),
+}
+_BODY_END = re.compile(r"; ?END$", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class Statement:
+    line: int  # of the first word, starting at 1
+    text: str  # from the first word up to the semicolon, without it
+    code: str  # the text on one line, without comments, and with '' in place of every string
+
+    def match(self, pattern: str) -> re.Match[str] | None:
+        """Match the beginning of the code, ignoring case."""
+        return re.match(pattern, self.code, re.IGNORECASE)
+
+
+def split_statements(sql: str, engine: Engine) -> Iterator[Statement]:
+    pieces: list[str] = []
+    start: int | None = None
+    line, counted, depth = 1, 0, 0
+    for kind, begin, end in _tokenize(sql, engine):
+        token = sql[begin:end]
+        if kind == "end" or (kind == "sign" and token == ";" and depth <= 0):  # noqa: S105 - not a password
+            code = " ".join("".join(pieces).split())
+            if kind != "end" and _HAS_BODY[engine].match(code) and not _BODY_END.search(code):
+                pieces.append(";")
+                continue
+            if start is not None:
+                line, counted = line + sql.count("\n", counted, start), start
+                yield Statement(line, sql[start:begin], code)
+            pieces, start, depth = [], None, 0
+            continue
+        if start is None and kind != "comment" and token.strip():
+            start = end - len(token.lstrip())
+        depth += {"(": 1, ")": -1}.get(token, 0)
+        pieces.append({"comment": " ", "string": "''"}.get(kind, token))
+
+
+def _tokenize(sql: str, engine: Engine) -> Iterator[tuple[str, int, int]]:
+    """Yield the kind, start and end of each token. Everything between the tokens of interest is `other`."""
+    position = 0
+    while found := _TOKENS[engine].search(sql, position):
+        yield "other", position, found.start()
+        kind, position = found.lastgroup or "other", found.end()
+        if found[0] == "/*":
+            end = _comment_end(sql, position, nested=engine == "postgresql")
+            # An unterminated comment is an error in PostgreSQL, which the server must get to see.
+            kind, position = "other" if end is None and engine == "postgresql" else kind, end or len(sql)
+        yield kind, found.start(), position
+    yield "other", position, len(sql)
+    yield "end", len(sql), len(sql)
+
+
+def _comment_end(sql: str, position: int, *, nested: bool) -> int | None:
+    if not nested:
+        return end + 2 if (end := sql.find("*/", position)) >= 0 else None
+    depth = 1
+    for mark in _COMMENT_MARK.finditer(sql, position):
+        depth += 1 if mark[0] == "/*" else -1
+        if depth == 0:
+            return mark.end()
+    return None
+
+
+def parse_name(text: str, engine: Engine) -> tuple[str, ...]:
+    """Return the parts of a qualified name, unquoted, and in lower case wherever the engine ignores case."""
+    parts = []
+    for part in re.findall(IDENTIFIER, text):
+        name = part[1:-1].replace('""', '"') if part[0] in '"`[' else part.lower()
+        parts.append(name.lower() if engine == "sqlite" else name)
+    return tuple(parts)
+
+
+def quote(*parts: str) -> str:
+    """Quote a name, or the parts of a qualified name, for either engine."""
+    return ".".join('"' + part.replace('"', '""') + '"' for part in parts)
