@@ -72,9 +72,9 @@ async def deploy(
 ) -> DeployResult:
     """Apply the pending migrations in order.
 
-    `on_plan` receives the plan before it is checked. `before_changes` runs under the deploy lock if the plan is accepted
-    and something is pending, and stops the deploy if it raises. Raises DeployFailed. Any other MatriarchError means that
-    no migration has started.
+    `on_plan` receives the plan before it is checked. `before_changes` runs under the deploy lock if the plan is
+    accepted and something is pending, and stops the deploy if it raises. Raises DeployFailed. Any other MatriarchError
+    means that no migration has started.
     """
     source.check_engine(database.engine)
     table = HISTORY_TABLES[source.tool]

@@ -3,6 +3,7 @@
 The search starts from the tables and columns that the database has now, and follows them through renames and SQLite's
 table rebuilds. Objects that the pending migrations create themselves hold no existing data, and may be dropped freely.
 """
+# ruff: noqa: S608 - the SQL in this file is patterns, and is never executed
 
 from __future__ import annotations
 
@@ -119,7 +120,8 @@ class ExistingData:
         elif found := re.match(rf"SET SCHEMA ({IDENTIFIER})", actions, re.IGNORECASE):
             table.schema = self._parse(found[1])[0]
         elif found := re.match(rf"RENAME (?:COLUMN )?({IDENTIFIER}) TO ({IDENTIFIER})", actions, re.IGNORECASE):
-            if (old := self._parse(found[1])[0]) in table.columns:
+            old = self._parse(found[1])[0]
+            if old in table.columns:
                 table.columns -= {old} if certain else set()
                 table.columns.add(self._parse(found[2])[0])
         for found in re.finditer(_DROP_COLUMN, actions, re.IGNORECASE):
@@ -133,7 +135,9 @@ class ExistingData:
         return [
             table
             for table in self._tables
-            if any(name[-1] == table.name and (not table.schema or name[-2:-1] in ((), (table.schema,))) for name in parsed)
+            if any(
+                name[-1] == table.name and (not table.schema or name[-2:-1] in ((), (table.schema,))) for name in parsed
+            )
         ]
 
     def _parse(self, text: str) -> tuple[str, ...]:

@@ -43,7 +43,9 @@ def lint(files: Sequence[MigrationFile], tables: Sequence[Table], engine: Engine
         statements = [statement for step in steps for statement in step.statements] if tables else []
         for statement in statements:
             if engine == "postgresql" and statement.match(_EXCLUSIVE):
-                findings.append(_finding(file, statement, "Locking", "exclusive-lock", "Locks the table until it ends."))
+                findings.append(
+                    _finding(file, statement, "Locking", "exclusive-lock", "Locks the table until it ends.")
+                )
             elif engine == "postgresql" and _may_lock(statement, existing):
                 candidates.append((file, statement))
             losses = existing.apply(statement, statements)

@@ -37,7 +37,8 @@ class Failure:
     migration: str
     reason: str
     outcome: Outcome
-    message: str  # the database's error, and what the migration left behind
+    error: str  # the cause alone, with the database's own message
+    message: str  # the cause, and what the migration left behind
     needs_resolve: bool  # False if the history needs no repair, so that the deploy can simply be repeated
     line: int | None = None
 
@@ -56,7 +57,9 @@ async def apply_migration(
                     await database.save_history(table, [_row_before(row, steps, 0)])
         except MatriarchError as error:
             message = f"{error} The migration was not started."
-            return Failure(file.name, getattr(error, "reason", ""), "RolledBack", message, needs_resolve=False)
+            return Failure(
+                file.name, getattr(error, "reason", ""), "RolledBack", str(error), message, needs_resolve=False
+            )
         try:
             make_row = partial(_row_before, row, steps, index + 1)
             locks.append(await database.run_step(step, table, make_row, observe_locks=observe_locks))
@@ -108,5 +111,5 @@ def describe_failure(name: str, steps: Sequence[Step], index: int, error: StepEr
         MigrationReason.STATEMENT_TIMEOUT: "A statement timed out or was cancelled: ",
     }.get(error.reason, "")
     place = f"Line {error.line}: " if error.line else ""
-    message = f"{place}{cause}{error.message.rstrip('.')}. {remains}"
-    return Failure(name, error.reason, outcome, message, needs_resolve, error.line)
+    text = f"{place}{cause}{error.message.rstrip('.')}"
+    return Failure(name, error.reason, outcome, text, f"{text}. {remains}", needs_resolve, error.line)

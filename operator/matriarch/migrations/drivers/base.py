@@ -57,7 +57,7 @@ class Table:
         return self.name if self.schema in ("", "public") else f"{self.schema}.{self.name}"
 
 
-@dataclass(slots=True)
+@dataclass
 class StepError(Exception):
     """A step failed. If it was transactional, it was rolled back, unless `uncertain` is set."""
 

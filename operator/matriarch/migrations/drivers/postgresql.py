@@ -111,6 +111,7 @@ async def _connect(server: Server) -> Session:
     try:
         return await asyncpg.connect(
             f"postgresql:///?{urlencode(shared)}",
+            database=server.database or "postgres",
             password=server.password,
             timeout=CONNECT_TIMEOUT,
             statement_cache_size=0,
@@ -173,7 +174,9 @@ class PostgresDatabase:
         return tuple(HistoryRow(*map(_from_sql, row)) for row in rows)
 
     async def _exists(self, table: str) -> bool:
-        return bool(await self._fetch("SELECT FROM pg_tables WHERE (schemaname, tablename) = ($1, $2)", self.schema, table))
+        return bool(
+            await self._fetch("SELECT FROM pg_tables WHERE (schemaname, tablename) = ($1, $2)", self.schema, table)
+        )
 
     async def create_history(self, table: str) -> None:
         # IF NOT EXISTS would demand the CREATE privilege even if there is nothing to create.

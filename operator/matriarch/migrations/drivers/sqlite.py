@@ -175,7 +175,9 @@ class SqliteDatabase:
         orphans = Counter[str]()
         for (name,) in self._connection.execute(_TABLES).fetchall():
             with contextlib.suppress(apsw.SQLError):  # SQLite cannot check a key whose parent columns are not unique.
-                orphans[str(name)] = self._connection.execute("SELECT count(*) FROM pragma_foreign_key_check(?)", (name,)).get
+                orphans[str(name)] = self._connection.execute(
+                    "SELECT count(*) FROM pragma_foreign_key_check(?)", (name,)
+                ).get
         return orphans
 
     @contextlib.contextmanager

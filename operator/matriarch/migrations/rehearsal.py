@@ -1,0 +1,83 @@
+"""Run the pending migrations on a restored copy, and measure what they do.
+
+async with restored_copy(store, keys, backup, database="app", role="app") as url, open_database(url) as copy:
+    rehearsal = await rehearse(copy, source)
+check_rehearsal(rehearsal)
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from matriarch.common.errors import Refused
+from matriarch.migrations.deploy import DEFAULT_TIMEOUTS, DeployProgress, ProgressCallback, ignore_progress
+from matriarch.migrations.drivers.base import Database, Lock, Timeouts
+from matriarch.migrations.history import HISTORY_TABLES
+from matriarch.migrations.plan import check_plan, read_plan
+from matriarch.migrations.reasons import MigrationReason
+from matriarch.migrations.restored_copy import restored_copy
+from matriarch.migrations.runner import Failure, apply_migration
+from matriarch.migrations.snapshot import Loss, Snapshot, follow_renames, losses, snapshot
+from matriarch.migrations.source import MigrationSource
+
+__all__ = [
+    "Loss", "Rehearsal", "RehearsedMigration", "Snapshot",
+    "check_rehearsal", "losses", "rehearse", "restored_copy", "snapshot",
+]  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True)
+class RehearsedMigration:
+    name: str
+    seconds: float
+    lock: Lock | None = None  # the strongest on a table that existed before the migration
+    losses: tuple[Loss, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Rehearsal:
+    migrations: tuple[RehearsedMigration, ...]  # those that succeeded
+    failure: Failure | None = None
+
+
+async def rehearse(
+    copy: Database,
+    source: MigrationSource,
+    *,
+    timeouts: Timeouts = DEFAULT_TIMEOUTS,
+    progress: ProgressCallback = ignore_progress,
+) -> Rehearsal:
+    """Apply the pending migrations to the copy, including destructive ones. A failed migration is part of the result.
+
+    Raises MatriarchError if the copy cannot be used, or its history does not allow a deploy.
+    """
+    table = HISTORY_TABLES[source.tool]
+    rehearsed: list[RehearsedMigration] = []
+    async with copy.deploy_lock(timeouts, lambda: None):
+        plan = await read_plan(copy, source)
+        pending = set(plan.pending)
+        check_plan(plan, pending, allow_missing=True)
+        await copy.create_history(table)
+        before = await snapshot(copy)
+        for file in (file for file in source.files if file.name in pending):
+            progress(DeployProgress("Applying", file.name, len(rehearsed), len(pending)))
+            outcome = await apply_migration(copy, file, table, observe_locks=True)
+            if isinstance(outcome, Failure):
+                return Rehearsal(tuple(rehearsed), outcome)
+            await copy.reset_session()
+            after = await snapshot(copy)
+            before = follow_renames(before, file) if copy.engine == "sqlite" else before
+            rehearsed.append(RehearsedMigration(file.name, outcome.seconds, outcome.lock, losses(before, after)))
+            progress(DeployProgress("Applied", file.name, len(rehearsed), len(pending), outcome.seconds))
+            before = after
+    return Rehearsal(tuple(rehearsed))
+
+
+def check_rehearsal(rehearsal: Rehearsal) -> None:
+    """Raise Refused (RehearsalFailed) if a migration failed on the copy."""
+    if (failure := rehearsal.failure) is not None:
+        raise Refused(
+            f"Migration {failure.migration} failed in the rehearsal. {failure.error}. Only the copy was affected, and "
+            "nothing was deployed. Correct the migration or the data, and deploy again.",
+            reason=MigrationReason.REHEARSAL_FAILED,
+        )

@@ -1,0 +1,102 @@
+"""Restore a backup into a temporary database that has no connection to production."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shutil
+import tempfile
+from collections.abc import AsyncIterator
+from pathlib import Path
+from urllib.parse import quote, urlencode
+
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import Refused
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.drill.server import TemporaryServer
+from matriarch.engines.postgresql.drill.settings import PORT
+from matriarch.engines.postgresql.load.request import RestoreRequest
+from matriarch.engines.postgresql.load.restore import restore
+from matriarch.engines.sqlite.restore import unpack_checked
+from matriarch.jobs.spec import RestoreTask
+from matriarch.postgres.config.preload import AT_START
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_reader import find_trusted
+from matriarch.repository.stores.base import Store
+
+_START_TIMEOUT = 300.0  # seconds for the empty server to start
+
+
+@contextlib.asynccontextmanager
+async def restored_copy(
+    store: Store,
+    keys: tuple[Kek, ...],
+    backup: str,
+    *,
+    database: str = "",
+    role: str = "",
+    schema: str | None = None,
+    scratch: Path | None = None,
+    allow_unencrypted: bool = False,
+    tracker: ProgressTracker | None = None,
+    stop: StopFlag | None = None,
+) -> AsyncIterator[str]:
+    """Restore a logical or SQLite backup below `scratch`, yield the copy's URL, and delete the copy afterwards.
+
+    `database`, `role` and `schema` go into the URL of a PostgreSQL copy, which has no password. Raises MatriarchError.
+    """
+    tracker, stop = tracker or ProgressTracker(), stop or StopFlag()
+    opened = await asyncio.to_thread(find_trusted, store, backup, keys, allow_unencrypted)
+    async with contextlib.AsyncExitStack() as cleanup:
+        folder = _temporary_folder(scratch, cleanup)
+        if opened.body.sqlite is not None:
+            await in_thread(lambda: unpack_checked(store, opened, folder / "copy.db", tracker, stop))
+            yield f"file:{folder / 'copy.db'}"
+            return
+        server = TemporaryServer(folder, _temporary_folder(None, cleanup))  # A socket's path must be short.
+        cleanup.push_async_callback(in_thread, server.stop)
+        tracker.step("Starting")
+        await _start(server, opened)
+        task = RestoreTask(
+            backup=opened.body.name,
+            mode="new",
+            restore_id=folder.name,
+            databases=(database,),
+            manifest_sha256=opened.manifest.sha256,
+            allow_unencrypted=allow_unencrypted,
+            amcheck=False,
+        )
+        await restore(
+            RestoreRequest(store=store, servers=[server.server], keys=keys, task=task, tracker=tracker, stop=stop)
+        )
+        parameters = {"host": str(server.sockets), "port": PORT} | ({"schema": schema} if schema else {})
+        yield f"postgresql://{quote(role, safe='')}@/{quote(database, safe='')}?{urlencode(parameters)}"
+
+
+async def _start(server: TemporaryServer, opened: OpenedManifest) -> None:
+    await server.create()
+    extensions = {name for database in opened.details.databases for name in database.extensions}
+    try:
+        async with asyncio.timeout(_START_TIMEOUT):
+            await server.start([name for name in AT_START if name in extensions])
+    except TimeoutError:
+        raise Refused(
+            f"The temporary server did not start within {_START_TIMEOUT:g} s: {server.complaint()}",
+            reason=Reason.TIMED_OUT,
+        ) from None
+
+
+def _temporary_folder(parent: Path | None, cleanup: contextlib.AsyncExitStack) -> Path:
+    try:
+        if parent is not None:
+            parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        folder = Path(tempfile.mkdtemp(prefix="rehearsal-", dir=parent)).absolute()
+    except OSError as error:
+        raise Refused(
+            f"Cannot create {error.filename} for the rehearsal: {error.strerror}. Choose another scratch directory.",
+            reason=Reason.BAD_SPEC,
+        ) from None
+    cleanup.push_async_callback(in_thread, lambda: shutil.rmtree(folder, ignore_errors=True))
+    return folder
