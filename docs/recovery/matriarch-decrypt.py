@@ -15,9 +15,10 @@
     python3 matriarch-decrypt.py object  KEY FILE  > plain             decrypt one object without decompressing it
     python3 matriarch-decrypt.py bundle  BUNDLE                        show the contents of a recovery bundle
 
-KEY is a key file (32 bytes, 64 hex digits, base64, or a line `x25519-private:…`) or a recovery bundle. A bundle is
-opened with --private FILE or with its passphrase, which comes from MATRIARCH_PASSPHRASE or a prompt. Use `-` for an
-unencrypted store. With `backup --wal FOLDER`, a physical backup replays the WAL that `wal` extracted into FOLDER.
+KEY is a key file (32 bytes, 64 hex digits, base64, or a line `passphrase:TEXT` or `x25519-private:…`) or a recovery
+bundle. A bundle is opened with --private FILE or with its passphrase, which comes from MATRIARCH_PASSPHRASE or a
+prompt. Use `-` for an unencrypted store.
+With `backup --wal FOLDER`, a physical backup replays the WAL that `wal` extracted into FOLDER.
 
 To load or start the result:
 
@@ -35,6 +36,7 @@ if every check passed. Do not use the output of a run that did not finish.
 
 import argparse
 import base64
+import functools
 import getpass
 import hashlib
 import hmac
@@ -45,6 +47,7 @@ import shlex
 import shutil
 import struct
 import sys
+import unicodedata
 import zlib
 from pathlib import Path
 from urllib.parse import quote
@@ -103,6 +106,13 @@ class Key:
         else:
             self.id = hkdf(secret, b"", b"matriarch/kek-id/1", 8).hex()
 
+    def for_slot(self, slot):
+        """Return the key that opens `slot`, or None. 32 bytes that read as a passphrase are also tried as one."""
+        if slot["alg"] == self.kind and slot["kek"] == self.id:
+            return self
+        line = passphrase_line(self.secret)
+        return line and Passphrase(line).for_slot(slot)
+
     def unwrap(self, slot, purpose, name):
         """Return the key in `slot`: a backup's data key, or a bundle's key. `name` is authenticated with it."""
         aad = f"matriarch/{purpose}/1 {slot['alg']} {name} {self.id}".encode()
@@ -118,19 +128,56 @@ class Key:
         return AESGCM(wrapping).decrypt(bytes.fromhex(slot["nonce"]), wrapped, aad)
 
 
+class Passphrase:
+    """A line `passphrase:TEXT`. Each slot has the salt from which its key is derived."""
+
+    id = "passphrase"
+
+    def __init__(self, line):
+        self.text = unicodedata.normalize("NFC", line.lstrip().removeprefix("passphrase:").strip())
+        # Exactly 32 bytes are a raw key, even with the prefix, so another spelling may have been used as one.
+        lines = [text + end for text in (line, line.rstrip(), f"passphrase:{self.text}") for end in ("", "\n", "\r\n")]
+        spellings = [text.encode(encoding) for text in lines for encoding in ("utf-8", "utf-8-sig", "utf-16")]
+        self.raw = [Key("A256GCM", raw) for raw in spellings if len(raw) == 32]
+
+    def for_slot(self, slot):
+        keys = self.raw
+        if slot.get("kdf") == "scrypt":
+            n, r, p = int(slot["n"]), int(slot["r"]), int(slot["p"])
+            need(n <= 1 << 16 and r == 8 and p <= 8, "a key slot's scrypt parameters exceed the supported limits")
+            keys = [derived_key(self.text, bytes.fromhex(slot["salt"]), n, p)]
+        return next((key for key in keys if (key.kind, key.id) == (slot["alg"], slot["kek"])), None)
+
+
+@functools.cache
+def derived_key(text, salt, n, p):
+    return Key("A256GCM", hashlib.scrypt(text.encode(), salt=salt, n=n, r=8, p=p, maxmem=1 << 27, dklen=32))
+
+
+def passphrase_line(content):
+    encoding = "utf-16" if content[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig"
+    line = content.decode(encoding, "replace").strip("\r\n")
+    return line if line.lstrip().startswith("passphrase:") else None
+
+
 def read_key(path, private):
     if path == "-":
         return None
     text = Path(path).read_bytes()
     if len(text) == 32:
         return Key("A256GCM", text)
+    if line := passphrase_line(text):
+        return Passphrase(line)
     if text.lstrip().startswith(b"{"):
         return open_bundle(json.loads(text), private)
     text = b"".join(text.split())
     need(not text.startswith(b"x25519-public:"), "a public key cannot decrypt; use the private key")
     if text.startswith(b"x25519-private:"):
         return Key("X25519", decode_base64(text.partition(b":")[2]))
-    return Key("A256GCM", bytes.fromhex(text.decode()) if len(text) == 64 else decode_base64(text))
+    try:
+        return Key("A256GCM", bytes.fromhex(text.decode()) if len(text) == 64 else decode_base64(text))
+    except (Bad, ValueError):
+        raise Bad("the key must be 32 bytes long; to use a passphrase, write `passphrase:` before it") from None
 
 
 def open_bundle(bundle, private):
@@ -140,7 +187,9 @@ def open_bundle(bundle, private):
     name = held["id"]
     if sealed["alg"] == "X25519":
         need(private, f"this bundle is sealed for key {sealed['kek']}; pass --private FILE")
-        secret = read_key(private, None).unwrap(sealed, "bundle", name)
+        key = read_key(private, None)
+        need(isinstance(key, Key), f"{private} does not contain a private key")
+        secret = key.unwrap(sealed, "bundle", name)
     else:
         need(sealed["alg"] == "SCRYPT-A256GCM", f"the bundle uses the unsupported algorithm {sealed['alg']}")
         n, r, p = sealed["n"], sealed["r"], sealed["p"]
@@ -153,6 +202,8 @@ def open_bundle(bundle, private):
             secret = AESGCM(wrapping).decrypt(bytes.fromhex(sealed["nonce"]), bytes.fromhex(sealed["wrapped"]), aad)
         except InvalidTag:
             raise Bad("wrong passphrase for the bundle") from None
+    if held["alg"] == "passphrase":
+        return Passphrase(secret.decode().rstrip("\n"))
     key = Key(held["alg"], secret)
     need(key.id == name, "the bundle's key does not match its key ID")
     return key
@@ -176,11 +227,17 @@ class Store:
 
     def data_key(self, dek_id, slots, what):
         need(self.key is not None, f"{what} is encrypted; provide its key")
-        added = self.folder / "keys" / dek_id / f"{self.key.id}.json"
-        slots = [*slots, *([json.loads(added.read_bytes())] if added.exists() else [])]
-        for slot in slots:
-            if slot["alg"] == self.key.kind and slot["kek"] == self.key.id:
-                return self.key.unwrap(slot, "slot", dek_id)
+        slots = list(slots)
+        for path in sorted((self.folder / "keys" / dek_id).glob("*.json")):
+            try:
+                added = json.loads(path.read_bytes())
+                slots.append({**added, "alg": added["alg"], "kek": added["kek"]})
+            except (ValueError, KeyError, TypeError):
+                need(path.stem != self.key.id, f"{path} is damaged")
+                print(f"note: {path} is damaged", file=sys.stderr)
+        for slot in [s for s in slots if "kdf" not in s] + [s for s in slots if "kdf" in s][:64]:
+            if key := self.key.for_slot(slot):
+                return key.unwrap(slot, "slot", dek_id)
         raise Bad(f"{what} needs key {' or '.join(s['kek'] for s in slots)}, but got key {self.key.id}")
 
     def opened(self, file, what, dek=None, dek_id=None, context=None):

@@ -7,6 +7,7 @@ import pytest
 from matriarch.common.reasons import Reason
 from matriarch.jobs.result import MaintenanceResult, Result
 from matriarch.kube.client import Object
+from matriarch.repository.crypto.passphrase import WEAK
 from tests.apiserver.backup_world import KEY_TEXT, S3, World, backup_result, condition, task
 
 NEAR: Object = S3 | {"name": "near"}
@@ -149,6 +150,29 @@ async def test_a_key_that_only_writes_for_one_store(world: World) -> None:
     near, job = await backed_up(world, "near-1", "near")
     assert keys_of(job) == [MADE]
     assert near["status"]["phase"] == "Complete"
+
+
+@pytest.mark.parametrize("switched", [False, True], ids=["replaced in its Secret", "kept in an earlier Secret"])
+async def test_a_passphrase(world: World, monkeypatch: pytest.MonkeyPatch, *, switched: bool) -> None:
+    monkeypatch.delattr("matriarch.repository.crypto.passphrase.Scrypt")  # The controller must never derive a key.
+    await world.credentials()
+    await world.make("Secret", "far-key", stringData={"key": "passphrase:your-key"})
+    await world.cluster(stores=[FAR])
+    backup, _ = await backed_up(world, "far-1", "far")
+    cluster = await cluster_of(world)
+    assert cluster["status"]["backup"]["keyId"] == "passphrase"
+    (encrypted,) = [c for c in cluster["status"]["conditions"] if c["type"] == "BackupsEncrypted"]
+    assert (encrypted["status"], WEAK in encrypted["message"]) == ("True", True)
+    if switched:
+        await world.make("Secret", "newer", stringData={"key": KEY_TEXT})
+        stores = [FAR | {"encryption": {"keySecret": {"name": "newer"}}}]
+        await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": {"backup": {"stores": stores}}})
+    unopened = MaintenanceResult(backups=1, head=None, other_keys={backup["status"]["keyId"]: 1})
+    for job in await world.jobs("tend"):
+        await world.finish(job, Result(ok=True, task="tend", reason=Reason.COMPLETED, message="Done.", tend=unopened))
+    cluster = await cluster_of(world)
+    assert cluster["status"]["backup"]["stores"][0]["otherKeys"]
+    assert condition(cluster, "BackupKeysPresent") == (None if switched else ("False", "KeyReplaced"))
 
 
 def backup_key_id(text: str) -> str:

@@ -5,6 +5,7 @@ A key's slot is in the manifest or, if the key was added later, in a separate ob
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 from collections import Counter
@@ -15,11 +16,12 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository import catalog
 from matriarch.repository.catalog import Catalog, load_full_manifest
-from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.crypto.keys import Dek, Kek, PassphraseKey, has_slot, uses_passphrase
 from matriarch.repository.manifest import FullManifest, Manifest, OpenedManifest
-from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.base import Entry, Store
 
 _KEK_ID = re.compile("[0-9a-f]{16}")
+_RECENT = 4  # manifests to search for a salt
 KEY_REASONS = frozenset((Reason.WRONG_KEY, Reason.KEY_MISSING, Reason.VERSION_UNSUPPORTED))
 """Reasons for which `open_manifest` can fail that concern the keys or the format, not the store."""
 
@@ -33,7 +35,7 @@ def open_manifest(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> Open
     except Refused as error:
         if encryption is None or error.reason not in KEY_REASONS:
             raise
-    return manifest.open(keys, added_slots(encryption.dek, encryption.slots, keys, store.get))
+    return manifest.open(keys, added_slots(encryption.dek, encryption.slots, keys, store.get, store.list))
 
 
 def is_authentic(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> bool | None:
@@ -85,23 +87,65 @@ def open_own(store: Store, manifest: Manifest, key: Kek | None) -> OpenedManifes
 
 
 def added_slots(
-    dek_id: str, own: Iterable[Mapping[str, Any]], keys: Iterable[Kek], read: Callable[[str], bytes | None]
+    dek_id: str,
+    own: Iterable[Mapping[str, Any]],
+    keys: Iterable[Kek],
+    read: Callable[[str], bytes | None],
+    list_folder: Callable[[str], Iterable[Entry]],
 ) -> list[dict[str, Any]]:
     """Fetch with `read` the added key slots of those `keys` that have no slot in `own`.
 
+    The name of a passphrase's slot depends on its salt, so all added slots are listed and fetched for a passphrase.
     Raises Corrupt (ManifestCorrupt).
     """
-    known = {slot.get("kek") for slot in own}
+    own, keys = tuple(own), tuple(keys)
+    if not uses_passphrase(keys):
+        known = {slot.get("kek") for slot in own}
+        names = [slot_key(dek_id, key.id) for key in keys if key.id not in known]
+    else:
+        opened = has_slot((key for key in keys if key.opens), own)
+        names = [] if opened else [entry.key for entry in list_folder(f"keys/{dek_id}")]
     found: list[dict[str, Any]] = []
-    for key in keys:
-        if key.id not in known and (text := read(slot_key(dek_id, key.id))) is not None:
+    damaged = None
+    for name in names:
+        if (text := read(name)) is not None:
             try:
                 found.append(dict(json.loads(text)))
             except (ValueError, TypeError, RecursionError):
-                raise Corrupt(
-                    f"The key slot {slot_key(dek_id, key.id)} is damaged.", reason=Reason.MANIFEST_CORRUPT
-                ) from None
+                damaged = name
+    if damaged is not None and not (uses_passphrase(keys) and has_slot(keys, found)):
+        raise Corrupt(f"The key slot {damaged} is damaged.", reason=Reason.MANIFEST_CORRUPT)
     return found
+
+
+def has_added_slot(store: Store, dek_id: str, keys: tuple[Kek, ...]) -> bool:
+    """Return whether a rotation has added a slot for one of `keys` to this data key."""
+    if not uses_passphrase(keys):
+        return any(store.size(slot_key(dek_id, key.id)) is not None for key in keys)
+    try:
+        return has_slot(keys, added_slots(dek_id, (), keys, store.get, store.list))
+    except Corrupt:
+        return False
+
+
+def with_store_salt(store: Store, key: Kek) -> Kek:
+    """Return the key to write with. A passphrase takes over the salt of a recent backup that it encrypted.
+
+    Otherwise, listing a store would need one key derivation per backup.
+    """
+    if not isinstance(key, PassphraseKey):
+        return key
+    slots: list[Mapping[str, Any]] = []
+    for name in sorted((entry.key for entry in store.list("manifests")), reverse=True)[:_RECENT]:
+        with contextlib.suppress(Corrupt, Refused):
+            encryption = FullManifest.parse(store.get(name) or b"", where=name).body.encryption
+            slots += encryption.slots if encryption is not None else ()
+    return key.with_salt_of(slots)
+
+
+def wrap_for_store(store: Store, key: Kek, dek: Dek) -> dict[str, str]:
+    """Return the key slot of a new backup. This blocks: it may read the store and derive a key."""
+    return with_store_salt(store, key).wrap(dek)
 
 
 def count_missing_keys(store: Store, known: Catalog, keys: Iterable[Kek]) -> dict[str, int]:
@@ -114,7 +158,7 @@ def count_missing_keys(store: Store, known: Catalog, keys: Iterable[Kek]) -> dic
         if (encryption := manifest.body.encryption) is None:
             continue
         own = [slot.get("kek", "") for slot in encryption.slots]
-        if not any(k.id in own or store.size(slot_key(encryption.dek, k.id)) is not None for k in keys):
+        if not has_slot(keys, encryption.slots) and not has_added_slot(store, encryption.dek, keys):
             found[own[0] if own and _KEK_ID.fullmatch(own[0]) else "unknown"] += 1
     return dict(found.most_common(5))
 

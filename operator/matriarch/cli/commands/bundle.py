@@ -63,7 +63,7 @@ def make_bundle(
         usage(f"{out} already exists. Choose another file name.")
     text, key, others = terminal.run(work(), line=lambda: "reading manifests")
     _write(out, text)
-    show(f"{out}: key {key.id}")
+    show(f"{out}: key {key.label}")
     if not key.opens:
         note("Only a public key was given, so the bundle contains no key. Keep the private key with it.")
     for name in others:
@@ -87,9 +87,9 @@ def _seal_key(key: Kek, passphrase: str | None, recipient: Path | None) -> dict[
             public = public.public
         if not isinstance(public, PublicKey):
             raise Refused(f"{recipient} does not contain a public key.", reason=Reason.BAD_KEY)
-        return bundle.for_public_key(key.id, secret, public)
+        return bundle.for_public_key(key.label, secret, public)
     assert passphrase is not None
-    return bundle.with_passphrase(key.id, secret, passphrase)
+    return bundle.with_passphrase(key.label, secret, passphrase)
 
 
 def _read_bundle_info(store: Store, endpoint: str | None) -> BundleInfo:

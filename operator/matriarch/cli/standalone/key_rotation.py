@@ -10,7 +10,7 @@ from matriarch.cli.standalone.context import parse_store, read_keys
 from matriarch.cli.terminal import Exit, note, show, show_json
 from matriarch.engines.postgresql.wal_archive import key_rotation
 from matriarch.engines.postgresql.wal_archive.key_rotation import DataKeyEntry
-from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.crypto.keys import Kek, PassphraseKey
 from matriarch.repository.stores.factory import open_store
 
 
@@ -55,13 +55,14 @@ def rotate(
     if as_json:
         show_json(
             {
-                "newKey": new.id,
+                "newKey": new.label,
                 "opened": [h.what for h in found if not h.error],
                 "notOpened": [{"what": h.what, "keys": list(h.keys), "why": h.error} for h in left],
             }
         )
     else:
-        show(f"Verified that key {new.id} opens {len(found) - len(left)} of {len(found)} data keys.")
+        name = "the new passphrase" if isinstance(new, PassphraseKey) else f"key {new.id}"
+        show(f"Verified that {name} opens {len(found) - len(left)} of {len(found)} data keys.")
         for holder in left:
             note(
                 f"the new key cannot decrypt {holder.what} (needs {' or '.join(holder.keys) or 'unknown'}): "

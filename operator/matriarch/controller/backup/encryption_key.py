@@ -8,16 +8,18 @@ would hide it.
 from __future__ import annotations
 
 import base64
+import binascii
 import logging
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
+from matriarch.common.errors import Refused
 from matriarch.controller.backup.store import StoreLocation, key_id
 from matriarch.decide.backup.encryption import SAVED, KeyDependency
 from matriarch.decide.jobs import JobDependency, Phase
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import ApiError, Conflict, Forbidden, Invalid, WebhookUnavailable
-from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.crypto.keys import PASSPHRASE, Kek, PassphraseKey
 from matriarch.resources.job import labels
 from matriarch.resources.names import KEPT
 from matriarch.resources.store_secrets import KEY
@@ -62,11 +64,26 @@ async def present(kube: Kube, namespace: str, needed: Iterable[KeyDependency]) -
     return frozenset(found)
 
 
-async def ids(kube: Kube, namespace: str, backups: Iterable[Object]) -> frozenset[str]:
-    """Return the ids of the keys in those Secrets that the Backups refer to and that still exist."""
-    refs = [(b.get("status") or {}).get("keySecret") or {} for b in backups]
-    places = {(ref["name"], ref.get("key") or KEY) for ref in refs if ref.get("name")}
-    found = [key_id(await kube.get("Secret", namespace, name), entry) for name, entry in sorted(places)]
+async def ids(kube: Kube, namespace: str, backups: Iterable[Object], current: Mapping[str, str]) -> frozenset[str]:
+    """Return the ids of the keys in those Secrets that the Backups refer to and that still exist.
+
+    `current` names each store's key Secret. Only a Job can match a passphrase with a backup, because the salt is in the
+    store, and Jobs test only the current key. An earlier Secret with a passphrase is assumed to be unchanged.
+    """
+    labels_by_entry: dict[tuple[str, str], str | None] = {}
+    found = set()
+    for backup in backups:
+        status = backup.get("status") or {}
+        ref = status.get("keySecret") or {}
+        if not ref.get("name"):
+            continue
+        entry = (ref["name"], ref.get("key") or KEY)
+        if entry not in labels_by_entry:
+            labels_by_entry[entry] = fingerprint(await kube.get("Secret", namespace, entry[0]), entry[1])
+        if labels_by_entry[entry] != PASSPHRASE:
+            found.add(labels_by_entry[entry])
+        elif current.get((status.get("store") or {}).get("name", "")) != ref["name"]:
+            found.add(status.get("keyId"))
     return frozenset(key for key in found if key is not None)
 
 
@@ -144,8 +161,16 @@ def report_lost_key(
 
 
 def fingerprint(secret: Object | None, entry: str | None) -> str | None:
-    """Return the key's public id, which is derived from the key itself."""
-    return key_id(secret, entry or KEY)
+    """Return the key's public id, or `passphrase` for a passphrase, which has none."""
+    return PASSPHRASE if isinstance(read_key(secret, entry), PassphraseKey) else key_id(secret, entry or KEY)
+
+
+def read_key(secret: Object | None, entry: str | None) -> Kek | None:
+    """Return the key in a Secret, or None if it is missing or invalid. This never runs a key derivation."""
+    try:
+        return Kek.parse(base64.b64decode(((secret or {}).get("data") or {})[entry or KEY]), origin="")
+    except (Refused, KeyError, binascii.Error):
+        return None
 
 
 def is_marked_saved(secret: Object | None) -> bool:

@@ -9,11 +9,13 @@ from typing import Any
 
 from matriarch.controller.backup import encryption_key
 from matriarch.controller.backup.context import BackupContext, cluster_store_location
+from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.decide.backup import encryption
 from matriarch.decide.backup.encryption import StoreKey, encryption_conditions
 from matriarch.decide.conditions import Condition
 from matriarch.kube.client import Object
+from matriarch.repository.crypto.keys import key_warning
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,10 +42,17 @@ async def read_store_keys(env: Env, around: BackupContext) -> Keys:
     for place in places:
         if place.key is not None and (found := encryption_key.fingerprint(secrets[place.key.name], place.key.key)):
             ids[place.store.name] = found
-    of_stores = [StoreKey(place.store.name, place.key.name if place.key is not None else None) for place in places]
+    of_stores = [_store_key(place, secrets) for place in places]
     return Keys(
         ids, tuple(encryption_conditions(of_stores, made=made, saved=encryption_key.is_marked_saved(secrets.get(made))))
     )
+
+
+def _store_key(place: StoreLocation, secrets: Mapping[str, Object | None]) -> StoreKey:
+    if place.key is None:
+        return StoreKey(place.store.name, None)
+    key = encryption_key.read_key(secrets[place.key.name], place.key.key)
+    return StoreKey(place.store.name, place.key.name, key_warning(key) if key is not None else None)
 
 
 async def missing_key_condition(
@@ -60,7 +69,12 @@ async def missing_key_condition(
         others.update({other["keyId"]: other["backups"] for other in store.get("otherKeys") or ()})
     if gone is not None or not others:
         return gone
-    there = await encryption_key.ids(env.kube, around.namespace, around.backups)
+    current = {
+        name: place.key.name
+        for name in keys.ids
+        if (place := cluster_store_location(around, name)) is not None and place.key is not None
+    }
+    there = await encryption_key.ids(env.kube, around.namespace, around.backups, current)
     return encryption.check_key_ids(others, there | set(keys.ids.values()))
 
 

@@ -22,6 +22,7 @@ class StoreKey:
 
     store: str
     secret: str | None
+    warning: str | None = None  # why the key is open to guessing
 
 
 def encryption_conditions(keys: Iterable[StoreKey], *, made: str, saved: bool) -> list[Condition]:
@@ -60,12 +61,13 @@ def _encrypted(keys: tuple[StoreKey, ...]) -> Condition:
     by_secret: dict[str, list[str]] = {}
     for key in keys:
         by_secret.setdefault(key.secret or "", []).append(key.store)
+    warnings = "".join(dict.fromkeys(f" Secret {key.secret}: {key.warning}" for key in keys if key.warning))
     if len(by_secret) == 1:
         return Condition(
-            "BackupsEncrypted", "True", "Encrypted", f"Backups are encrypted with Secret {keys[0].secret}."
+            "BackupsEncrypted", "True", "Encrypted", f"Backups are encrypted with Secret {keys[0].secret}.{warnings}"
         )
     each = "; ".join(f"in {_stores(stores)} with Secret {secret}" for secret, stores in by_secret.items())
-    return Condition("BackupsEncrypted", "True", "Encrypted", f"Backups are encrypted, {each}.")
+    return Condition("BackupsEncrypted", "True", "Encrypted", f"Backups are encrypted, {each}.{warnings}")
 
 
 def _stores(names: list[str]) -> str:

@@ -22,7 +22,7 @@ from matriarch.engines.postgresql.recovery import unpacking
 from matriarch.repository import catalog, lineage, manifest_reader, ownership
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.format import canonical
-from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.crypto.keys import Kek, key_for_slot
 from matriarch.repository.manifest import FullManifest, Manifest
 from matriarch.repository.stores.base import Store
 
@@ -156,15 +156,15 @@ def verify_metadata(store: Store, keys: tuple[Kek, ...], stop: StopFlag) -> dict
 
     A slot is authenticated only if its encryption key was given. For other slots, only the format is checked.
     """
-    given, found = {key.id: key for key in keys if key.opens}, dict[str, str]()
+    given, found = [key for key in keys if key.opens], dict[str, str]()
 
     def slot(key: str, raw: bytes) -> None:
         _, dek, name = key.split("/")
         value = json.loads(raw)
         if canonical(value) != raw or f"{value['kek']}.json" != name:
             raise Corrupt("it was altered")
-        if value["kek"] in given:
-            given[value["kek"]].unwrap(dek, value)
+        if (kek := key_for_slot(given, value)) is not None:
+            kek.unwrap(dek, value)
 
     def tombstone(key: str, raw: bytes) -> None:
         manifest = FullManifest.parse(raw, where=f"manifests/{key.rpartition('/')[2]}")

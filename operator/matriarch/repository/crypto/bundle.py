@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.crypto import sealed_box
-from matriarch.repository.crypto.keys import Kek, LocalKey, PrivateKey, PublicKey
+from matriarch.repository.crypto.keys import PASSPHRASE, Kek, LocalKey, PassphraseKey, PrivateKey, PublicKey, has_slot
 from matriarch.repository.manifest import Manifest
 
 FORMAT = "matriarch-recovery-bundle/1"
@@ -66,6 +66,7 @@ class BundleInfo:
 
 def make(known: BundleInfo, key: Kek, sealed: Mapping[str, Any] | None) -> str:
     """Return the bundle's text. `sealed` comes from `with_passphrase` or `for_public_key`; None for a public key."""
+    algorithm = PASSPHRASE if isinstance(key, PassphraseKey) else key.algorithm
     value = {
         "format": FORMAT,
         "created": known.created,
@@ -82,7 +83,7 @@ def make(known: BundleInfo, key: Kek, sealed: Mapping[str, Any] | None) -> str:
             }
             for m in known.manifests[:NEWEST]
         ],
-        "key": {"id": key.id, "alg": key.algorithm, "sealed": None if sealed is None else dict(sealed)},
+        "key": {"id": key.label, "alg": algorithm, "sealed": None if sealed is None else dict(sealed)},
         "decryptor": known.decryptor,
     }
     return json.dumps(value, indent=1, ensure_ascii=False) + "\n"
@@ -92,6 +93,8 @@ def secret_of(key: Kek) -> bytes | None:
     """Return the key's secret, or None for a public key. Raises Refused (BadKey) for a key held by a service."""
     if isinstance(key, (LocalKey, PrivateKey)):
         return key.secret
+    if isinstance(key, PassphraseKey):
+        return key.line.encode().ljust(256, b"\n")  # The padding hides the passphrase's length.
     if isinstance(key, PublicKey):
         return None
     raise Refused(
@@ -131,6 +134,8 @@ def open_bundle(text: bytes, *, passphrase: str | None = None, private: PrivateK
                 f"The bundle contains no key: {key_id} is a write-only public key.", reason=Reason.KEY_MISSING
             )
         secret = _unseal(key_id, sealed, passphrase, private)
+        if algorithm == PASSPHRASE:
+            return PassphraseKey(secret.decode().rstrip("\n"))
         key: Kek = PrivateKey(secret) if algorithm == PrivateKey.algorithm else LocalKey(secret)
         if key.id != key_id:
             raise ValueError(key_id)
@@ -175,7 +180,5 @@ def _aad(key_id: str, n: int, r: int, p: int) -> bytes:
 def backups_without_slot(manifests: Iterable[Manifest], key: Kek) -> list[str]:
     """Return the names of encrypted backups whose manifest has no slot for `key`."""
     return [
-        m.body.name
-        for m in manifests
-        if m.body.encryption is not None and all(slot.get("kek") != key.id for slot in m.body.encryption.slots)
+        m.body.name for m in manifests if m.body.encryption is not None and not has_slot([key], m.body.encryption.slots)
     ]

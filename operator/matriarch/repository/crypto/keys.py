@@ -1,8 +1,9 @@
 """Key encryption keys, data keys and key wrapping.
 
-A key encryption key (KEK) is 32 bytes or an X25519 pair, and the user keeps a copy outside the cluster. Each backup has
-its own random data key (DEK), stored in slots: one wrapped copy per KEK that may open it. Rotating a KEK adds a slot
-(keys/<dek id>/<kek id>.json) and never changes the backup's objects. See docs/reference/backup-format.md.
+A key encryption key (KEK) is 32 bytes, a passphrase or an X25519 pair, and the user keeps a copy outside the cluster.
+Each backup has its own random data key (DEK), stored in slots: one wrapped copy per KEK that may open it. Rotating a
+KEK adds a slot (keys/<dek id>/<kek id>.json) and never changes the backup's objects. See
+docs/reference/backup-format.md.
 """
 
 from __future__ import annotations
@@ -10,11 +11,13 @@ from __future__ import annotations
 import base64
 import binascii
 import contextlib
+import functools
+import logging
 import os
 import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, ClassVar, Self
 
@@ -23,12 +26,18 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from matriarch.repository.crypto import sealed_box
+from matriarch.repository.crypto import passphrase, sealed_box
+from matriarch.repository.crypto.passphrase import Derivation
 
 KEY_BYTES = 32
 derive = sealed_box.derive
 ENVIRONMENT = "BACKUP_ENCRYPTION_KEY"
 ALGORITHMS = ("A256GCM", sealed_box.ALGORITHM)  # supported slot algorithms
+PASSPHRASE = "passphrase"  # noqa: S105 - shown in place of a key ID
+MAX_SALTED_SLOTS = 64  # per data key; each may cost a derivation
+_PROCESS_SALT = secrets.token_bytes(32)
+
+log = logging.getLogger(__name__)
 
 
 class Kek(ABC):
@@ -49,7 +58,20 @@ class Kek(ABC):
     @property
     @abstractmethod
     def id(self) -> str:
-        """A public ID of 16 hex digits, used in messages, manifests and slots."""
+        """A public ID of 16 hex digits, used in messages, manifests and slots. `PassphraseKey` is an exception."""
+
+    @property
+    def label(self) -> str:
+        """The name under which messages and statuses show this key."""
+        return self.id
+
+    def readers(self) -> tuple[Kek, ...]:
+        """Return the keys to try when decrypting: this one, and other readings of the same text."""
+        return (self,)
+
+    def matches(self, slot: Mapping[str, Any]) -> bool:
+        """Return whether the slot was written for this key. Use `key_for_slot` to include its other readings."""
+        return slot.get("kek") == self.id and slot.get("alg") == self.algorithm
 
     @abstractmethod
     def wrap(self, dek: Dek) -> dict[str, str]:
@@ -71,12 +93,14 @@ class Kek(ABC):
     def parse(text: bytes, *, origin: str) -> Kek:
         """Parse a stored key.
 
-        The forms are 32 raw bytes, 64 hex digits, base64 (standard or URL-safe), and `x25519-public:` or
-        `x25519-private:` followed by base64. Raises Refused (BadKey), which names `origin` and never quotes the
-        content.
+        The forms are 32 raw bytes, 64 hex digits, base64 (standard or URL-safe), `x25519-public:` or `x25519-private:`
+        followed by base64, and `passphrase:` followed by text. Raises Refused (BadKey), which names `origin` and never
+        quotes the content.
         """
         if len(text) == KEY_BYTES:
             return LocalKey(text)
+        if (line := passphrase.read_line(text, origin=origin)) is not None:
+            return PassphraseKey(line)
         compact = b"".join(text.split())
         if len(compact) == 2 * KEY_BYTES:
             with contextlib.suppress(binascii.Error):
@@ -89,9 +113,9 @@ class Kek(ABC):
             secret = b""
         if len(secret) != KEY_BYTES or kind not in (b"", b"x25519-public", b"x25519-private"):
             raise Refused(
-                f"{origin} does not contain a valid encryption key: expected 32 bytes, raw, as 64 hex digits "
-                "or as base64. Generate one with `openssl rand -base64 32`, or a pair with `matriarch keys "
-                "make`.",
+                f"{origin} does not contain a valid encryption key: expected 32 bytes, raw (a trailing newline "
+                "counts), as 64 hex digits or as base64. Generate one with `openssl rand -base64 32`, or a pair with "
+                f"`matriarch keys make`. To use a passphrase, write `{passphrase.PREFIX}` before it.",
                 reason=Reason.BAD_KEY,
             )
         if kind == b"":
@@ -124,7 +148,9 @@ class Kek(ABC):
     @staticmethod
     def from_environment(environment: Mapping[str, str] = os.environ) -> Kek | None:
         text = environment.get(ENVIRONMENT)
-        return Kek.parse(text.encode(), origin=f"The environment variable {ENVIRONMENT}") if text else None
+        if not text:
+            return None
+        return Kek.parse(text.encode(errors="surrogateescape"), origin=f"The environment variable {ENVIRONMENT}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +165,15 @@ class LocalKey(Kek):
     def id(self) -> str:
         return derive(self.secret, salt=b"", info=b"matriarch/kek-id/1", length=8).hex()
 
+    def readers(self) -> tuple[Kek, ...]:
+        # With one more newline, these bytes would have been read as a passphrase when the backup was taken.
+        with contextlib.suppress(Refused):
+            if (line := passphrase.read_line(self.secret, origin="")) is not None:
+                return (self, *PassphraseKey(line).readers())
+        return (self,)
+
     def wrap(self, dek: Dek) -> dict[str, str]:
+        _warn_once(self)
         nonce = secrets.token_bytes(12)
         wrapped = AESGCM(self._wrapping_key(dek.id)).encrypt(nonce, dek.secret, self._aad(dek.id))
         return {"alg": self.algorithm, "kek": self.id, "nonce": nonce.hex(), "wrapped": wrapped.hex()}
@@ -158,6 +192,82 @@ class LocalKey(Kek):
 
     def _aad(self, dek_id: str) -> bytes:
         return f"matriarch/slot/1 {self.algorithm} {dek_id} {self.id}".encode()
+
+
+@dataclass(frozen=True, slots=True)
+class PassphraseKey(Kek):
+    """A passphrase, from which a `LocalKey` is derived for each salt.
+
+    Slots carry the ID of the derived key. The passphrase itself has no lasting ID, because that would allow guesses
+    without a salt: `id` only tells keys apart within this process, and must not be stored or compared with a slot.
+    """
+
+    line: str = field(repr=False)  # with the prefix
+    derivation: Derivation = field(default_factory=Derivation.generate, compare=False)  # for new slots
+
+    algorithm: ClassVar[str] = LocalKey.algorithm
+
+    @property
+    def text(self) -> str:
+        """The passphrase. This exposes the secret."""
+        return passphrase.text_of(self.line)
+
+    @property
+    def id(self) -> str:
+        return derive(self.text.encode(), salt=_PROCESS_SALT, info=b"matriarch/process-id/1", length=8).hex()
+
+    @property
+    def label(self) -> str:
+        return PASSPHRASE
+
+    def readers(self) -> tuple[Kek, ...]:
+        # Exactly 32 bytes are a raw key, even with the prefix, so another spelling may have been used as one.
+        return (self, *(LocalKey(raw) for raw in passphrase.spellings(self.line) if len(raw) == KEY_BYTES))
+
+    def matches(self, slot: Mapping[str, Any]) -> bool:
+        derivation = Derivation.from_slot(slot)
+        return derivation is not None and self._derived(derivation).matches(slot)
+
+    def with_salt_of(self, slots: Iterable[Mapping[str, Any]]) -> PassphraseKey:
+        """Reuse the salt of the first slot that this passphrase wrote, so that readers need only one derivation."""
+        for slot in _bounded(slots):
+            if self.matches(slot):
+                return replace(self, derivation=Derivation(bytes.fromhex(slot["salt"])))
+        return self
+
+    def wrap(self, dek: Dek) -> dict[str, str]:
+        _warn_once(self)
+        return self._derived(self.derivation).wrap(dek) | self.derivation.to_slot()
+
+    def unwrap(self, dek_id: str, slot: Mapping[str, Any]) -> Dek:
+        if (derivation := Derivation.from_slot(slot)) is None:
+            raise altered_key_error(dek_id, self.label)
+        return self._derived(derivation).unwrap(dek_id, slot)
+
+    def _derived(self, derivation: Derivation) -> LocalKey:
+        return LocalKey(derivation.derive(self.text))
+
+
+def key_warning(key: Kek) -> str | None:
+    """Return a warning if backups that are encrypted with this key are open to guessing."""
+    if isinstance(key, PassphraseKey):
+        return passphrase.WEAK if passphrase.is_weak(key.text) else None
+    if uses_passphrase([key]):
+        return (
+            "The key is exactly 32 bytes long, so it is used as a raw key, without the protection of a passphrase. "
+            "Add a space at its end; existing backups remain readable."
+        )
+    return None
+
+
+def _warn_once(key: Kek) -> None:
+    if (warning := key_warning(key)) is not None:
+        _log_once(warning)
+
+
+@functools.cache
+def _log_once(warning: str) -> None:
+    log.warning("warning: %s", warning)
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,6 +351,29 @@ class Dek:
         return derive(self.secret, salt=bytes.fromhex(self.id), info=b"matriarch/manifest/1", length=32)
 
 
+def uses_passphrase(keys: Iterable[Kek]) -> bool:
+    """Return whether any of the keys may have slots whose key IDs cannot be known in advance."""
+    return any(isinstance(reader, PassphraseKey) for key in keys for reader in key.readers())
+
+
+def key_for_slot(keys: Iterable[Kek], slot: Mapping[str, Any]) -> Kek | None:
+    """Return the key that the slot was written for, preferring one that can decrypt."""
+    readers = sorted((reader for key in keys for reader in key.readers()), key=lambda reader: not reader.opens)
+    return next((reader for reader in readers if reader.matches(slot)), None)
+
+
+def has_slot(keys: Iterable[Kek], slots: Iterable[Mapping[str, Any]]) -> bool:
+    """Return whether any of the slots was written for one of the keys."""
+    keys = tuple(keys)
+    return any(key_for_slot(keys, slot) is not None for slot in _bounded(slots))
+
+
+def _bounded(slots: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+    """Return the slots, those without a salt first, and at most `MAX_SALTED_SLOTS` of the others."""
+    valid = [slot for slot in slots if isinstance(slot, Mapping)]
+    return [slot for slot in valid if "kdf" not in slot] + [slot for slot in valid if "kdf" in slot][:MAX_SALTED_SLOTS]
+
+
 def open_slots(dek_id: str, slots: Iterable[Mapping[str, Any]], keys: Iterable[Kek], *, what: str) -> Dek:
     """Unwrap the data key with the first slot that matches one of `keys`.
 
@@ -249,12 +382,12 @@ def open_slots(dek_id: str, slots: Iterable[Mapping[str, Any]], keys: Iterable[K
     """
     given = {key.id: key for key in keys}
     understood = (*ALGORITHMS, *(key.algorithm for key in given.values()))  # a key service has its own
-    known = [s for s in slots if isinstance(s, Mapping) and s.get("alg") in understood]
+    known = [s for s in _bounded(slots) if s.get("alg") in understood]
     for slot in known:
-        key = given.get(str(slot.get("kek")))
-        if key is not None and key.opens and key.algorithm == slot["alg"]:
+        key = key_for_slot(given.values(), slot)
+        if key is not None and key.opens:
             return key.unwrap(dek_id, slot)
-    needed = " or ".join(str(s.get("kek")) for s in known) or "unknown"
+    needed = " or ".join(str(s.get("kek")) + (" (from a passphrase)" if "kdf" in s else "") for s in known) or "unknown"
     if not given:
         raise Refused(
             f"{what} is encrypted with key {needed}, and no key was given; set {ENVIRONMENT} or provide a key file.",
@@ -266,7 +399,8 @@ def open_slots(dek_id: str, slots: Iterable[Mapping[str, Any]], keys: Iterable[K
             "provide its private key.",
             reason=Reason.WRONG_KEY,
         )
+    names = ", ".join("a different passphrase" if key.label == PASSPHRASE else key.id for key in given.values())
     raise Refused(
-        f"{what} is encrypted with key {needed}, but the given key is {', '.join(given)}; provide the matching key.",
+        f"{what} is encrypted with key {needed}, but the given key is {names}; provide the matching key.",
         reason=Reason.WRONG_KEY,
     )

@@ -50,6 +50,7 @@ from matriarch.repository.crypto.format import SUITE
 from matriarch.repository.crypto.keys import Dek
 from matriarch.repository.manifest import FORMAT, Manifest, OpenedManifest
 from matriarch.repository.manifest_body import Body, DataObject, Details, Encryption, Lineage, Physical
+from matriarch.repository.manifest_reader import wrap_for_store
 from matriarch.repository.names import BackupName
 from matriarch.repository.stores.base import Store, clock_warnings
 
@@ -121,7 +122,7 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
             raise not_the_primary(request.server.address)
         require_system(request.cluster, begun.facts)
         await asyncio.to_thread(ownership.claim, request.store, request.cluster, begun.facts.system_identifier, started)
-        sealing = _sealing(request, name, begun.facts)
+        sealing = await asyncio.to_thread(_sealing, request, name, begun.facts)
         base, of_it = await _choose_parent(request, session, begun)
         async with Marker(request.store, name.id, base.parent.body.id if base else None) as marker:
             if base is not None and not await asyncio.to_thread(lineage.is_parent_intact, request.store, base.parent):
@@ -221,7 +222,7 @@ def _sealing(request: PhysicalBackupRequest, name: BackupName, facts: ServerFact
     encryption = None
     if dek is not None:
         assert request.key is not None
-        encryption = Encryption(suite=SUITE, dek=dek.id, slots=(request.key.wrap(dek),))
+        encryption = Encryption(suite=SUITE, dek=dek.id, slots=(wrap_for_store(request.store, request.key, dek),))
     origin = origin_of(request.cluster, facts)
     return Sealing(backup_id=name.id, origin=origin, dek=dek, encryption=encryption)
 

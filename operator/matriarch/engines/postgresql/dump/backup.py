@@ -44,6 +44,7 @@ from matriarch.repository.crypto.format import SUITE, Header
 from matriarch.repository.crypto.keys import Dek, Kek
 from matriarch.repository.manifest import FORMAT, Manifest, OpenedManifest, object_context
 from matriarch.repository.manifest_body import Body, DataObject, Details, Encryption
+from matriarch.repository.manifest_reader import wrap_for_store
 from matriarch.repository.names import BackupName
 from matriarch.repository.pipeline import Packer
 from matriarch.repository.spec import ClusterIdentity
@@ -191,7 +192,8 @@ async def _attempt(
     encryption = None
     if dek is not None:
         assert request.key is not None
-        encryption = Encryption(suite=SUITE, dek=dek.id, slots=(request.key.wrap(dek),))
+        slot = await asyncio.to_thread(wrap_for_store, store, request.key, dek)
+        encryption = Encryption(suite=SUITE, dek=dek.id, slots=(slot,))
     codec: Literal["none", "gzip"] = "gzip" if task.compression else "none"
     estimate = sum(d.size for d in known)
     tracker.step("Dumping", bytes_total=estimate, tables_total=0)

@@ -19,8 +19,8 @@ from matriarch.engines.postgresql.wal_archive.names import ENCRYPTED, WalName
 from matriarch.engines.postgresql.wal_archive.wal_repository import system_of
 from matriarch.repository import catalog, ownership
 from matriarch.repository.crypto.format import Header, canonical
-from matriarch.repository.crypto.keys import Dek, Kek, open_slots
-from matriarch.repository.manifest_reader import added_slots, slot_key
+from matriarch.repository.crypto.keys import Dek, Kek, has_slot, open_slots
+from matriarch.repository.manifest_reader import added_slots, has_added_slot, slot_key, with_store_salt
 from matriarch.repository.stores.base import ObjectExists, Store, read_head
 
 _BEGINNING = 2 << 20  # Bytes to read, enough for any header and its slots.
@@ -64,7 +64,7 @@ def rotate(
     """
     old = tuple(old)
     if any(key.id == new.id for key in old):
-        raise Refused(f"The new key {new.id} is one of the old keys; use a different key.", reason="BadKey")
+        raise Refused(f"The new key ({new.label}) is one of the old keys; use a different key.", reason="BadKey")
     if not new.opens:
         raise Refused(
             f"{new.id} is a public key, which cannot verify the new key slots; use its private key.",
@@ -72,6 +72,7 @@ def rotate(
         )
     ownership.require_cluster(store)
     known = catalog.read_catalog(store)  # Read it once, so that unreadable manifests are reported and not skipped.
+    new = with_store_salt(store, new)
     done = list(_broken(known))
     for what, dek_id, own, prove in _each(store, known):
         progress()
@@ -125,15 +126,15 @@ def _each(store: Store, known: catalog.Catalog) -> Iterator[Each]:
 
 def add_slot(store: Store, what: str, dek_id: str, own: Slots, old: tuple[Kek, ...], new: Kek) -> None:
     """Add a slot for `new` to this data key, unless it has one. `own` holds the slots embedded in the object."""
-    if any(slot.get("kek") == new.id for slot in own) or store.size(slot_key(dek_id, new.id)) is not None:
+    if has_slot([new], own) or has_added_slot(store, dek_id, (new,)):
         return
     slot = new.wrap(_open(store, what, dek_id, own, old))
     with contextlib.suppress(ObjectExists):  # Another run got there first. The caller verifies its slot.
-        store.put(slot_key(dek_id, new.id), canonical(slot), if_absent=True)
+        store.put(slot_key(dek_id, slot["kek"]), canonical(slot), if_absent=True)
 
 
 def _open(store: Store, what: str, dek_id: str, own: Slots, keys: tuple[Kek, ...]) -> Dek:
-    return open_slots(dek_id, (*own, *added_slots(dek_id, own, keys, store.get)), keys, what=what)
+    return open_slots(dek_id, (*own, *added_slots(dek_id, own, keys, store.get, store.list)), keys, what=what)
 
 
 def _ids(store: Store, dek_id: str, own: Slots) -> tuple[str, ...]:

@@ -14,6 +14,7 @@ from typing import Any
 from matriarch.common.errors import Refused
 from matriarch.repository.crypto.keys import Dek, Kek, open_slots
 from matriarch.repository.manifest_reader import added_slots
+from matriarch.repository.stores.base import Entry
 
 DAY = 86400.0  # seconds
 
@@ -65,7 +66,13 @@ class Keyring:
             self._keys = (*fresh, *(key for key in self._keys if key.id not in ids))
             self._current = None
 
-    def open(self, dek_id: str, slots: Iterable[Mapping[str, Any]], read: Callable[[str], bytes | None]) -> Dek:
+    def open(
+        self,
+        dek_id: str,
+        slots: Iterable[Mapping[str, Any]],
+        read: Callable[[str], bytes | None],
+        list_folder: Callable[[str], Iterable[Entry]],
+    ) -> Dek:
         """Return an object's data key, from its own slots or from one added to the store later and loaded by `read`.
 
         Raises Refused (KeyMissing, WrongKey) or Corrupt (ManifestCorrupt).
@@ -74,7 +81,7 @@ class Keyring:
             if (known := self._known.get(dek_id)) is not None:
                 return known
         found = list(slots)
-        found += added_slots(dek_id, found, self._keys, read)
+        found += added_slots(dek_id, found, self._keys, read, list_folder)
         dek = open_slots(dek_id, found, self._keys, what="The WAL")
         with self._lock:
             self._known[dek_id] = dek

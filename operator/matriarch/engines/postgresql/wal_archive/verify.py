@@ -115,7 +115,8 @@ class _Reader:
             raise Corrupt(f"It has {stored.size} bytes instead of {peeked.size}.", reason=Reason.OBJECT_CORRUPT)
         try:
             # Use a fresh keyring. One that has cached the data key would not check this file's slot.
-            dek = Keyring(self._keys, time.time).open(peeked.header.dek_id, peeked.slots, self._added_slot)
+            keyring = Keyring(self._keys, time.time)
+            dek = keyring.open(peeked.header.dek_id, peeked.slots, self._added_slot, self._store.list)
         except Refused as error:
             if error.reason not in (Reason.KEY_MISSING, Reason.WRONG_KEY):
                 raise

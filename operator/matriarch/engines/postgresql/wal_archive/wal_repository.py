@@ -98,7 +98,7 @@ class WalRepository:
             found = self._store.get(key)
             return None if found is None else objects.expand(name, found) == data
         peeked = objects.peek(name, read_head(self._store, key, _BEGINNING))
-        dek = self._keys.open(peeked.header.dek_id, peeked.slots, self._store.get)
+        dek = self._keys.open(peeked.header.dek_id, peeked.slots, self._store.get, self._store.list)
         claimed = objects.authenticate_header(name, peeked.header, dek, self._system)
         if size != peeked.size:
             raise Corrupt(
@@ -119,7 +119,7 @@ class WalRepository:
             return None
         if self._keys.encrypts:
             peeked = objects.peek(name, body)
-            dek = self._keys.open(peeked.header.dek_id, peeked.slots, self._store.get)
+            dek = self._keys.open(peeked.header.dek_id, peeked.slots, self._store.get, self._store.list)
             data = objects.unseal(name, body, system=self._system, dek=dek)
         else:
             data = objects.expand(name, body)

@@ -149,7 +149,7 @@ def test_keys() -> None:
     assert vault(store, keys=(new, KEY)).get(NAME) == DATA
     # A slot that was added later, as keys are rotated.
     peeked = objects.peek(NAME, store.objects[NAME.key(encrypted=True)])
-    dek = Keyring((KEY,), lambda: 0).open(peeked.header.dek_id, peeked.slots, store.get)
+    dek = Keyring((KEY,), lambda: 0).open(peeked.header.dek_id, peeked.slots, store.get, store.list)
     store.put(f"keys/{dek.id}/{new.id}.json", json.dumps(new.wrap(dek)).encode())
     assert vault(store, keys=(new,)).get(NAME) == DATA
 
@@ -177,7 +177,7 @@ def test_a_data_key_lives_for_a_day() -> None:
     now[0] += 86400
     second = ring.current()[0]
     assert second != first
-    assert ring.open(first.id, (), lambda _: None) == first
+    assert ring.open(first.id, (), lambda _: None, lambda _: ()) == first
 
 
 def test_a_secret_that_is_replaced_wraps_from_then_on_and_the_earlier_key_still_opens() -> None:
@@ -198,7 +198,7 @@ def test_a_secret_that_is_replaced_wraps_from_then_on_and_the_earlier_key_still_
     assert [slot["kek"] for slot in later] == [new.id]
     assert ring.current()[0] == second
     other = Keyring((KEY,), lambda: 1e9).current()
-    assert ring.open(other[0].id, other[1], lambda _: None) == other[0]
+    assert ring.open(other[0].id, other[1], lambda _: None, lambda _: ()) == other[0]
 
 
 @pytest.mark.parametrize("fault", [True, None])
