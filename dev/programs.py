@@ -12,6 +12,7 @@
 | helm | the chart's tool | its version |
 | kstatus | how Flux and Helm judge a resource, for tests | dev/go/kstatus/go.sum |
 | promtool | Prometheus's rule engine, for tests of the alerts | its version |
+| litestream | continuous shipping of SQLite databases, for its tests and the benchmark | its version |
 
 Packaged builds are preferred, and every program is compiled if its package is unavailable. With micromamba, Kubernetes,
 CoreDNS and Helm come from conda-forge (`dev/conda.py`); kubebox is then a script that calls the component by its name.
@@ -41,6 +42,7 @@ from dev.host import CACHE, PROJECT, DevError, lock, run, run_parallel, say
 
 BIN = CACHE / "bin"
 KUBERNETES = "1.34.4"
+LITESTREAM = "0.5.18"
 _STAMPS = " ".join(
     f"-X {package}.gitVersion=v{KUBERNETES} -X {package}.gitMajor=1 -X {package}.gitMinor={KUBERNETES.split('.')[1]}"
     for package in ("k8s.io/component-base/version", "k8s.io/client-go/pkg/version")
@@ -109,6 +111,14 @@ _VERSITYGW_UNUSED = (
     "github.com/segmentio/...",
     "github.com/versity/versitygw/tests/...",
 )
+# Litestream's clients of stores that Matriarch does not use. What the benchmark measures stays optimized.
+_LITESTREAM_UNUSED = (
+    "github.com/Azure...",
+    "github.com/aliyun/...",
+    "github.com/envoyproxy/...",
+    "github.com/mark3labs/...",
+    "github.com/nats-io/...",
+)
 PROGRAMS = {
     p.name: p
     for p in (
@@ -141,6 +151,16 @@ PROGRAMS = {
             tags="remove_all_sd",
             tests=True,
             package="prometheus",
+        ),
+        # conda-forge has only 0.5.10, whose SQLite can corrupt a database when it resets the WAL.
+        Program(
+            "litestream",
+            "4-6 min",
+            module="github.com/benbjohnson/litestream/cmd/litestream",
+            version=f"v{LITESTREAM}",
+            ldflags=f"-s -w -X main.Version={LITESTREAM}",
+            tests=True,
+            unoptimized=_LITESTREAM_UNUSED,
         ),
     )
 }

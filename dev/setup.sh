@@ -6,6 +6,7 @@
 #   dev/setup.sh docs        MkDocs from its lock into build/docs-venv
 #   dev/setup.sh packages    Debian packages (as root, where apt is); elsewhere it says what is missing
 #   dev/setup.sh peers       Debian packages that bench/backup.py measures beside ours (as root, Debian 12)
+#   dev/setup.sh pgloader    Debian packages that bench/sqlite.py needs: PostgreSQL 15 and pgloader (as root, Debian 12)
 #   dev/setup.sh programs    Kubernetes, DNS, S3 and Helm, downloaded or compiled into the cache
 set -eu
 cd "$(dirname "$0")/.."
@@ -118,13 +119,21 @@ peers() {
     [ -z "$missing" ] || apt_install $missing
 }
 
+pgloader() {
+    missing=""
+    [ -x /usr/lib/postgresql/15/bin/postgres ] || missing="$missing postgresql-15"
+    [ -x /usr/bin/pgloader ] || missing="$missing pgloader"
+    # shellcheck disable=SC2086 # a list of words
+    [ -z "$missing" ] || apt_install $missing
+}
+
 programs() {
     .venv/bin/python -m dev.programs >/dev/null
 }
 
 for step in "$@"; do
     case $step in
-    packages | venv | docs | programs | peers) "$step" ;;
+    packages | venv | docs | programs | peers | pgloader) "$step" ;;
     *) say "unknown step $step"; exit 2 ;;
     esac
 done
