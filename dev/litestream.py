@@ -35,7 +35,7 @@ def build_image() -> images.Image:
             context = Path(folder)
             (context / "Containerfile").write_text(_CONTAINERFILE)
             shutil.copy2(program, context / "litestream")
-            images._build(context / "Containerfile", context, "image", image.name, "litestream")
+            images._build(context / "Containerfile", context, "image", image.name, "litestream")  # noqa: SLF001
             images.export(image)
     return image
 
