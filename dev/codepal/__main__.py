@@ -1,4 +1,4 @@
-"""`python -m dev.codepal`: CodePal's schema and rows into the database of DATABASE_URL."""
+"""`python -m dev.codepal`: CodePal's schema and rows into the database of DATABASE_URL, PostgreSQL or `file:`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ import os
 import sys
 import time
 
-from dev.codepal import data, schema
+from dev.codepal import data, schema, sqlite
+from matriarch.common.database_url import is_sqlite_url, sqlite_path
 
 
 async def fill(url: str, seed: int, scale: data.Scale) -> None:
@@ -38,7 +39,13 @@ def main() -> int:
     if not url:
         print("DATABASE_URL is not set; give it the uri of the database to fill", file=sys.stderr)
         return 2
-    asyncio.run(fill(url, args.seed, data.Scale(args.scale)))
+    if not is_sqlite_url(url):
+        asyncio.run(fill(url, args.seed, data.Scale(args.scale)))
+    elif (path := sqlite_path(url)).exists():
+        print(f"{path} exists; remove it or name another file", file=sys.stderr)
+        return 2
+    else:
+        print(f"{sum(sqlite.create(path, args.seed, data.Scale(args.scale)).values()):,} rows in {path}")
     return 0
 
 

@@ -44,9 +44,9 @@ class Migration:
         return hashlib.sha256(self.sql.encode()).hexdigest()
 
 
-def migrations() -> list[Migration]:
+def migrations(folder: Path = MIGRATIONS) -> list[Migration]:
     """All migrations, oldest first."""
-    return [Migration(f.parent.name, f.read_text()) for f in sorted(MIGRATIONS.glob("*/migration.sql"))]
+    return [Migration(f.parent.name, f.read_text()) for f in sorted(folder.glob("*/migration.sql"))]
 
 
 async def deploy(connection: Connection) -> list[str]:

@@ -1,1 +1,1 @@
-"""Copy the rows of a SQLite database into PostgreSQL."""
+"""Copy the rows of a SQLite database into PostgreSQL. Start reading at `run.py`."""

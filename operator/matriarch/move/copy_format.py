@@ -1,0 +1,52 @@
+"""Write rows in PostgreSQL's COPY text format, and compute checksums of that format. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+# Exactly the characters that COPY TO escapes, so that a row has the same bytes in both directions.
+_ESCAPES = (("\\", "\\\\"), ("\n", "\\n"), ("\r", "\\r"), ("\t", "\\t"), ("\b", "\\b"), ("\f", "\\f"), ("\v", "\\v"))
+
+
+def encode_rows(columns: Sequence[Sequence[str | None]]) -> bytes:
+    """Encode one or more rows, given column by column. No value may contain NUL."""
+    lines = list(map("\t".join, zip(*map(_escape, columns), strict=True)))
+    lines.append("")
+    return "\n".join(lines).encode()
+
+
+def _escape(values: Sequence[str | None]) -> list[str]:
+    # Escaping a whole column at once is faster than escaping each value.
+    texts = [value or "" for value in values]
+    joined = escaped = "\0".join(texts)
+    for character, escape in _ESCAPES:
+        if character in escaped:
+            escaped = escaped.replace(character, escape)
+    if escaped is not joined:
+        texts = escaped.split("\0")
+    if None in values:
+        return ["\\N" if value is None else text for value, text in zip(values, texts, strict=True)]
+    return texts
+
+
+@dataclass(slots=True)
+class Checksum:
+    """The number of rows and the sum of their hashes, which does not depend on the order of the rows.
+
+    The hash is Python's 64-bit SipHash. Its key is random, so checksums are comparable only within one process.
+    """
+
+    rows: int = 0
+    total: int = 0
+    _partial_line: list[bytes] = field(default_factory=list, compare=False)
+
+    def update(self, data: bytes) -> None:
+        """Add COPY text, which may begin and end in the middle of a row."""
+        *lines, rest = data.split(b"\n")
+        if lines:
+            lines[0] = b"".join([*self._partial_line, lines[0]])
+            self._partial_line.clear()
+        self._partial_line.append(rest)
+        self.rows += len(lines)
+        self.total += sum(map(hash, lines))

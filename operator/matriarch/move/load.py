@@ -1,0 +1,115 @@
+"""Write checked rows into PostgreSQL. The caller provides the transaction.
+
+Only a superuser can switch foreign keys off, but the owner of a table can drop them and add them again. That allows
+any order of tables and rows, including cycles, and validates each key with one join. Secondary indexes are also built
+after the rows, which is faster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import AsyncIterator, Sequence
+
+import asyncpg
+
+from matriarch.common.errors import Refused
+from matriarch.common.progress import ProgressTracker
+from matriarch.engines.postgresql.server import Session
+from matriarch.move.conversion import converter_for
+from matriarch.move.copy_format import encode_rows
+from matriarch.move.findings import format_key
+from matriarch.move.plan import TablePlan
+from matriarch.move.source import Source
+
+# A batch fits into the socket's buffer, so the server stores it while the next one is converted.
+_BATCH_BYTES = 128 << 10
+
+# Each query returns the statement that removes an obstacle to the load, and the statement that restores it.
+_FOREIGN_KEYS = """
+    SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname),
+           format('ALTER TABLE %1$s ADD CONSTRAINT %2$I %3$s; COMMENT ON CONSTRAINT %2$I ON %1$s IS %4$L',
+                  conrelid::regclass, conname, pg_get_constraintdef(oid), obj_description(oid, 'pg_constraint'))
+    FROM pg_constraint WHERE contype = 'f' AND conparentid = 0 AND (conrelid = ANY($1) OR confrelid = ANY($1))
+    ORDER BY oid
+"""
+# An index stays in place if it has a property that its definition does not include.
+_INDEXES = """
+    SELECT format('DROP INDEX %s', indexrelid::regclass), pg_get_indexdef(indexrelid)
+    FROM pg_index JOIN pg_class c ON c.oid = indexrelid
+    WHERE indrelid = ANY($1) AND indisvalid AND NOT indisreplident AND NOT indisclustered AND relkind = 'i'
+      AND reltablespace = 0 AND obj_description(indexrelid, 'pg_class') IS NULL
+      AND NOT EXISTS (SELECT FROM pg_constraint WHERE conindid = indexrelid AND contype <> 'f')
+    ORDER BY indexrelid
+"""
+_TRIGGERS = """
+    SELECT format('ALTER TABLE %s DISABLE TRIGGER %I', tgrelid::regclass, tgname),
+           format('ALTER TABLE %s ENABLE %s TRIGGER %I', tgrelid::regclass,
+                  CASE tgenabled WHEN 'A' THEN 'ALWAYS' END, tgname)
+    FROM pg_trigger WHERE tgrelid = ANY($1) AND NOT tgisinternal AND tgenabled IN ('O', 'A')
+"""
+_ADVANCE_SEQUENCE = """
+    SELECT setval(seqrelid, least($2, seqmax)) FROM pg_sequence
+    WHERE seqrelid = $1::text::regclass AND seqincrement > 0
+      AND $2 >= coalesce(pg_sequence_last_value(seqrelid), seqstart)
+"""
+
+
+async def prepare_tables(session: Session, plans: Sequence[TablePlan]) -> list[str]:
+    """Empty the tables and remove their foreign keys, indexes and triggers. Return the statements that restore them."""
+    oids = [plan.target.oid for plan in plans]
+    steps = [step for query in (_FOREIGN_KEYS, _INDEXES, _TRIGGERS) for step in await session.fetch(query, oids)]
+    # Functions in CHECK constraints and defaults expect the application's search path.
+    schema = plans[0].target.schema
+    await session.execute("SELECT set_config('search_path', format('%I, public', $1::text), true)", schema)
+    for remove, _ in steps:
+        await session.execute(remove)
+    await session.execute(f"TRUNCATE {', '.join(plan.target.identifier for plan in plans)}")
+    return [restore for _, restore in reversed(steps)]
+
+
+async def copy_table(session: Session, source: Source, plan: TablePlan, tracker: ProgressTracker) -> int:
+    """Copy the table's rows, and return how many PostgreSQL stored. Raises Refused if a row violates a constraint."""
+    converters = [converter_for(column.type) for column in plan.columns.values()]
+
+    async def chunks() -> AsyncIterator[bytes]:
+        rows = 0
+        batches = source.read_batches(plan.name, list(plan.columns), large=plan.large_columns, batch_bytes=_BATCH_BYTES)
+        for batch in batches:
+            columns = zip(converters, zip(*batch, strict=True), strict=False)
+            yield encode_rows([[None if v is None else convert(v) for v in values] for convert, values in columns])
+            rows += len(batch)
+            tracker.note = f"{plan.name}, {rows:,} rows"
+            await asyncio.sleep(0)  # Let progress and Ctrl-C through.
+
+    try:
+        status = await session.copy_to_table(
+            plan.target.name,
+            schema_name=plan.target.schema,
+            columns=plan.target_columns,
+            source=chunks(),
+            freeze=not plan.target.partitioned,  # Saves the first vacuum from rewriting every page.
+        )
+    except (asyncpg.IntegrityConstraintViolationError, asyncpg.DataError) as error:
+        raise _row_rejected(error, source, plan) from None
+    return int(status.removeprefix("COPY "))
+
+
+def _row_rejected(error: asyncpg.PostgresError, source: Source, plan: TablePlan) -> Refused:
+    """Name the row by its key. The server's message is not used, because it can contain values."""
+    details = error.as_dict()
+    line = re.search(r", line (\d+)", details.get("context", ""))
+    key = source.key_at(plan.source, int(line[1]) - 1) if line else None
+    row = f"the row {format_key(key)}" if key else "a row"
+    cause = f"constraint {details['constraint_name']}" if "constraint_name" in details else type(error).__name__
+    return Refused(
+        f"PostgreSQL rejected {row} of {plan.name} ({cause}). No rows were moved. Correct it and run the move again.",
+        reason="RowRejected",
+    )
+
+
+async def advance_sequences(session: Session, source: Source, plan: TablePlan) -> None:
+    """Advance the table's sequences past every ID that SQLite has given out. A sequence never moves back."""
+    for name, column in plan.columns.items():
+        if column.sequence is not None and (highest := source.highest_id(plan.source, name)) is not None:
+            await session.execute(_ADVANCE_SEQUENCE, column.sequence, highest)

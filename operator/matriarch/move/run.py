@@ -1,0 +1,226 @@
+"""Run a move: plan, check, load, verify.
+
+All reads come from one snapshot of the source, and all writes go into one transaction, which commits only after the
+verification. An interrupted move therefore leaves no rows behind. A table that already holds exactly the source's rows
+is not written, so a finished move can also be run again.
+"""
+
+from __future__ import annotations
+
+import enum
+import shlex
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+
+import asyncpg
+
+from matriarch.common.cancellation import in_thread
+from matriarch.common.error_text import safe_error_text
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.server import Server, Session
+from matriarch.move import load, target
+from matriarch.move.check import Check
+from matriarch.move.copy_format import Checksum
+from matriarch.move.findings import Findings, Notice, Problem
+from matriarch.move.plan import HISTORY_TABLE, Options, TablePlan, plan_move
+from matriarch.move.source import Source
+
+_SERVER_ERRORS = (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
+
+
+class Outcome(enum.StrEnum):
+    MOVED = "Moved"
+    ALREADY_MOVED = "AlreadyMoved"
+    CHECK_PASSED = "CheckPassed"
+    CHECK_FAILED = "CheckFailed"
+
+
+@dataclass(slots=True)
+class TableResult:
+    plan: TablePlan
+    checksum: Checksum  # of the source
+    already_present: bool
+    verified: bool
+
+
+@dataclass(slots=True)
+class MoveResult:
+    outcome: Outcome = Outcome.CHECK_FAILED
+    tables: list[TableResult] = field(default_factory=list)
+    source_changed: bool = False  # The source has commits that are newer than the snapshot.
+    seconds: dict[str, float] = field(default_factory=dict)  # by phase
+
+
+async def move_database(
+    source: Source, server: Server, options: Options, findings: Findings, tracker: ProgressTracker
+) -> MoveResult:
+    """Move the rows unless the check adds problems to `findings`. Raises Refused, Unavailable or Corrupt."""
+    session = await _connect(server)
+    try:
+        return await _Move(source, session, options, findings, tracker).run(_schema(server))
+    except _SERVER_ERRORS as error:
+        raise _explain(error, server) from None
+    finally:
+        session.terminate()  # Rolls back an open transaction.
+
+
+async def target_has_rows(server: Server) -> bool:
+    """Whether any table of the target schema holds rows, apart from the migration history."""
+    session = await _connect(server)
+    try:
+        tables = await target.read_tables(session, _schema(server))
+        return any([await target.has_rows(session, table) for table in tables if table.name != HISTORY_TABLE])
+    except _SERVER_ERRORS as error:
+        raise _explain(error, server) from None
+    finally:
+        session.terminate()
+
+
+def _schema(server: Server) -> str:
+    return server.schema or "public"
+
+
+async def _connect(server: Server) -> Session:
+    if server.database is None:
+        raise Refused("The target URL names no database. Use postgresql://user@host/database.", reason=Reason.BAD_SPEC)
+    return await server.connect(name="matriarch move")
+
+
+def _explain(error: Exception, server: Server) -> MatriarchError:
+    text = safe_error_text(error)
+    if isinstance(error, asyncpg.LockNotAvailableError | asyncpg.DeadlockDetectedError):
+        return Unavailable(
+            f"Another session is using the target's tables: {text}. Stop it, then run the move again.",
+            reason=Reason.TARGET_UNAVAILABLE,
+        )
+    if isinstance(error, asyncpg.ReadOnlySQLTransactionError):
+        return Refused(
+            f"PostgreSQL at {server.address} is read-only. Connect to the primary.", reason=Reason.TARGET_IS_REPLICA
+        )
+    disconnected = asyncpg.PostgresConnectionError | asyncpg.OperatorInterventionError
+    if isinstance(error, asyncpg.PostgresError) and not isinstance(error, disconnected):
+        return Refused(f"PostgreSQL rejected the move: {text}. No rows were moved.", reason="MoveRejected")
+    return Unavailable(
+        f"The move lost its session at {server.address}: {text}. Either all rows were moved or none. Run it again.",
+        reason=Reason.TARGET_UNAVAILABLE,
+    )
+
+
+@dataclass(slots=True)
+class _Move:
+    source: Source
+    session: Session
+    options: Options
+    findings: Findings
+    tracker: ProgressTracker
+    result: MoveResult = field(default_factory=MoveResult)
+
+    async def run(self, schema: str) -> MoveResult:
+        result = self.result
+        with self._phase("check"):
+            await self._check(schema)
+        if self.findings.problems:
+            return result
+        if self.options.check_only:
+            result.outcome = Outcome.CHECK_PASSED
+        else:
+            pending = [table for table in result.tables if not table.already_present]
+            await self._write(pending)
+            present = any(table.checksum.rows for table in result.tables)
+            result.outcome = Outcome.ALREADY_MOVED if present and not pending else Outcome.MOVED
+        result.source_changed = self.source.release_snapshot()
+        return result
+
+    @contextmanager
+    def _phase(self, name: str) -> Iterator[None]:
+        self.tracker.step(name)
+        started = time.monotonic()
+        yield
+        self.result.seconds[name] = time.monotonic() - started
+
+    async def _check(self, schema: str) -> None:
+        targets = await target.read_tables(self.session, schema)
+        if not targets:
+            raise Refused(
+                f"Schema {schema} of the target has no tables. Create them with --migrations DIR or with "
+                "`matriarch migrate deploy`.",
+                reason="SchemaMissing",
+            )
+        plans = plan_move(self.source.read_tables(), targets, self.options, self.findings)
+        check = Check(self.source, self.session, self.findings, self.tracker)
+        for plan in plans:
+            occupied = await target.has_rows(self.session, plan.target)
+            verify = self.options.verify and not self.options.check_only
+            checksum = await check.check_values(plan, with_checksum=verify or occupied)
+            await in_thread(partial(check.check_constraints, plan, plans))
+            present = await self._compare_existing_rows(plan, checksum) if occupied else checksum.rows == 0
+            self.result.tables.append(TableResult(plan, checksum, already_present=present, verified=present))
+
+    async def _compare_existing_rows(self, plan: TablePlan, expected: Checksum) -> bool:
+        """Return whether the target's table equals the source's, and report it if not."""
+        found = await target.read_checksum(self.session, plan.target, plan.target_columns)
+        if found == expected:
+            return True
+        if plan.replace:
+            self.findings.add(Notice.REPLACED, plan.name, None, f"the move deletes the target's {found.rows:,} rows")
+        else:
+            message = (
+                f"the target's {found.rows:,} rows differ from the source's {expected.rows:,}; to delete them, "
+                f"for example if a migration inserted them, add --replace {shlex.quote(plan.name)}"
+            )
+            self.findings.add(Problem.TARGET_NOT_EMPTY, plan.name, None, message)
+        return False
+
+    async def _write(self, pending: list[TableResult]) -> None:
+        await self.session.execute("BEGIN")
+        if pending:
+            await self._load(pending)
+        with self._phase("commit"):
+            for table in self.result.tables:
+                await load.advance_sequences(self.session, self.source, table.plan)
+            await self.session.execute("COMMIT")
+
+    async def _load(self, tables: list[TableResult]) -> None:
+        plans = [table.plan for table in tables]
+        identifiers = ", ".join(plan.target.identifier for plan in plans)
+        with self._phase("copy"):
+            await self.session.execute(f"LOCK TABLE {identifiers}")
+            for plan in plans:
+                if not plan.replace and await target.has_rows(self.session, plan.target):
+                    raise Refused(
+                        f"Another session wrote to {plan.target.name} in the target during the check. No rows were "
+                        "moved. Stop that session, then run the move again.",
+                        reason=Reason.TARGET_NOT_EMPTY,
+                    )
+            restore_statements = await load.prepare_tables(self.session, plans)
+            for table in tables:
+                if await load.copy_table(self.session, self.source, table.plan, self.tracker) != table.checksum.rows:
+                    raise _differs(table.plan)
+        with self._phase("analyze"):  # before the foreign keys, whose validation needs statistics for a good plan
+            await self.session.execute(f"ANALYZE {identifiers}")
+        with self._phase("constraints"):
+            for statement in restore_statements:
+                await self.session.execute(statement)
+        if self.options.verify:
+            with self._phase("verify"):
+                for table in tables:
+                    await self._verify(table)
+
+    async def _verify(self, table: TableResult) -> None:
+        self.tracker.note = table.plan.name
+        if await target.read_checksum(self.session, table.plan.target, table.plan.target_columns) != table.checksum:
+            raise _differs(table.plan)
+        table.verified = True
+
+
+def _differs(plan: TablePlan) -> Corrupt:
+    return Corrupt(
+        f"The rows that PostgreSQL stored in {plan.target.name} differ from the source, so the move was rolled back. "
+        "Check the table for triggers on its partitions, and for types that alter their input.",
+        reason=Reason.VERIFICATION_FAILED,
+    )

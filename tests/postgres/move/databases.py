@@ -1,0 +1,62 @@
+"""A SQLite source and a PostgreSQL target, and the real command between them."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+import apsw
+
+import matriarch
+from tests.postgres.backup.bed import Postgres
+
+
+@dataclass
+class Databases:
+    server: Postgres
+    path: Path
+
+    @property
+    def url(self):
+        return self.server.url("app", "app")
+
+    def sqlite(self, script):
+        with contextlib.closing(apsw.Connection(str(self.path))) as connection:
+            return list(connection.execute(script))
+
+    def postgres(self, *statements):
+        return self.server.sql(*statements, database="app", user="app")
+
+    def start(self, *arguments):
+        command = [sys.executable, "-m", "matriarch.cli.main", "move", "--from", f"file:{self.path}", "--to", self.url]
+        environment = os.environ | {"PYTHONPATH": str(Path(matriarch.__file__).parents[1]), "TZ": "America/St_Johns"}
+        return subprocess.Popen(
+            [*command, *map(str, arguments)], env=environment, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE
+        )
+
+    def run(self, *arguments, exit_code=0):
+        """Return the command's stdout and stderr."""
+        return finish(self.start(*arguments), exit_code)
+
+    def move(self, *arguments, exit_code=0):
+        return json.loads(self.run(*arguments, "-o", "json", exit_code=exit_code)[0])
+
+
+def finish(process, exit_code):
+    output, errors = process.communicate(timeout=120)
+    assert "Traceback" not in errors, errors
+    assert process.returncode == exit_code, output + errors
+    return output, errors
+
+
+def summarize(findings):
+    """Return each finding as (reason, table, column, values of the keys...)."""
+    return {
+        (each["reason"], each["table"], each["column"], *(value for key in each["keys"] for value in key.values()))
+        for each in findings
+    }

@@ -1,0 +1,87 @@
+"""Moves that are interrupted, or that run while the source is in use."""
+
+import asyncio
+import contextlib
+import json
+import signal
+import time
+
+import asyncpg
+import pytest
+
+from tests.postgres.move.databases import finish
+
+WAITING = "FROM pg_stat_activity WHERE application_name = 'matriarch move' AND wait_event_type = 'Lock'"
+
+
+@pytest.fixture
+def shop(databases):
+    """Tables a and b. The load of b waits for advisory lock 1."""
+    databases.sqlite("""
+        PRAGMA journal_mode = WAL;
+        CREATE TABLE a (id INTEGER PRIMARY KEY); CREATE TABLE b (id INTEGER PRIMARY KEY, a INTEGER);
+        CREATE TABLE c (id);
+        INSERT INTO a VALUES (1), (2); INSERT INTO b VALUES (1, 2); INSERT INTO c VALUES (1);
+    """)
+    databases.postgres(
+        "CREATE FUNCTION pause() RETURNS boolean LANGUAGE sql AS 'SELECT pg_advisory_xact_lock(1); SELECT true'",
+        "CREATE TABLE a (id serial PRIMARY KEY)",
+        "CREATE TABLE b (id serial PRIMARY KEY, a integer REFERENCES a, CHECK (pause()))",
+        "CREATE TABLE c (id integer)",
+        "CREATE INDEX ON b (a)",
+    )
+    return databases
+
+
+@contextlib.contextmanager
+def paused_move(databases, *blocking_statements):
+    """Start a move and wait until it is blocked. The blocking transaction commits at the end of the block."""
+    with asyncio.Runner() as runner:
+        session = runner.run(asyncpg.connect(databases.url))
+        runner.run(session.execute(";".join(["BEGIN", *(blocking_statements or ["SELECT pg_advisory_lock(1)"])])))
+        process = databases.start("-o", "json")
+        try:
+            deadline = time.monotonic() + 60
+            while not databases.postgres(f"SELECT {WAITING}"):
+                assert process.poll() is None, process.communicate()
+                assert time.monotonic() < deadline
+                time.sleep(0.05)
+            yield process
+        finally:
+            runner.run(session.execute("COMMIT"))
+            runner.run(session.close())
+
+
+@pytest.mark.parametrize(("number", "exit_code"), [(signal.SIGKILL, -9), (signal.SIGINT, 130), (None, 4)])
+def test_an_interrupted_move_leaves_nothing_and_can_run_again(shop, number, exit_code):
+    before = shop.server.dump("app")
+    with paused_move(shop) as process:
+        if number is None:
+            shop.postgres(f"SELECT pg_terminate_backend(pid) {WAITING}")
+        else:
+            process.send_signal(number)
+        finish(process, exit_code)
+
+    assert shop.server.dump("app") == before
+    assert shop.move()["outcome"] == "Moved"
+    assert shop.postgres("TABLE b") == [(1, 2)]
+
+
+def test_writes_during_the_move_are_reported_and_not_mixed_into_the_snapshot(shop):
+    with paused_move(shop) as process:
+        shop.sqlite("INSERT INTO a VALUES (3); INSERT INTO c VALUES (3)")
+
+    result = json.loads(finish(process, 1)[0])
+
+    assert (result["outcome"], result["sourceChanged"]) == ("Moved", True)
+    assert shop.postgres("SELECT (SELECT max(id) FROM a), (SELECT max(id) FROM c)") == [(2, 1)]
+    assert not shop.move("--replace", "*")["sourceChanged"]
+    assert shop.postgres("SELECT (SELECT max(id) FROM a), (SELECT max(id) FROM c)") == [(3, 3)]
+
+
+def test_a_row_written_to_the_target_after_the_check_is_kept(shop):
+    with paused_move(shop, "INSERT INTO c VALUES (99)") as process:
+        pass
+
+    assert "[TargetNotEmpty]" in finish(process, 1)[1]
+    assert shop.postgres("SELECT id FROM c UNION ALL SELECT id FROM a") == [(99,)]
