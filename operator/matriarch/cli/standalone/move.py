@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,7 +19,7 @@ from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.server import Server
 from matriarch.move.findings import Findings
 from matriarch.move.plan import Options
-from matriarch.move.run import Outcome, move_database
+from matriarch.move.run import MoveResult, Outcome, move_database, target_has_rows
 from matriarch.move.source import open_source
 
 
@@ -31,13 +32,22 @@ def move(
     path = sqlite_path(source_url if ":" in source_url else f"file:{source_url}")
     server = Server.from_url(target_url)
     tracker = ProgressTracker()
-    if migrations is not None:
-        with open_source(path):  # A mistyped source must not leave a schema behind.
-            pass
-    with open_source(path) as source, _open_report(report, path) as report_file:
+    with _open_report(report, path) as report_file, open_source(path) as source:
         findings = Findings(report_file)
+
+        async def work() -> MoveResult:
+            seconds = {}
+            if migrations is not None:
+                started = time.monotonic()
+                tracker.step("migrations")
+                await _create_schema(target_url, migrations, tracker, check_only=options.check_only)
+                seconds["migrations"] = time.monotonic() - started
+            result = await move_database(source, server, options, findings, tracker)
+            result.seconds = seconds | result.seconds
+            return result
+
         result = terminal.run(
-            move_database(source, server, options, findings, tracker),
+            work(),
             line=lambda: f"{tracker.current}: {tracker.note}".removesuffix(": "),
             stop=source.interrupt,
             interrupted="either all rows were moved or none; run the command again",
@@ -56,6 +66,36 @@ def move(
             f"application, then run the move again with --replace '*'. [{Reason.SOURCE_CHANGED}]"
         )
         raise SystemExit(Exit.DEGRADED)
+
+
+async def _create_schema(url: str, directory: Path, tracker: ProgressTracker, *, check_only: bool) -> None:
+    """Deploy the pending migrations. No backup is taken, so the target must hold no rows."""
+    from matriarch.migrations.database import open_database
+    from matriarch.migrations.deploy import DeployProgress, deploy
+    from matriarch.migrations.plan import read_plan
+    from matriarch.migrations.source import read_migrations
+
+    async def require_no_rows(_plan: object) -> None:
+        if await target_has_rows(Server.from_url(url)):
+            raise Refused(
+                "The target holds rows and has pending migrations, which the move does not deploy without a backup. "
+                "Run `matriarch migrate deploy` first.",
+                reason=Reason.TARGET_NOT_EMPTY,
+            )
+
+    def show_progress(progress: DeployProgress) -> None:
+        tracker.note = progress.migration or "waiting for another deploy"
+
+    files = read_migrations(directory)
+    async with open_database(url) as database:
+        if not check_only:
+            await deploy(database, files, progress=show_progress, before_changes=require_no_rows)
+        elif (await read_plan(database, files)).pending:
+            raise Refused(
+                "--check writes nothing, but it needs the schema, and migrations are pending. Deploy them with "
+                "`matriarch migrate deploy`, or omit --check: the move runs the same check before it writes rows.",
+                reason="SchemaMissing",
+            )
 
 
 @contextmanager
