@@ -10,7 +10,9 @@ from collections.abc import Mapping
 
 import typer
 
-from matriarch.cli.terminal import usage
+from matriarch.cli.terminal import call_or_exit, usage
+from matriarch.common.database_url import is_sqlite_url
+from matriarch.common.errors import Refused
 
 _STORE = {
     "endpoint": "--endpoint requires a store URL. In Kubernetes, the cluster's spec.backup.stores sets the endpoint.",
@@ -24,6 +26,7 @@ BACKUP: Mapping[str, str] = {
     "database": "--database requires --url. In Kubernetes, a Backup always includes all databases.",
     "unencrypted": "--unencrypted requires --url. In Kubernetes, set the cluster's spec.backup.encryption.",
     "compress": "--compress and --no-compress require --url. In Kubernetes, set the cluster's spec.backup.compression.",
+    "same_database": "--same-database requires --url with a SQLite file.",
     "level": "--level requires --url. In Kubernetes, the compression level of a physical backup is fixed.",
 }
 """Options that `matriarch backup NAME` rejects."""
@@ -98,6 +101,73 @@ DRILL: Mapping[str, str] = {
 """Options that `matriarch drill SCHEDULE` rejects."""
 
 
+def _not_for_sqlite(why: str, **flags: str) -> dict[str, str]:
+    return {name: f"{flag} does not apply to SQLite: {why}." for name, flag in flags.items()}
+
+
+_ONE_DATABASE = _not_for_sqlite("a file holds one database", database="--database")
+_KUBERNETES = _not_for_sqlite(
+    "without NAME, the command runs here and not in Kubernetes",
+    namespace="--namespace",
+    wait="--wait or --no-wait",
+)
+
+BACKUP_SQLITE: Mapping[str, str] = {
+    **_ONE_DATABASE,
+    **_KUBERNETES,
+    **_not_for_sqlite(
+        "a backup is always the whole file, as one object",
+        method="--method",
+        form="--format",
+        pgdata="--pgdata",
+        jobs="--jobs",
+        level="--level",
+        incremental="--incremental",
+        max_increments="--max-increments",
+    ),
+    "timeout": "--timeout requires NAME, in Kubernetes.",
+}
+"""Options that `matriarch backup --url file:PATH` rejects."""
+
+RESTORE_SQLITE: Mapping[str, str] = {
+    **_ONE_DATABASE,
+    **_KUBERNETES,
+    **_not_for_sqlite(
+        "a restore always unpacks and checks the whole file",
+        amcheck="--amcheck or --no-amcheck",
+        trust_source="--trust-source",
+        accept_suspect="--accept-suspect",
+        jobs="--jobs",
+        reuse="--reuse",
+    ),
+    **_not_for_sqlite(
+        "without Kubernetes there is no point-in-time recovery; choose a backup with --backup",
+        **{
+            name: f"--{name.replace('_', '-')}"
+            for name in ("target", "target_time", "target_lsn", "target_xid", "target_name", "wal_archive")
+        },
+        restore_command="--restore-command",
+    ),
+    **{name: RESTORE_TO[name] for name in ("new", "skip_safety_backup", "application")},
+    "timeout": "--timeout requires NAME, in Kubernetes.",
+}
+"""Options that `matriarch restore --store S --to file:PATH` rejects."""
+
+DRILL_SQLITE: Mapping[str, str] = {
+    **_ONE_DATABASE,
+    **_not_for_sqlite("a drill restores only the backup", wal_archive="--wal-archive"),
+    **_not_for_sqlite("a drill always compares every index with its table", heapallindexed="--heapallindexed"),
+}
+"""Options that `matriarch drill --store S` rejects for a SQLite backup."""
+
+
+def is_sqlite(url: str | None) -> bool:
+    """Return whether `url` names a SQLite file. Exit with a usage error if it is a file name without `file:`."""
+    if url is not None and ":" not in url and "=" not in url and url.endswith((".db", ".sqlite", ".sqlite3")):
+        usage(f"{url} is not a URL. For a SQLite file, write file:{url}.")
+    return url is not None and is_sqlite_url(url)
+
+
 def given(context: typer.Context, name: str) -> bool:
     """Return whether the option is on the command line, even with its default value."""
     source = context.get_parameter_source(name)
@@ -106,6 +176,11 @@ def given(context: typer.Context, name: str) -> bool:
 
 def refuse(context: typer.Context, refused: Mapping[str, str]) -> None:
     """Exit with a usage error if any of these options is on the command line."""
+    call_or_exit(lambda: require_absent(context, refused))
+
+
+def require_absent(context: typer.Context, refused: Mapping[str, str]) -> None:
+    """Like `refuse`, but raise Refused (Usage), for use inside `terminal.run`."""
     for name, why in refused.items():
         if given(context, name):
-            usage(why)
+            raise Refused(why, reason="Usage")

@@ -117,6 +117,12 @@ def find(store: Store, wanted: str, kind: Kind | None = None) -> FullManifest:
         newest = _sequence(broken.key).isdecimal() and int(_sequence(broken.key)) == catalog.newest_sequence
         if broken.id == wanted_id or (wanted == "latest" and newest):
             raise broken.error
+    if kind == "physical" and any(m.body.sqlite is not None for m in catalog.manifests):
+        raise Refused(
+            "The store holds SQLite backups, which cannot become a PostgreSQL data directory. Restore one to a file, "
+            "such as file:./dev.db; `matriarch move` then copies its data into PostgreSQL.",
+            reason=Reason.WRONG_ENGINE,
+        )
     chosen = [m for m in catalog.manifests if wanted != "latest" or kind in (None, m.body.kind)]
     if not chosen and catalog.manifests:
         raise Refused(f"The store holds no complete {kind} backup.", reason=Reason.BACKUP_NOT_FOUND)

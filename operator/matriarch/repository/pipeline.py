@@ -17,7 +17,9 @@ from typing import Literal, Self
 
 from isal import isal_zlib
 
+from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.repository.crypto.format import CHUNK_LOG2, Header, Opener, Sealer
 from matriarch.repository.crypto.keys import Dek
@@ -192,6 +194,20 @@ def unpack(store: Store, wanted: DataObject, dek: Dek | None, context: dict[str,
         raise _corrupt(wanted, "its SHA-256 does not match the manifest")
     if text_size != wanted.text_size or text.hexdigest() != (wanted.text_root or wanted.text_sha256):
         raise _corrupt(wanted, "its content does not match the manifest")
+
+
+def check_stored(store: Store, wanted: DataObject, tracker: ProgressTracker, stop: StopFlag) -> None:
+    """Read the object and compare its SHA-256, without decrypting it. Raises Corrupt (ObjectCorrupt, ObjectMissing)."""
+    digest = hashlib.sha256()
+    with store.read(wanted.path) as pieces:
+        for piece in pieces:
+            stop.check()
+            digest.update(piece)
+            tracker.add(len(piece))
+    if digest.hexdigest() != wanted.stored_sha256:
+        raise Corrupt(
+            f"The SHA-256 of the object {wanted.path} does not match the manifest.", reason=Reason.OBJECT_CORRUPT
+        )
 
 
 def _inflate(packed: Iterator[bytes], wanted: DataObject) -> Iterator[bytes]:

@@ -31,7 +31,9 @@ from matriarch.decide.backup.chain import MAX_INCREMENTS
 def backup(
     context: typer.Context,
     name: Name = None,
-    url: Annotated[str | None, typer.Option("--url", help="Server to back up: postgresql://user@host/database")] = None,
+    url: Annotated[
+        str | None, typer.Option("--url", help="Database to back up: postgresql://user@host/database or file:./dev.db")
+    ] = None,
     store: Store = None,
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
@@ -55,16 +57,39 @@ def backup(
     max_increments: Annotated[
         int, typer.Option("--max-increments", min=1, max=100, help="Incremental backups between full ones.")
     ] = MAX_INCREMENTS,
+    same_database: Annotated[
+        bool, typer.Option("--same-database", help="Continue a store that holds the backups of another SQLite file.")
+    ] = False,
     namespace: Namespace = None,
     wait: Wait = True,
     timeout: Timeout = 86400.0,
     output: Json = "text",
 ) -> None:
-    """Back up a cluster or any PostgreSQL server.
+    """Back up a cluster, any PostgreSQL server or a SQLite file.
 
-    Give NAME for a cluster in Kubernetes, or --url and --store for any other server.
+    Give NAME for a cluster in Kubernetes, or --url and --store for any other database.
     """
     as_json = wants_json(output)
+    if url is not None and modes.is_sqlite(url):
+        if name is not None or store is None:
+            usage("Specify --url and --store, without NAME, as in --url file:./dev.db --store ./backups.")
+        modes.refuse(context, modes.BACKUP_SQLITE)
+        from matriarch.cli.standalone import sqlite
+
+        sqlite.backup(
+            url,
+            store,
+            endpoint=endpoint,
+            key_files=key_file or [],
+            unencrypted=unencrypted,
+            compress=compress,
+            same_database=same_database,
+            max_rate=parse_rate(max_rate),
+            as_json=as_json,
+        )
+        return
+    if same_database:
+        usage(modes.BACKUP["same_database"])
     if method not in ("logical", "physical"):
         usage(f"--method must be logical or physical, not {method}.")
     if form not in ("plain", "directory") or (form == "directory" and method != "logical"):
@@ -174,7 +199,7 @@ def verify(
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
     against: Annotated[
-        str | None, typer.Option("--against", help="Compare the backup with the server at this URL.")
+        str | None, typer.Option("--against", help="Compare the backup with the database at this URL.")
     ] = None,
     recovery: Annotated[
         bool, typer.Option("--recovery", help="Show the recovery window without reading any backup.")
@@ -196,7 +221,7 @@ def verify(
     Exits with 1 if anything is damaged, missing or different.
     """
     rate = parse_rate(max_rate)
-    if rate is not None and (recovery or against is not None):
+    if rate is not None and (recovery or (against is not None and not modes.is_sqlite(against))):
         usage("--max-rate cannot be combined with --recovery or --against, which read no backup data.")
     if recovery:
         if against is not None or backup_id is not None or quick or everything:
@@ -272,20 +297,31 @@ def expire(
         int | None,
         typer.Option("--window-days", min=0, max=36500, help="Also keep the WAL of this many recent days."),
     ] = None,
+    keep_days: Annotated[
+        int | None, typer.Option("--keep-days", min=1, max=36500, help="Keep the SQLite backups of this many days.")
+    ] = None,
+    keep_count: Annotated[
+        int | None, typer.Option("--keep-count", min=1, help="Keep this many of the newest good SQLite backups.")
+    ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")] = False,
     output: Json = "text",
 ) -> None:
-    """Delete archived WAL that precedes every physical backup.
+    """Delete old SQLite backups, or archived WAL that precedes every physical backup.
 
-    The first run marks the files. A run at least an hour later deletes them.
+    For SQLite, a backup is deleted unless --keep-days or --keep-count keeps it. The newest good backup is always kept,
+    and without either option, so is every backup.
+
+    For PostgreSQL, the first run marks the WAL files. A run at least an hour later deletes them.
     """
-    from matriarch.cli.standalone import archive
+    from matriarch.cli.standalone import retention
 
-    archive.expire(
+    retention.expire(
         store,
         endpoint=endpoint,
         key_files=key_file or [],
         window_days=window,
+        keep_days=keep_days,
+        keep_count=keep_count,
         dry_run=dry_run,
         as_json=wants_json(output),
     )

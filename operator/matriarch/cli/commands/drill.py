@@ -9,15 +9,18 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from matriarch.cli import terminal
+import typer
+
+from matriarch.cli import modes, terminal
 from matriarch.cli.kubernetes.cluster import call
 from matriarch.cli.standalone.context import cluster_store, format_progress, read_keys
 from matriarch.cli.terminal import Exit, note, show, show_json
-from matriarch.common.cancellation import StopFlag
+from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.jsonclass import encode
 from matriarch.engines.postgresql.drill import run as engine
 from matriarch.engines.postgresql.drill.job_handlers import summarize_drill
+from matriarch.engines.sqlite import drill as sqlite_engine
 from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
 from matriarch.jobs.spec import JobSpec
 from matriarch.kube.client import Kube, Object
@@ -86,10 +89,11 @@ def find_drill_record(schedule: Object, wish: str) -> Mapping[str, Any] | None:
 
 
 def run_local_drill(
-    store: str, backup_id: str, *, endpoint: str | None, key_files: list[Path], folder: Path | None, archive: bool,
-    queries: list[str], database: str, heapallindexed: bool, allow_unencrypted: bool, timeout: float, as_json: bool,
+    context: typer.Context, store: str, backup_id: str, *, endpoint: str | None, key_files: list[Path],
+    folder: Path | None, archive: bool, queries: list[str], database: str, heapallindexed: bool,
+    allow_unencrypted: bool, timeout: float, as_json: bool,
 ) -> None:  # fmt: skip
-    """Run a drill locally, which needs the PostgreSQL binaries. `queries` act like drill queries without `expect`."""
+    """Run a drill locally. `queries` act like drill queries without `expect`."""
     stop, clock = StopFlag(), engine.Clock()
 
     async def work() -> tuple[DrillResult, str]:
@@ -109,13 +113,20 @@ def run_local_drill(
             timeout=timeout,
             allow_unencrypted=allow_unencrypted,
         )
+        if found.body.sqlite is not None:
+            modes.require_absent(context, modes.DRILL_SQLITE)
+            done = await in_thread(lambda: sqlite_engine.drill(task, place, keys, clock, stop))
+            return done, sqlite_engine.summarize_drill(done)
         whole = JobSpec(
             task="drill", cluster=ClusterIdentity(namespace="", name="", uid=""), store=spec, drill=task
         )  # a drill writes nothing to the store, so it needs no identity
-        return await engine.drill(whole, task, place, keys, clock, stop), task.method
+        done = await engine.drill(whole, task, place, keys, clock, stop)
+        return done, summarize_drill(done, task.method)
 
-    done, method = terminal.run(work(), line=lambda: format_progress(clock), stop=stop.set)
+    done, summary = terminal.run(work(), line=lambda: format_progress(clock), stop=stop.set)
+    for warning in clock.warnings:
+        note(f"warning: {terminal.printable(warning)}")
     if as_json:
         show_json(encode(done))
         return
-    show(terminal.printable(summarize_drill(done, method)))
+    show(terminal.printable(summary))

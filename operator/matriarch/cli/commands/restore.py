@@ -41,7 +41,9 @@ def restore(
     new: Annotated[str | None, typer.Option("--as", help="Name of the new cluster.")] = None,
     store: Store = None,
     backup_id: BackupId = "latest",
-    to: Annotated[str | None, typer.Option("--to", help="postgresql:// URL of the target, as a superuser.")] = None,
+    to: Annotated[
+        str | None, typer.Option("--to", help="The target: a postgresql:// URL of a superuser, or file:./dev.db.")
+    ] = None,
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
     database: Databases = None,
@@ -111,13 +113,16 @@ def restore(
     timeout: Timeout = 86400.0,
     output: Json = "text",
 ) -> None:
-    """Restore a backup into a cluster, a server or a directory.
+    """Restore a backup into a cluster, a server, a directory or a SQLite file.
 
     In Kubernetes, give NAME, --from, and either --in-place or --as (new cluster). Without Kubernetes, give --store,
-    with --to for a logical backup or --to-directory for a physical one.
+    with --to for a logical or SQLite backup, or --to-directory for a physical one.
     """
     as_json, rate = wants_json(output), parse_rate(max_rate)
     points = {"time": target_time, "lsn": target_lsn, "xid": target_xid, "name": target_name}
+    to_sqlite = store is not None and modes.is_sqlite(to)
+    if to_sqlite:
+        modes.refuse(context, modes.RESTORE_SQLITE)
     if reuse is not None and to_directory is None:
         usage("--reuse copies files into a new data directory and requires --to-directory DIR.")
     if store is not None:
@@ -153,6 +158,23 @@ def restore(
             )
             return
         assert to is not None
+        if to_sqlite:
+            from matriarch.cli.standalone import sqlite
+
+            sqlite.restore(
+                store,
+                backup_id,
+                to,
+                endpoint=endpoint,
+                key_files=key_file or [],
+                in_place=in_place,
+                drop_old=drop_old,
+                allow_unencrypted=allow_unencrypted,
+                max_rate=rate,
+                yes=yes,
+                as_json=as_json,
+            )
+            return
         modes.refuse(context, modes.RESTORE_TO)
         from matriarch.cli.standalone import logical_restore
         from matriarch.engines.postgresql.server import Server
@@ -240,7 +262,8 @@ def drill(
     """Test a backup by restoring it into a temporary instance.
 
     The drill checks and times the restore of a schedule's newest good backup, or of a backup in a store. With --store
-    it runs locally, needs the PostgreSQL binaries, and cannot run as root. Exits with 1 if the drill fails.
+    it runs locally; a PostgreSQL backup then needs the PostgreSQL binaries and a user other than root. Exits with 1 if
+    the drill fails.
     """
     from matriarch.cli.commands import drill as drills
 
@@ -248,6 +271,7 @@ def drill(
         usage("Specify either SCHEDULE, for a BackupSchedule in Kubernetes, or --store.")
     if store is not None:
         drills.run_local_drill(
+            context,
             store,
             backup_id,
             endpoint=endpoint,

@@ -10,11 +10,13 @@ from matriarch.cli import terminal
 from matriarch.cli.standalone.context import cluster_store, parse_store, read_keys
 from matriarch.cli.standalone.recovery_window import print_recovery, recovery_json
 from matriarch.cli.terminal import Exit, note, show, show_json
+from matriarch.common.errors import Refused
 from matriarch.common.progress import size
 from matriarch.decide.backup.wal_retention import ExpiryAction, Step
 from matriarch.engines.postgresql.wal_archive import expire as engine
 from matriarch.engines.postgresql.wal_archive.restorable import Restorable, restorable
 from matriarch.postgres.lsn import format_lsn
+from matriarch.repository.ownership import holds_sqlite
 from matriarch.repository.stores.factory import open_store
 
 
@@ -81,6 +83,11 @@ def _describe_step(turn: ExpiryAction, *, dry_run: bool) -> str:
 def show_recovery(store: str, *, endpoint: str | None, key_files: list[Path], as_json: bool) -> None:
     async def work() -> Restorable:
         where = open_store(await asyncio.to_thread(cluster_store, store, endpoint))
+        if await asyncio.to_thread(holds_sqlite, where):
+            raise Refused(
+                "--recovery applies only to PostgreSQL's WAL archive. `matriarch backups` lists the SQLite backups.",
+                reason="Usage",
+            )
         return await asyncio.to_thread(restorable, where, read_keys(key_files))
 
     found = terminal.run(work(), line=lambda: "inspecting the WAL archive")

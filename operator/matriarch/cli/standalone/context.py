@@ -19,8 +19,6 @@ from matriarch.common.jsonclass import encode
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
 from matriarch.common.throttle import Throttle
-from matriarch.engines.postgresql.dump import backup as engine
-from matriarch.engines.postgresql.server import Server
 from matriarch.jobs.spec import BackupTask
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import Manifest, OpenedManifest
@@ -101,6 +99,10 @@ def backup(
     url: str, store: str, *, endpoint: str | None, key_files: list[Path], unencrypted: bool, compress: bool,
     directory: bool, jobs: int, max_rate: int | None, databases: list[str], as_json: bool,
 ) -> None:  # fmt: skip
+    # Imported here, so that the SQLite commands do not load the PostgreSQL engine.
+    from matriarch.engines.postgresql.dump import backup as engine
+    from matriarch.engines.postgresql.server import Server
+
     stop, tracker = start_tracking(max_rate)
 
     async def work() -> tuple[OpenedManifest, tuple[str, ...], Store]:
@@ -176,6 +178,7 @@ def describe(manifest: Manifest) -> dict[str, Any]:
         "tables": body.tables,
         "rows": body.rows,
         "warnings": list(body.warnings),
+        **({} if body.sqlite is None else {"engine": "sqlite", "sqlite": encode(body.sqlite)}),
         **({} if body.directory is None else {"directory": encode(body.directory)}),
         **({} if body.physical is None else {"physical": encode(body.physical), "suspect": body.suspect}),
     }

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 from typing import NamedTuple
 
-from matriarch.cli import terminal
+from matriarch.cli import modes, terminal
 from matriarch.cli.standalone.context import (
     cluster_store,
     describe,
@@ -17,14 +17,15 @@ from matriarch.cli.standalone.context import (
 )
 from matriarch.cli.standalone.recovery_window import print_recovery, recovery_json
 from matriarch.cli.terminal import Exit, note, show, show_json
+from matriarch.common.database_url import sqlite_path
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.dump.database import translate_errors
 from matriarch.engines.postgresql.load import loader, restore
-from matriarch.engines.postgresql.logical.fingerprint import Difference
 from matriarch.engines.postgresql.server import Server, Session
 from matriarch.engines.postgresql.wal_archive.restorable import Restorable, restorable
+from matriarch.engines.sqlite.compare import compare as compare_sqlite
 from matriarch.repository import catalog, lineage, manifest_reader, ownership
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.keys import Kek
@@ -59,6 +60,9 @@ def backups(store: str, *, endpoint: str | None, key_files: list[Path], as_json:
                 "damaged": [{"manifest": b.key, "error": str(b.error)} for b in known.broken],
             }
         )
+    elif known.manifests and all(m.body.sqlite is not None for m in known.manifests):
+        head = ("BACKUP", "FINISHED", "SIZE", "STORED", "ROWS", "DATABASE", "STATE")
+        show(terminal.table(head, (_sqlite_row(m, states[m.body.id]) for m in known.manifests)))
     elif known.manifests:
         rows = [
             (m.body.name, _type(m), terminal.ago(m.body.finished), size(m.body.size), size(m.body.stored_size),
@@ -78,6 +82,21 @@ def backups(store: str, *, endpoint: str | None, key_files: list[Path], as_json:
         note(f"damaged: {broken.error}")
     if known.broken or not all(state.usable for state in states.values()):
         raise SystemExit(Exit.DEGRADED)
+
+
+def _sqlite_row(manifest: Manifest, state: _State) -> tuple[str, ...]:
+    body = manifest.body
+    assert body.sqlite is not None
+    where = body.origin.cluster or body.sqlite.path
+    return (
+        body.name,
+        terminal.ago(body.finished),
+        size(body.size),
+        size(body.stored_size),
+        str(body.rows),
+        where,
+        state.text,
+    )
 
 
 def _type(manifest: Manifest) -> str:
@@ -117,12 +136,17 @@ def verify(
     stop, tracker = start_tracking(max_rate)
 
     below: list[str] = []
+    file = sqlite_path(against) if against is not None and modes.is_sqlite(against) else None
     place = terminal.run(asyncio.to_thread(cluster_store, store, endpoint), line=lambda: "looking for backups")
 
-    async def check() -> tuple[OpenedManifest, dict[str, list[Difference]]]:
+    async def check() -> tuple[OpenedManifest, dict[str, list[str]]]:
         keys = read_keys(key_files)
         where = open_store(place, stop)
         opened = await asyncio.to_thread(manifest_reader.find_trusted, where, backup_id, keys, allow_unencrypted, None)
+        if against is not None:
+            manifest_reader.require_engine(opened, sqlite=file is not None)
+        if file is not None:
+            return opened, {file.name: await asyncio.to_thread(compare_sqlite, where, opened, file, tracker, stop)}
         if opened.body.kind == "physical":
             if against is not None:
                 raise Refused(
@@ -139,9 +163,9 @@ def verify(
         await asyncio.to_thread(loader.check_object, where, opened, tracker, stop)
         return opened, {}
 
-    async def work() -> tuple[OpenedManifest, dict[str, list[Difference]], Restorable | None]:
+    async def work() -> tuple[OpenedManifest, dict[str, list[str]], Restorable | None]:
         opened, differences = await check()
-        if against is not None:
+        if against is not None or opened.body.sqlite is not None:
             return opened, differences, None
         tracker.step("Checking the WAL")
         return (
@@ -151,23 +175,25 @@ def verify(
         )
 
     opened, differences, reach = terminal.run(work(), line=lambda: format_progress(tracker), stop=stop.set)
-    found = {name: [str(d) for d in some] for name, some in differences.items() if some}
+    found = {name: some for name, some in differences.items() if some}
     if as_json:
         tables = [
             {"database": d.name, "schema": t.schema, "table": t.name, "rows": t.rows, "hash": t.hash}
             for d in opened.details.databases
             for t in d.tables
         ]
+        tables += [{"table": t.name, "rows": t.rows} for t in opened.details.sqlite_tables]
         recovery = {} if reach is None else {"recovery": recovery_json(reach)}
         show_json({**describe(opened.manifest), "differences": found, "tables": tables, **recovery})
     elif against is None:
-        what = "SQL" if opened.body.physical is None else "files"
+        what = "database" if opened.body.sqlite else "SQL" if opened.body.physical is None else "files"
         show(f"{opened.body.name} is intact: verified every byte of {size(opened.body.size)} of {what}.")
         if below:
             note(f"the backups that it depends on are also intact: {', '.join(below)}")
         if opened.body.suspect:
             note("Suspect: pages failed their checksums during the backup, so it does not count as a good backup")
-        note("No other backup and no WAL was read. Omit --backup and --quick to verify the whole store.")
+        others = "No other backup" if opened.body.sqlite else "No other backup and no WAL"
+        note(f"{others} was read. Omit --backup and --quick to verify the whole store.")
         if reach is not None:
             print_recovery(reach)
     elif not found:
@@ -177,20 +203,20 @@ def verify(
         )
     for name, some in found.items():
         for difference in some:
-            note(f"differs: database {name}, {difference}")
+            note(terminal.printable(f"differs: database {name}, {difference}"))
     if found or (reach is not None and reach.recovery.gaps):
         raise SystemExit(Exit.DEGRADED)
 
 
-async def _compare(server: Server, opened: OpenedManifest, tracker: ProgressTracker) -> dict[str, list[Difference]]:
+async def _compare(server: Server, opened: OpenedManifest, tracker: ProgressTracker) -> dict[str, list[str]]:
     tracker.step("Comparing", tables_total=opened.details.tables)
-    found: dict[str, list[Difference]] = {}
+    found: dict[str, list[str]] = {}
     for database in opened.details.databases:
         session: Session = await server.connect(database.name, name="matriarch verify")
         try:
             with translate_errors():
                 async with session.transaction(isolation="repeatable_read", readonly=True):
-                    found[database.name] = await restore.compare_database(session, database, tracker)
+                    found[database.name] = [str(d) for d in await restore.compare_database(session, database, tracker)]
         finally:
             await session.close(timeout=5)
     return found

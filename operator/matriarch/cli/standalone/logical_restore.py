@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from matriarch.cli import terminal
-from matriarch.cli.standalone.context import cluster_store, format_progress, read_keys, start_tracking
+from matriarch.cli.standalone.context import cluster_store, format_progress, parse_store, read_keys, start_tracking
 from matriarch.cli.terminal import note, show, show_json
 from matriarch.common.jsonclass import encode
 from matriarch.engines.postgresql import subscriptions
@@ -15,7 +15,9 @@ from matriarch.engines.postgresql.load import restore
 from matriarch.engines.postgresql.load.request import RestoreRequest
 from matriarch.engines.postgresql.server import Server, choose_server
 from matriarch.jobs.spec import RestoreTask
+from matriarch.repository.manifest_reader import find_trusted, require_engine
 from matriarch.repository.names import new_id
+from matriarch.repository.ownership import holds_sqlite
 from matriarch.repository.stores.factory import open_store
 
 
@@ -29,6 +31,9 @@ def restore_to(
     async def work() -> Any:
         keys = read_keys(key_files)
         server = Server.from_url(to)
+        top = open_store(parse_store(store, endpoint), stop)
+        if await asyncio.to_thread(holds_sqlite, top):  # no server is needed to refuse this
+            require_engine(await asyncio.to_thread(find_trusted, top, backup_id, keys, allow_unencrypted), sqlite=False)
         await choose_server([server], "any")  # test the connection before spending minutes on the store
         where = await asyncio.to_thread(cluster_store, store, endpoint, stop)
         request = RestoreRequest(

@@ -44,7 +44,7 @@ def print_report(found: StoreVerification, *, named: bool) -> None:
         show(f"{found.address}:")
     if found.backups:
         rows = [
-            (b.name, b.kind, b.finished, size(b.stored_size), _state(one))
+            (b.name, "sqlite" if b.sqlite else b.kind, b.finished, size(b.stored_size), _state(one))
             for one in found.backups
             for b in (one.manifest.body,)
         ]

@@ -6,7 +6,6 @@ checked only by size.
 
 from __future__ import annotations
 
-import hashlib
 import json
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -24,6 +23,7 @@ from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek, key_for_slot
 from matriarch.repository.manifest import FullManifest, Manifest
+from matriarch.repository.pipeline import check_stored
 from matriarch.repository.stores.base import Store
 
 UNOPENED = {
@@ -116,17 +116,8 @@ def describe_unreadable(store: Store, error: Unavailable) -> str:
 
 def _compare_sealed(store: Store, manifest: Manifest, tracker: ProgressTracker, stop: StopFlag) -> None:
     """Check a backup without its key: the first object by digest, the others by size. Raises Corrupt."""
-    wanted, digest = manifest.body.object, hashlib.sha256()
-    tracker.step("Comparing", bytes_total=wanted.stored_size)
-    with store.read(wanted.path) as pieces:
-        for piece in pieces:
-            stop.check()
-            digest.update(piece)
-            tracker.add(len(piece))
-    if digest.hexdigest() != wanted.stored_sha256:
-        raise Corrupt(
-            f"The SHA-256 of the object {wanted.path} does not match the manifest.", reason=Reason.OBJECT_CORRUPT
-        )
+    tracker.step("Comparing", bytes_total=manifest.body.object.stored_size)
+    check_stored(store, manifest.body.object, tracker, stop)
     if not catalog.is_complete(store, manifest):
         raise Corrupt("One of its objects is missing or has the wrong size.", reason=Reason.OBJECT_MISSING)
 

@@ -1,8 +1,8 @@
 """Back up a SQLite database as a file.
 
 SQLite's backup API copies the database in one step, within one read transaction, so a busy writer cannot make it start
-over. The copy is checked while it is compressed, encrypted and uploaded. The stored object is then read back in full,
-and the manifest is written last.
+over. The copy is checked while it is compressed, encrypted and uploaded. The stored object is then read back and
+compared by its SHA-256, and the manifest is written last.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from matriarch.repository.crypto.keys import Dek, Kek
 from matriarch.repository.manifest import FORMAT, OpenedManifest, object_context
 from matriarch.repository.manifest_body import Body, Details, Encryption, Origin, SqliteFile, SqliteTable
 from matriarch.repository.names import BackupName
-from matriarch.repository.pipeline import CHUNK, Packer, unpack
+from matriarch.repository.pipeline import CHUNK, Packer, check_stored
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import PART_OF_MANY, ObjectExists, Store, clock_warnings
 
@@ -115,9 +115,8 @@ def _require_same_database(request: BackupRequest, tables: list[str]) -> list[st
             "database a directory or prefix of its own. If this file replaces that one, add --same-database.",
             reason=Reason.PREFIX_OWNED_BY_ANOTHER,
         )
-    if any(table.name not in tables for table in previous.details.sqlite_tables) and not identity.has_most_tables(
-        previous, tables
-    ):
+    lost = {table.name for table in previous.details.sqlite_tables} - set(tables)
+    if lost and not identity.has_most_tables(previous, tables):
         return [f"The database lacks most tables of the previous backup, {newest.body.name}."]
     return []
 
@@ -167,11 +166,9 @@ def _store_copy(
                 reason=Reason.STORE_UNAVAILABLE,
             ) from None
 
-    tracker.step("Verifying", bytes_total=size)
+    tracker.step("Verifying", bytes_total=stored.stored_size)
     try:
-        for chunk in unpack(store, stored, dek, context):
-            request.stop.check()
-            tracker.add(len(chunk))
+        check_stored(store, stored, tracker, request.stop)
     except MatriarchError:
         with contextlib.suppress(MatriarchError):
             marker.check()  # if another attempt took over, the object may be its own

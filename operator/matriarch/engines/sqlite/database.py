@@ -53,7 +53,7 @@ def translate_errors(what: Path | str) -> Iterator[None]:
             "a reader must be able to create files there.",
             reason=Reason.PERMISSION_DENIED,
         ) from None
-    except (apsw.Error, OSError) as error:
+    except (apsw.Error, OSError, UnicodeError) as error:
         if isinstance(error, apsw.FullError) or getattr(error, "errno", None) in (errno.ENOSPC, errno.EDQUOT):
             raise Refused(f"There is not enough free space for {what}.", reason=Reason.NO_ROOM) from None
         raise Unavailable(f"Cannot use {what}: {error}.", reason=Reason.SOURCE_UNAVAILABLE) from error
@@ -92,6 +92,10 @@ def open_copy(path: Path, stop: StopFlag | None = None, vfs: str | None = None) 
 def interrupt_on(connection: apsw.Connection, stop: StopFlag | None) -> None:
     if stop is not None:
         connection.set_progress_handler(stop.is_set, _STEPS_BETWEEN_POLLS)
+
+
+def is_empty(connection: apsw.Connection) -> bool:
+    return not connection.execute("SELECT count(*) FROM sqlite_schema").get
 
 
 def table_names(connection: apsw.Connection) -> list[str]:

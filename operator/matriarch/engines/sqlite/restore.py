@@ -133,7 +133,7 @@ def _check_target(path: Path, task: RestoreTask) -> None:
         in_use.require_unused(path)
         if task.mode == "new" and path.stat().st_size:
             with database.open_database(path) as connection:
-                if connection.execute("SELECT count(*) FROM sqlite_schema").get:
+                if not database.is_empty(connection):
                     raise Refused(
                         f"{path} already holds a database. Restore in place, or to another file.",
                         reason=Reason.TARGET_NOT_EMPTY,
