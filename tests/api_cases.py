@@ -5,9 +5,10 @@ from __future__ import annotations
 from tests.api_manifests import DEMOTION_TOKEN, GCS, S3, Bad, Object
 from tests.refused_backups import BACKUPS
 from tests.refused_clusters import CLUSTERS
+from tests.refused_migrations import MIGRATIONS
 from tests.refused_replication import REPLICATION
 
-BAD: tuple[Bad, ...] = (*CLUSTERS, *REPLICATION, *BACKUPS)
+BAD: tuple[Bad, ...] = (*CLUSTERS, *REPLICATION, *BACKUPS, *MIGRATIONS)
 
 GOOD: tuple[tuple[str, str, Object], ...] = (
     (

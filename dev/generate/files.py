@@ -19,10 +19,11 @@ from dev.generate.reference import page
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.backup.spec import Backup
 from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.api.migration import Migration
 from matriarch.api.model import GROUP, Resource
 from matriarch.api.restore import Restore
 
-KINDS: tuple[type[Resource], ...] = (DatabaseCluster, Backup, BackupSchedule, Restore)
+KINDS: tuple[type[Resource], ...] = (DatabaseCluster, Backup, BackupSchedule, Restore, Migration)
 
 ROOT = Path(__file__).parents[2]
 HEALTH = "manifests/argocd/health.lua"

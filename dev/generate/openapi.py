@@ -99,11 +99,31 @@ HEALTH = _object({
     ),
     "conditions": _list(_object({"type": _SURE, "status": _SURE, "reason": _SURE, "message": _TEXT})),
 })  # fmt: skip
+_NAMES = _about(_list(_SURE), "Names. A long list is cut.")
+MIGRATIONS = _object({
+    "upToDate": _about(_FLAG, "Whether the cluster has Migrations, and all of them are deployed."),
+    "cluster": _SURE,
+    "namespace": _SURE,
+    "migrations": _list(_object({
+        "name": _about(_SURE, "The name of the Migration resource."),
+        "upToDate": _FLAG,
+        "state": _STATE,
+        "reason": _TEXT,
+        "message": _SURE,
+        "checked": _about(_TIME, "When the latest run finished."),
+        "backup": _about(_TEXT, "The Backup taken before the deploy."),
+        "appliedCount": _NUMBER,
+        "pendingCount": _NUMBER,
+        "latest": _about(_TEXT, "The newest applied migration."),
+        **dict.fromkeys(("pending", "failed", "changed", "missing", "outOfOrder", "invalidIndexes"), _NAMES),
+    })),
+})  # fmt: skip
 PROBLEM = _object(
     {"reason": _about(_SURE, "A machine-readable code."), "message": _about(_SURE, "A human-readable explanation.")}
 )
 SCHEMAS: Mapping[str, Schema] = {
-    "Backup": BACKUP, "Restore": RESTORE, "Backups": BACKUPS, "Health": HEALTH, "Problem": PROBLEM,
+    "Backup": BACKUP, "Restore": RESTORE, "Backups": BACKUPS, "Health": HEALTH, "Migrations": MIGRATIONS,
+    "Problem": PROBLEM,
 }  # fmt: skip
 
 
@@ -211,6 +231,7 @@ def document() -> Schema:
             },
             f"{responses.BACKUPS}/{{name}}": _watched("Get a backup", "Backup", one, wrong),
             f"{responses.RESTORES}/{{name}}": _watched("Get a restore", "Restore", one, wrong),
+            responses.MIGRATIONS: _watched("Get the migration status", "Migrations", where, wrong),
         },
         "components": {
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},

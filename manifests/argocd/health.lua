@@ -26,6 +26,7 @@ local worth = {
   VolumePressure = "True",
   InstanceWarnings = "True",
   Restoring = "True",
+  IndexesValid = "False",
 }
 local found, notes = {}, {}
 for _, condition in ipairs(status.conditions or {}) do

@@ -13,7 +13,7 @@ metadata:
   name: backups
 rules:
   - apiGroups: [matriarch.dev]
-    resources: [databaseclusters, backups, backupschedules, restores]
+    resources: [databaseclusters, backups, backupschedules, restores, migrations]
     verbs: [get, list]
   - apiGroups: [matriarch.dev]
     resources: [backups]

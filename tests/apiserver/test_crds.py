@@ -14,6 +14,7 @@ from dev.kubectl import Kubectl, KubectlError
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.backup.spec import Backup
 from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.api.migration import Migration
 from matriarch.api.model import QUANTITY, Resource
 from matriarch.api.restore import Restore
 from tests.api_cases import BAD, GOOD
@@ -25,7 +26,9 @@ if TYPE_CHECKING:
 
     from dev.apiserver import ApiServer
 
-MODELS: dict[str, type[Resource]] = {m.__name__: m for m in (DatabaseCluster, Backup, BackupSchedule, Restore)}
+MODELS: dict[str, type[Resource]] = {
+    m.__name__: m for m in (DatabaseCluster, Backup, BackupSchedule, Restore, Migration)
+}
 SAMPLES = sorted((PROJECT / "manifests/samples").glob("*.yaml"))
 
 

@@ -318,6 +318,7 @@ BUILT = {
     ("replace", "Secret"),  # cluster/certificates.py
     ("create", "DatabaseCluster"),  # restore/reconcile.py: the new cluster
     ("create", "Backup"),  # restore/reconcile.py: the safety backup
+    ("create", "Restore"),  # migration/children.py
     ("create", "Event"),  # kube/events.py
     ("apply_status", "DatabaseCluster"),  # status.py
     ("patch", "Backup"),  # jobs/run_once.py
@@ -329,7 +330,7 @@ BUILT = {
 
 
 def test_no_right_is_more_than_is_needed(rights: set[tuple[str, str, str]]) -> None:
-    roots = ("DatabaseCluster", "Backup", "BackupSchedule", "Restore")
+    roots = ("DatabaseCluster", "Backup", "BackupSchedule", "Restore", "Migration")
     needed = {_right(kind, verb) for kind in OWNED for verb in ("get", "list", "watch", "create", "patch", "delete")}
     needed |= {_right(kind, verb) for kind in roots for verb in ("get", "list", "watch")}
     needed |= {_right(kind, "update", "/finalizers") for kind in roots}  # owner references that block deletion

@@ -131,7 +131,7 @@ async def callers(world: World) -> Callers:
         "metadata": {"name": "editor"},
         "rules": [{
             "apiGroups": ["matriarch.dev"],
-            "resources": ["databaseclusters", "backups", "backupschedules", "restores"],
+            "resources": ["databaseclusters", "backups", "backupschedules", "restores", "migrations"],
             "verbs": ["get", "list", "create"],
         }],
     }  # fmt: skip
@@ -212,6 +212,27 @@ async def test_backups_are_listed_and_well_or_not(world: World, web: Replicas, c
     looked = await web.ask("GET", f"{BACKUPS}?action=health", callers.editor)
     assert "BackupHealthy" in {c["type"] for c in looked.body["conditions"]}
     assert looked.status == (200 if looked.body["healthy"] else 503)
+
+
+async def test_migration_status_is_up_to_date_only_for_the_current_spec(
+    world: World, web: Replicas, callers: Callers
+) -> None:
+    path = "/api/database/migrations/status"
+    await world.cluster()
+    assert (await web.ask("GET", path, callers.nobody)).status == 403
+    none = await web.ask("GET", path, callers.editor)
+    assert (none.status, none.body["upToDate"], none.body["migrations"]) == (200, False, [])
+    for name, cluster in (("shop", "orders"), ("other", "billing")):
+        await world.make("Migration", name, {"cluster": cluster, "source": {"image": {"name": "shop:1"}}})
+    ready = {"type": "Ready", "status": "True", "reason": "UpToDate", "lastTransitionTime": "2026-03-01T02:00:00Z"}
+    status = {"observedGeneration": 1, "conditions": [ready], "history": {"appliedCount": 3, "latest": "003_c"}}
+    target = {"name": "shop", "namespace": world.namespace}
+    await world.kube.apply_status({"kind": "Migration", "metadata": target, "status": status}, manager="test")
+    found = (await web.ask("GET", path, callers.editor)).body
+    assert found["upToDate"]
+    assert [(m["name"], m["appliedCount"], m["latest"]) for m in found["migrations"]] == [("shop", 3, "003_c")]
+    await world.kube.patch("Migration", world.namespace, "shop", {"spec": {"source": {"image": {"name": "shop:2"}}}})
+    assert not (await web.ask("GET", path, callers.editor)).body["upToDate"]
 
 
 async def test_a_restore_in_place_is_the_whole_procedure(world: World, web: Replicas, callers: Callers) -> None:

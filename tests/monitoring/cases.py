@@ -306,4 +306,11 @@ CASES = (
         "matriarch_objectives_missed",
         "A recovery of prod/orders would miss its RPO or RTO.",
     ),
+    _flag(
+        "MatriarchMigrationFailed",
+        "critical",
+        "matriarch_migration_failed",
+        "Migration shop of prod/orders has stopped and needs manual intervention.",
+        {**PLACE, "migration": "shop"},
+    ),
 )

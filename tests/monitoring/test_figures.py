@@ -23,6 +23,7 @@ from matriarch.controller.health import Health
 from matriarch.controller.metrics import backup as metrics_backup
 from matriarch.controller.metrics import cluster as metrics_cluster
 from matriarch.controller.metrics.registry import FORMAT, HELP, METRICS
+from matriarch.controller.migration.status import migration_gauges
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.schedule import drill_status
 from tests.monitoring.cases import RESOURCE
@@ -63,13 +64,16 @@ _LABEL = re.compile(r'(\w+)="([^"]*)"')
 async def exported(monkeypatch: pytest.MonkeyPatch) -> str:
     """The answer to a scrape of an active controller: of two clusters, all is well with one, nothing with the other; a
     third has no primary."""
-    for name in ("reconciles", "events", "clusters", "schedules", "seen"):
+    for name in ("reconciles", "events", "clusters", "schedules", "migrations", "seen"):
         monkeypatch.setattr(METRICS, name, type(getattr(METRICS, name))())
     METRICS.reconciles["DatabaseCluster", "ok"] += 1
     METRICS.events["Pod"] += 1
     for name, well in (("orders", False), ("billing", True)):
         METRICS.clusters["prod", name] = _of_cluster(name, well=well)
         METRICS.schedules["prod", name, "nightly"] = _of_schedule(well=well)
+        METRICS.migrations["prod", name, "shop"] = migration_gauges(
+            {"phase": "Complete" if well else "Failed", "history": {"pendingCount": 0 if well else 2}}
+        )
     feed = EventHandlers(lambda key, seconds: None, ["DatabaseCluster"], ("", ""))
     for name, conditions in CONDITIONS.items():
         await feed._resource({"type": "MODIFIED"}, _shown(name, conditions))
@@ -134,6 +138,8 @@ def test_every_alert_fires_for_the_cluster_that_is_ill_and_for_no_other(engine: 
             about["cluster"] = "lost"
         if ", schedule)" in rule.spec["expr"]:
             about["schedule"] = "nightly"
+        if ", migration)" in rule.spec["expr"]:
+            about["migration"] = "shop"
         if "kind" in rule.spec["expr"]:
             about = dict(RESOURCE)
         told = {key: _filled(text, about) for key, text in rule.spec["annotations"].items()}

@@ -3,12 +3,13 @@ kind: ClusterRole
 metadata:
   name: matriarch
 rules:
-  # Users write these resources. The operator also creates a schedule's Backups and a Restore's new cluster.
+  # Users write these resources. The operator also creates a schedule's Backups, a Restore's new cluster,
+  # and the Backup and Restore of a Migration.
   - apiGroups: [matriarch.dev]
-    resources: [databaseclusters, backups, backupschedules, restores]
+    resources: [databaseclusters, backups, backupschedules, restores, migrations]
     verbs: [get, list, watch]
   - apiGroups: [matriarch.dev]
-    resources: [databaseclusters, backups]
+    resources: [databaseclusters, backups, restores]
     verbs: [create]
   - apiGroups: [matriarch.dev]
     resources: [backups]
@@ -18,11 +19,11 @@ rules:
     resources: [restores]
     verbs: [patch]
   - apiGroups: [matriarch.dev]
-    resources: [databaseclusters/status, backups/status, backupschedules/status, restores/status]
+    resources: [databaseclusters/status, backups/status, backupschedules/status, restores/status, migrations/status]
     verbs: [get, patch]
   # Needed to set blockOwnerDeletion where the API server enforces owner reference permissions.
   - apiGroups: [matriarch.dev]
-    resources: [databaseclusters/finalizers, backups/finalizers, backupschedules/finalizers, restores/finalizers]
+    resources: [databaseclusters/finalizers, backups/finalizers, backupschedules/finalizers, restores/finalizers, migrations/finalizers]
     verbs: [update]
   # The objects that make up a cluster. Each cluster's Role gives its agents some of these permissions for its own
   # objects, and the operator can grant only permissions that it has.

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from matriarch.jobs.drill_spec import DrillTask
+from matriarch.jobs.migration_spec import MigrateTask, RehearseTask
 from matriarch.jobs.spec import BackupTask, MaintenanceTask, RecoverTask, RestoreTask, Task, VerifyTask
 from matriarch.repository.spec import Retention
 
@@ -116,6 +117,21 @@ KINDS = (
         label="tend",
         store="delete",
         memory="1Gi",  # the archive's listing takes about half a KiB per file: enough for over a million files
+    ),
+    JobKind(
+        task="migrate",
+        payload=MigrateTask,
+        handler="matriarch.migrations.job_handlers:run_migrate",
+        entry_point="matriarch.backup.job",
+        label="migrate",
+        store=None,
+    ),
+    JobKind(
+        task="rehearse",
+        payload=RehearseTask,
+        handler="matriarch.migrations.job_handlers:run_rehearsal",
+        entry_point="matriarch.backup.job",
+        label="rehearse",
     ),
 )
 

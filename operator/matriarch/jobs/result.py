@@ -14,6 +14,7 @@ from typing import Literal
 from matriarch.common.jsonclass import LEFT_OUT, decode, encode
 from matriarch.common.reasons import Reason
 from matriarch.jobs.drill_spec import DrillResult
+from matriarch.jobs.migration_spec import MigrationResult, shortened
 from matriarch.jobs.spec import Exit
 from matriarch.repository.spec import KnownManifest
 
@@ -170,7 +171,7 @@ class Result:
 
     ok: bool
     task: str  # the JobSpec's task, or UNKNOWN_TASK
-    reason: Reason
+    reason: str  # a Reason, or one of the task's own
     message: str
     retryable: bool = False
     backup: BackupResult | None = None
@@ -183,6 +184,7 @@ class Result:
     tend: MaintenanceResult | None = None
     going: tuple[ExpiringBackup, ...] = ()  # the backups that expire next, soonest first; may be truncated
     going_count: int | None = None  # the total number of expiring backups
+    migration: MigrationResult | None = field(default=None, metadata=LEFT_OUT)
 
     def to_json(self) -> str:
         """Serialize the result, dropping warnings and shortening the message and the lists until it fits."""
@@ -193,6 +195,8 @@ class Result:
                 return text
             if result.warnings:
                 result = dataclasses.replace(result, warnings=result.warnings[:-1])
+            elif result.migration is not None and (fewer := shortened(result.migration)) != result.migration:
+                result = dataclasses.replace(result, migration=fewer)
             elif len(result.message) > 500:
                 result = dataclasses.replace(result, message=result.message[:499] + "…")
             elif result.going:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import enum
 import inspect
 import logging
 import pkgutil
@@ -155,9 +156,11 @@ class Job:
                     await kube.close()
 
 
-def reason_of(error: MatriarchError) -> Reason:
+def reason_of(error: MatriarchError) -> str:
+    """Return the error's reason if it is a Reason or belongs to another enumeration, and otherwise InternalError."""
+    reason = getattr(error, "reason", "")
     try:
-        return Reason(getattr(error, "reason", ""))
+        return reason if isinstance(reason, enum.StrEnum) else Reason(reason)
     except ValueError:
         return Reason.INTERNAL
 

@@ -29,13 +29,14 @@ from matriarch.common.errors import Refused
 from matriarch.common.jsonclass import LEFT_OUT, decode, encode
 from matriarch.common.reasons import Reason
 from matriarch.jobs.drill_spec import DrillTask
+from matriarch.jobs.migration_spec import MigrateTask, RehearseTask
 from matriarch.repository.spec import ClusterIdentity, ExpectedStore, Retention, StoreSpec
 
 ENVIRONMENT = "MATRIARCH_JOB"
 TLS_FOLDER = "/etc/matriarch/tls"
 KEY_FOLDER = "/etc/matriarch/key"
 
-Task = Literal["backup", "restore", "recover", "verify", "retain", "drill", "tend"]
+Task = Literal["backup", "restore", "recover", "verify", "retain", "drill", "tend", "migrate", "rehearse"]
 
 
 class Exit(enum.IntEnum):
@@ -195,6 +196,8 @@ class JobSpec:
     retain: Retention | None = None
     drill: DrillTask | None = None
     tend: MaintenanceTask | None = None
+    migrate: MigrateTask | None = field(default=None, metadata=LEFT_OUT)
+    rehearse: RehearseTask | None = field(default=None, metadata=LEFT_OUT)
 
     def __post_init__(self) -> None:
         if self.payload is None:

@@ -70,6 +70,7 @@ KINDS: Mapping[str, Kind] = _table(
     Kind("Backup", GROUP, VERSION, "backups"),
     Kind("BackupSchedule", GROUP, VERSION, "backupschedules"),
     Kind("Restore", GROUP, VERSION, "restores"),
+    Kind("Migration", GROUP, VERSION, "migrations"),
 )
 
 

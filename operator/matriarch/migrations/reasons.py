@@ -23,6 +23,7 @@ class MigrationReason(enum.StrEnum):
     REHEARSAL_FAILED = "RehearsalFailed"
     # A migration started and did not finish. `Failure.outcome` says what it left behind.
     FAILED = "MigrationFailed"
+    COMMAND_FAILED = "CommandFailed"  # the user's own tool
     LOCK_TIMEOUT = "LockTimeout"  # includes deadlocks and serialization failures
     STATEMENT_TIMEOUT = "StatementTimeout"
     CONNECTION_LOST = "ConnectionLost"

@@ -42,6 +42,7 @@ async def restored_copy(
     allow_unencrypted: bool = False,
     tracker: ProgressTracker | None = None,
     stop: StopFlag | None = None,
+    loopback: bool = False,
 ) -> AsyncIterator[str]:
     """Restore a logical or SQLite backup below `scratch`, yield the copy's URL, and delete the copy afterwards.
 
@@ -56,6 +57,7 @@ async def restored_copy(
             yield f"file:{folder / 'copy.db'}"
             return
         server = TemporaryServer(folder, _temporary_folder(None, cleanup))  # A socket's path must be short.
+        server.loopback_role = role if loopback else None  # for a tool in another container of the Pod
         cleanup.push_async_callback(in_thread, server.stop)
         tracker.step("Starting")
         await _start(server, opened)
@@ -71,8 +73,11 @@ async def restored_copy(
         await restore(
             RestoreRequest(store=store, servers=[server.server], keys=keys, task=task, tracker=tracker, stop=stop)
         )
-        parameters = {"host": str(server.sockets), "port": PORT} | ({"schema": schema} if schema else {})
-        yield f"postgresql://{quote(role, safe='')}@/{quote(database, safe='')}?{urlencode(parameters)}"
+        parameters = ({} if loopback else {"host": str(server.sockets), "port": PORT}) | (
+            {"schema": schema} if schema else {}
+        )
+        host = f"127.0.0.1:{PORT}" if loopback else ""
+        yield f"postgresql://{quote(role, safe='')}@{host}/{quote(database, safe='')}?{urlencode(parameters)}"
 
 
 async def _start(server: TemporaryServer, opened: OpenedManifest) -> None:

@@ -64,6 +64,7 @@ class Api:
         app.router.add_get(responses.BACKUPS, self.look)
         app.router.add_get(f"{responses.BACKUPS}/{{name}}", self.watch("Backup", responses.backup))
         app.router.add_get(f"{responses.RESTORES}/{{name}}", self.watch("Restore", responses.restore))
+        app.router.add_get(responses.MIGRATIONS, self.migrations)
         return app
 
     async def order(self, request: web.Request) -> web.Response:
@@ -96,6 +97,16 @@ class Api:
             backups = await backups_of(kube, place.namespace, place.cluster)
             restores = await kube.list("Restore", place.namespace)
         return _json(responses.backups(backups, restores, schedules, most))
+
+    async def migrations(self, request: web.Request) -> web.Response:
+        """Handle `GET` of the migration status. It responds with 200 whether or not migrations are pending."""
+        token = _token(request)
+        asked = requests.parse_query(request.query, tuple(requests.WHERE))
+        async with self._as(token) as kube:
+            place = await self._place(kube, token, asked)
+            cluster = await _cluster(kube, place)
+            found = [m for m in await kube.list("Migration", place.namespace) if m["spec"]["cluster"] == place.cluster]
+        return _json(responses.migrations(cluster, found))
 
     def watch(
         self, kind: str, told: Callable[[Object], dict[str, Any]]

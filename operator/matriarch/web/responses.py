@@ -12,6 +12,7 @@ from matriarch.repository import records
 
 BACKUPS = "/api/database/backup"
 RESTORES = "/api/database/restore"
+MIGRATIONS = "/api/database/migrations/status"
 CONDITIONS = (
     "BackupHealthy",
     "ArchivingWal",
@@ -139,6 +140,36 @@ def health(cluster: Object, schedules: Iterable[Object], now: datetime) -> dict[
         if archive is not None
         else None,
         "conditions": [{key: c.get(key) for key in ("type", "status", "reason", "message")} for c in conditions],
+    }
+
+
+def migrations(cluster: Object, found: Iterable[Object]) -> dict[str, Any]:
+    """Return the state of a cluster's Migrations. `upToDate` is false if there is none, because nothing is known."""
+    entries = [_migration(obj) for obj in sorted(found, key=lambda obj: obj["metadata"]["name"])]
+    return {
+        "upToDate": bool(entries) and all(entry["upToDate"] for entry in entries),
+        "cluster": cluster["metadata"]["name"],
+        "namespace": cluster["metadata"]["namespace"],
+        "migrations": entries,
+    }
+
+
+def _migration(obj: Object) -> dict[str, Any]:
+    status, ready = records.status(obj), _condition(obj, "Ready")
+    current = status.get("observedGeneration") == obj["metadata"]["generation"]
+    history = status.get("history") or {}
+    lists = ("pending", "failed", "changed", "missing", "outOfOrder")
+    return {
+        "name": obj["metadata"]["name"],
+        "upToDate": current and ready.get("status") == "True",
+        "state": (status.get("phase") if current else None) or "Pending",
+        "reason": ready.get("reason"),
+        "message": ready.get("message") or "",
+        "checked": (status.get("run") or {}).get("finishedAt"),
+        "backup": status.get("backup"),
+        **{key: history.get(key) for key in ("appliedCount", "pendingCount", "latest")},
+        **{key: history.get(key) or [] for key in lists},
+        "invalidIndexes": status.get("invalidIndexes") or [],
     }
 
 

@@ -13,12 +13,15 @@ from dev.host import PROJECT
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.backup.spec import Backup
 from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.api.migration import Migration
 from matriarch.api.model import Resource, refusals
 from matriarch.api.restore import Restore
 from matriarch.postgres.config.parameters import validate
 from matriarch.resources.services import MEMBER_PORTS
 
-MODELS: dict[str, type[Resource]] = {m.__name__: m for m in (DatabaseCluster, Backup, BackupSchedule, Restore)}
+MODELS: dict[str, type[Resource]] = {
+    m.__name__: m for m in (DatabaseCluster, Backup, BackupSchedule, Restore, Migration)
+}
 SAMPLES = sorted((PROJECT / "manifests/samples").glob("*.yaml"))
 
 
@@ -33,7 +36,7 @@ def test_a_sample_is_explained_and_right(path: Path) -> None:
         if obj["kind"] == "Secret":
             assert all("fill-in" in value for value in obj["stringData"].values()), "no sample holds a secret"
             continue
-        if obj["kind"] in {"ServiceAccount", "Role", "RoleBinding", "NetworkPolicy", "Service"}:
+        if obj["kind"] in {"ServiceAccount", "Role", "RoleBinding", "NetworkPolicy", "Service", "ConfigMap"}:
             continue
         read = MODELS[obj["kind"]].model_validate(obj)
         assert refusals(read) == []

@@ -20,6 +20,8 @@ SCHEDULE_LABEL = "matriarch.dev/schedule"
 SCHEDULED_FOR = "matriarch.dev/scheduled-for"
 RESTORE = "matriarch.dev/restore"
 """The annotation on a safety Backup that holds the name of its Restore."""
+MIGRATION = "matriarch.dev/migration"
+"""The annotation on the Backup before a deploy that holds the name of its Migration."""
 
 
 def backup_job(
@@ -32,7 +34,7 @@ def backup_job(
     metadata, status = backup["metadata"], backup["status"]
     primary = backup["spec"].get("target") == "primary"
     # A safety backup must read the primary, because a standby may not have replayed every acknowledged commit.
-    all_of_it = primary and RESTORE in (metadata.get("annotations") or {})
+    all_of_it = primary and not {RESTORE, MIGRATION}.isdisjoint(metadata.get("annotations") or {})
     write, read = f"{around.name}-rw", f"{around.name}-ro"
     prefer: job_spec.Prefer = "primary-only" if all_of_it else "primary" if primary else "standby"
     server = job_spec.ServerSpec(hosts=(write,) if primary else (read, write), prefer=prefer)

@@ -11,6 +11,7 @@ from matriarch.decide.jobs import JobFacts, JobState, Result
 from matriarch.jobs import result as job_result
 from matriarch.kube.client import Object
 from matriarch.resources.job import CONTAINER
+from matriarch.resources.migration_job import SOURCE_CONTAINER, TOOL_CONTAINER
 
 log = logging.getLogger(__name__)
 
@@ -153,8 +154,12 @@ def _report(pod: Object) -> job_result.Result | None:
 def _waiting(pod: Object, now: datetime) -> str:
     """Return a sentence that explains why the Pod is not running, or an empty string if nothing is unusual."""
     status, name = pod.get("status") or {}, pod["metadata"]["name"]
-    for container in status.get("containerStatuses") or ():
-        if container.get("name") != CONTAINER:  # an injected sidecar, which the Job does not need
+    for container in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
+        if container.get("name") not in (
+            CONTAINER,
+            SOURCE_CONTAINER,
+            TOOL_CONTAINER,
+        ):  # an injected sidecar, which the Job does not need
             continue
         waits = (container.get("state") or {}).get("waiting") or {}
         reason = waits.get("reason")

@@ -52,6 +52,8 @@ HELP: Mapping[str, str] = {
     "matriarch_drill_replay_seconds": "Duration of WAL replay in the latest successful drill.",
     "matriarch_drill_rpo_seconds": "Data loss window (RPO) measured by the latest successful drill.",
     "matriarch_drill_rto_seconds": "Time until the data was usable (RTO) in the latest successful drill.",
+    "matriarch_migration_failed": "1 if a Migration has stopped and needs manual intervention.",
+    "matriarch_migration_pending": "Migrations that are not applied yet.",
     "matriarch_objective_rpo_seconds": "The RPO set in the spec.",
     "matriarch_objective_rto_seconds": "The RTO set in the spec.",
     "matriarch_objectives_missed": "1 if the condition ObjectivesMet is False.",
@@ -77,6 +79,9 @@ class Metrics:
     schedules: dict[tuple[str, str, str], dict[str, float]] = field(default_factory=dict)
     """Gauges for stalled schedules and for drills, by namespace, cluster and schedule."""
 
+    migrations: dict[tuple[str, str, str], dict[str, float]] = field(default_factory=dict)
+    """Gauges by namespace, cluster and Migration."""
+
     seen: dict[Place, ClusterMetrics] = field(default_factory=dict)
     """The metrics of every DatabaseCluster, from its last watch event.
 
@@ -97,6 +102,10 @@ class Metrics:
         """Drop a schedule's metrics for all clusters. Its cluster is unknown once it is deleted or changed."""
         for key in [k for k in self.schedules if (k[0], k[2]) == (namespace, name)]:
             del self.schedules[key]
+
+    def forget_migration(self, namespace: str, name: str) -> None:
+        for key in [k for k in self.migrations if (k[0], k[2]) == (namespace, name)]:
+            del self.migrations[key]
 
     def text(self, gauges: dict[str, float], failing: Mapping[Key, float]) -> str:
         """Render all metrics.
@@ -136,6 +145,7 @@ class Metrics:
         yield from _gauges(("namespace", "cluster"), {place: cluster.gauges for place, cluster in seen})
         yield from _gauges(("namespace", "cluster"), self.clusters)
         yield from _gauges(("namespace", "cluster", "schedule"), self.schedules)
+        yield from _gauges(("namespace", "cluster", "migration"), self.migrations)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Scale the application's workloads to zero during an in-place Restore, and scale them back afterwards.
+"""Scale the application's workloads to zero during an in-place Restore or a Migration, and scale them back afterwards.
 
 The write that stops a workload also records its replica count on the workload, so no state is kept elsewhere. Once the
 Restore has finished or been deleted, whichever reconcile notices first restores the count, even after a controller
@@ -15,6 +15,7 @@ from matriarch.api.restore import Restore
 from matriarch.common.errors import MatriarchError
 from matriarch.controller.backup.context import is_finished
 from matriarch.controller.env import Env
+from matriarch.decide.migration.plan import holds_application
 from matriarch.decide.restore.facts import Workload
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, NotFound
@@ -22,7 +23,7 @@ from matriarch.resources.names import MANAGED_BY
 
 KINDS = ("Deployment", "StatefulSet")
 STOPPED_BY = "matriarch.dev/stopped-by"
-"""The label that holds the uid of the Restore that stopped the workload."""
+"""The label that holds the uid of the Restore or Migration that stopped the workload."""
 REPLICAS = "matriarch.dev/replicas-before"
 """The annotation that holds the workload's replica count from before it was stopped."""
 
@@ -98,7 +99,7 @@ async def stop(env: Env, namespace: str, workload: Workload, uid: str) -> None:
 
 
 async def restart_workloads(env: Env, namespace: str | None, *, done: str = "") -> None:
-    """Restart the workloads whose Restore has finished, has been deleted, or has the uid `done`.
+    """Restart the workloads whose Restore or Migration has finished, has been deleted, or has the uid `done`.
 
     A `namespace` of None means all namespaces. A workload that fails to start does not block the others, and the last
     error is raised at the end.
@@ -106,9 +107,10 @@ async def restart_workloads(env: Env, namespace: str | None, *, done: str = "") 
     stopped = await _stopped(env, namespace)
     if not stopped:
         return
-    going_on, failure = await running_restores(env, namespace) - {done}, None
+    active = await running_restores(env, namespace) | await _running_migrations(env, namespace)
+    failure = None
     for kind, obj in stopped:
-        if obj["metadata"]["labels"][STOPPED_BY] not in going_on:
+        if obj["metadata"]["labels"][STOPPED_BY] not in active - {done}:
             try:
                 await _start(env, kind, obj)
             except MatriarchError as e:
@@ -146,4 +148,18 @@ async def running_restores(env: Env, namespace: str | None) -> frozenset[str]:
         r["metadata"]["uid"]
         for r in restores
         if not is_finished(r) and not r["metadata"].get("deletionTimestamp") and (r.get("spec") or {}).get("inPlace")
+    )
+
+
+async def _running_migrations(env: Env, namespace: str | None) -> frozenset[str]:
+    """Return the uids of the Migrations whose current step needs the application stopped."""
+    try:
+        migrations = await env.kube.list("Migration", namespace)
+    except (Forbidden, NotFound):  # the CRDs or the RBAC are from a release without this kind
+        return frozenset()
+    return frozenset(
+        m["metadata"]["uid"]
+        for m in migrations
+        if holds_application(((m.get("status") or {}).get("run") or {}).get("step"))
+        and not m["metadata"].get("deletionTimestamp")
     )

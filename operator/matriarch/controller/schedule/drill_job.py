@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 
-from matriarch.api.backup.drill import Drill
+from matriarch.api.backup.drill import Drill, DrillStorage
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.backup.spec import Backup
 from matriarch.common.errors import Refused
@@ -62,7 +62,7 @@ def drill_templates(
     asked = drill.resources
     return made, DrillJobTemplate(
         timeout=timeout,
-        volume=_volume(drill, parsed),
+        volume=drill_volume(drill.storage, parsed),
         requests=dict((asked.requests if asked else None) or {}),
         limits=dict((asked.limits if asked else None) or {}),
     )
@@ -126,10 +126,10 @@ def archive_behind(around: BackupContext, backup: Object) -> int | None:
     return cluster.status.wal_archive.oldest_pending_seconds or 0
 
 
-def _volume(drill: Drill, backup: Backup) -> DrillVolume:
+def drill_volume(asked: DrillStorage | None, backup: Backup) -> DrillVolume:
+    """Return the volume for a temporary copy of the backup."""
     size = restored_size(backup.status)
     room = size * (PHYSICAL_ROOM if backup.spec.method == "physical" else LOGICAL_ROOM) + WAL
-    asked = drill.storage
     return DrillVolume(
         size=(asked.size if asked else None) or str(room),
         needed=size,

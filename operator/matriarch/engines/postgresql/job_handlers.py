@@ -38,7 +38,7 @@ async def run_backup(job: Job, task: BackupTask) -> Result:
     try:
         result = await _back_up(job, task)
     except MatriarchError as error:
-        if reason_of(error) is Reason.STORE_FULL:  # leftovers may be the cause: free space for the next attempt
+        if reason_of(error) == Reason.STORE_FULL:  # leftovers may be the cause: free space for the next attempt
             with contextlib.suppress(MatriarchError):
                 await _sweep(job, task)
         raise

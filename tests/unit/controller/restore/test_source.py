@@ -16,8 +16,7 @@ from matriarch.common.reasons import Reason
 from matriarch.controller.backup.job import SCHEDULE_LABEL
 from matriarch.controller.restore.source import RestoreSourceState, source_of, wait_for_retention
 from matriarch.controller.restore.status import restore_status
-from matriarch.controller.schedule.drill_job import _DRILL as DEFAULTS
-from matriarch.controller.schedule.drill_job import PHYSICAL_ROOM, WAL, _volume
+from matriarch.controller.schedule.drill_job import PHYSICAL_ROOM, WAL
 from matriarch.decide.restore.facts import Mode, Step
 from matriarch.decide.restore.plan import plan_restore
 from matriarch.jobs.result import Result
@@ -52,7 +51,7 @@ async def test_an_incremental_backup_needs_room_for_what_it_inherits(physical: d
     restore = Restore.model_validate({"metadata": {"name": "r", "namespace": "prod", "uid": "u"}, "spec": spec})
     env: Any = SimpleNamespace(kube=SimpleNamespace(get=get))
     assert (await source_of(restore, env)).size == size
-    drilled = _volume(DEFAULTS, Backup.model_validate(found))
+    drilled = drill_volume(None, Backup.model_validate(found))
     assert (drilled.needed, int(drilled.size)) == (size, size * PHYSICAL_ROOM + WAL)
 
 

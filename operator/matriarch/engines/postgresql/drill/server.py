@@ -38,6 +38,8 @@ class TemporaryServer:
 
     folder: Path
     sockets: Path
+    loopback_role: str | None = None
+    """A role that may also connect to 127.0.0.1 without a password. Use this only in a Pod's own network."""
     _process: subprocess.Popen[bytes] | None = field(default=None, repr=False)
     _working: subprocess.Popen[str] | None = field(default=None, repr=False)  # The running initdb or other tool.
     _stopped: bool = False
@@ -73,11 +75,14 @@ class TemporaryServer:
 
     async def _start(self, preload: Sequence[str]) -> None:
         control = parse_controldata(await asyncio.to_thread(self._tool, "pg_controldata", ["-D", str(self.data)]))
-        for name, text in (("drill.conf", ""), ("hba", HBA), ("ident", "")):
+        hba = HBA if self.loopback_role is None else f'{HBA}host all "{self.loopback_role}" 127.0.0.1/32 trust\n'
+        for name, text in (("drill.conf", ""), ("hba", hba), ("ident", "")):
             (self.folder / name).write_text(text)
         self.sockets.mkdir(mode=0o700, parents=True, exist_ok=True)
         prepared = control.critical.get("max_prepared_transactions", 0)
         chosen = settings(str(self.sockets), str(self.folder / "hba"), str(self.folder / "ident"), prepared, preload)
+        if self.loopback_role is not None:
+            chosen = {**chosen, "listen_addresses": "127.0.0.1"}
         arguments = [find_tool("postgres"), "-D", str(self.data), "-c", f"config_file={self.folder / 'drill.conf'}"]
         for name, value in chosen.items():
             arguments += ["-c", f"{name}={value}"]

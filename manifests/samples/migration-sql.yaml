@@ -1,0 +1,22 @@
+# Numbered SQL files from a ConfigMap. Adding a key deploys it. To build the ConfigMap from a folder:
+#   kubectl create configmap reports-schema --from-file=migrations/
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: reports-schema
+data:
+  001_reports.sql: |
+    CREATE TABLE report (id integer PRIMARY KEY, title text NOT NULL);
+  002_report_author.sql: |
+    ALTER TABLE report ADD COLUMN author text;
+---
+apiVersion: matriarch.dev/v1alpha1
+kind: Migration
+metadata:
+  name: reports
+spec:
+  cluster: orders
+  tool: sql
+  source:
+    configMap:
+      name: reports-schema

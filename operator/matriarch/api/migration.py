@@ -1,0 +1,300 @@
+"""The Migration resource: keeps a cluster's schema up to date with the migrations in an image or a ConfigMap.
+
+Unlike a Backup or a Restore it is level-triggered. Every change starts a new run, which deploys what is pending.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, ClassVar, Literal
+
+from pydantic import Field
+
+from matriarch.api.backup.drill import DrillResources, DrillStorage
+from matriarch.api.backup.stores import StoreName
+from matriarch.api.cluster.spec import SecretName
+from matriarch.api.model import (
+    LIST_ATOMIC,
+    ClusterName,
+    Column,
+    Int64,
+    Kind,
+    Model,
+    ObjectName,
+    Resource,
+    Rule,
+    SecretKey,
+    Time,
+    list_map,
+)
+from matriarch.api.restore import ApplicationSelector
+from matriarch.api.status import AGE, MESSAGE, READY, Failure, Status, Step
+
+MigrationName = Annotated[str, Field(min_length=1, max_length=255)]
+Strings = Annotated[list[str], Field(max_length=100, json_schema_extra=LIST_ATOMIC)]
+
+
+class ImageSource(Model):
+    """An image that contains the migrations, usually the application's own. It needs `sh` and `cp`."""
+
+    name: Annotated[str, Field(min_length=1, max_length=512, pattern=r"^\S+$")]
+    """The image. Use a new tag or digest for each release: pushing to the same tag starts no run."""
+    path: Annotated[str, Field(min_length=1, max_length=1024)] | None = None
+    """The migrations folder, absolute or relative to the image's working directory. Defaults to `prisma/migrations`."""
+    pull_secrets: Annotated[list[SecretName], Field(max_length=8, json_schema_extra=list_map("name"))] | None = None
+    """Image pull Secrets, in addition to the cluster's."""
+
+
+class ConfigMapSource(Model):
+    """A ConfigMap with one key per migration, such as `20250709035454_init.sql`."""
+
+    name: ObjectName
+    """Name of the ConfigMap, in the same namespace."""
+
+
+class MigrationSource(Model):
+    """Where the migrations come from. Set exactly one of `image` and `configMap`."""
+
+    image: ImageSource | None = None
+    config_map: ConfigMapSource | None = None
+
+    rules: ClassVar[tuple[Rule, ...]] = (
+        Rule(
+            cel="has(self.image) != has(self.configMap)",
+            message="set exactly one of image and configMap",
+            broken=lambda s: (s.image is None) == (s.config_map is None),
+        ),
+    )
+
+
+class SecretKeyRef(Model):
+    """One key of a Secret in this namespace."""
+
+    name: ObjectName
+    """Name of the Secret."""
+    key: SecretKey
+    """The key that holds the value."""
+
+
+class CommandVariable(Model):
+    """An environment variable of `command`."""
+
+    name: Annotated[str, Field(min_length=1, max_length=253, pattern=r"^[A-Za-z_][A-Za-z0-9_]*$")]
+    """Name of the variable."""
+    value: Annotated[str, Field(max_length=4096)] | None = None
+    """The value. Together with `secretKeyRef`, it is used only in the rehearsal."""
+    secret_key_ref: SecretKeyRef | None = None
+    """The value for the deploy. A rehearsal never receives it."""
+
+
+class MigrationBackup(Model):
+    """The backup that is taken before each deploy."""
+
+    store: StoreName | None = None
+    """A store in the cluster's `spec.backup.stores`. Defaults to the first."""
+    enabled: bool | None = None
+    """Set to false to deploy without a backup, as in development. Defaults to true."""
+
+
+class RehearsalSettings(Model):
+    """Resources of the temporary copy on which migrations are rehearsed."""
+
+    resources: DrillResources | None = None
+    storage: DrillStorage | None = None
+
+
+class MigrationSpec(Model):
+    """What to deploy, and the safeguards."""
+
+    cluster: ClusterName
+    """The DatabaseCluster, in the same namespace. Migrations run in its application database, as the owner."""
+    source: MigrationSource
+    tool: Literal["prisma", "sql", "command"] | None = None
+    """`prisma` (default) runs Prisma migrations without Node.js, `sql` runs numbered files, and `command` runs the
+    image's own tool.
+    """
+    command: (
+        Annotated[
+            list[Annotated[str, Field(max_length=4096)]],
+            Field(min_length=1, max_length=64, json_schema_extra=LIST_ATOMIC),
+        ]
+        | None
+    ) = None
+    """For `tool: command`, such as `[alembic, upgrade, head]`. It finds the database in DATABASE_URL."""
+    env: Annotated[list[CommandVariable], Field(max_length=64, json_schema_extra=list_map("name"))] | None = None
+    """Further environment variables for `command`."""
+    database_schema: Annotated[str, Field(min_length=1, max_length=63)] | None = None
+    """The PostgreSQL schema, like Prisma's `?schema=`. Defaults to `public`."""
+    rehearse: bool | None = None
+    """Runs the pending migrations first on a copy restored from the backup. Defaults to false."""
+    rehearsal: RehearsalSettings | None = None
+    allow_destructive: Annotated[list[MigrationName], Field(max_length=200, json_schema_extra=LIST_ATOMIC)] | None = (
+        None
+    )
+    """The migrations that may delete data. For `tool: command`, list the image. Not needed on an empty database."""
+    on_failure: Literal["keep", "restore"] | None = None
+    """`keep` (default) leaves a failed deploy as it is. `restore` returns the database to the backup."""
+    application_selector: ApplicationSelector | None = None
+    """Deployments and StatefulSets to keep stopped from before the backup until the run ends."""
+    backup: MigrationBackup | None = None
+    lock_timeout_seconds: Annotated[int, Field(ge=1, le=86_400)] | None = None
+    """How long a statement may wait for a lock. Defaults to 10."""
+    statement_timeout_seconds: Annotated[int, Field(ge=1, le=86_400)] | None = None
+    """How long one statement may run. Defaults to 3600."""
+
+    rules: ClassVar[tuple[Rule, ...]] = (
+        Rule(
+            cel="self.cluster == oldSelf.cluster",
+            message="cluster cannot change: create another Migration for the other cluster",
+            field=".cluster",
+        ),
+        Rule(
+            cel="(has(self.tool) && self.tool == 'command') == has(self.command)",
+            message="tool: command and command belong together: set both or neither",
+            broken=lambda s: (s.tool == "command") != (s.command is not None),
+        ),
+        Rule(
+            cel="!has(self.command) || (has(self.source.image) && !has(self.source.image.path))",
+            message="command runs in source.image and finds its own migrations: set source.image without path",
+            field=".source",
+            broken=lambda s: s.command is not None and (s.source.image is None or s.source.image.path is not None),
+        ),
+        Rule(
+            cel="!has(self.env) || has(self.command)",
+            message="env applies only to tool: command: remove it",
+            field=".env",
+            broken=lambda s: s.env is not None and s.command is None,
+        ),
+        Rule(
+            cel="!has(self.onFailure) || self.onFailure != 'restore' || has(self.applicationSelector)",
+            message="onFailure: restore needs applicationSelector, because a restore would discard what the running "
+            "application wrote after the backup",
+            field=".onFailure",
+            broken=lambda s: s.on_failure == "restore" and s.application_selector is None,
+        ),
+        Rule(
+            cel="!has(self.backup) || !has(self.backup.enabled) || self.backup.enabled || "
+            "!((has(self.rehearse) && self.rehearse) || (has(self.onFailure) && self.onFailure == 'restore'))",
+            message="rehearse and onFailure: restore need the backup: remove backup.enabled",
+            field=".backup",
+            broken=lambda s: not s.backs_up and (s.rehearse or s.on_failure == "restore"),
+        ),
+    )
+
+    @property
+    def backs_up(self) -> bool:
+        return self.backup is None or self.backup.enabled is not False
+
+
+class MigrationHistory(Model):
+    """The database's history compared with the source. Long lists are cut; the Job's log has them in full."""
+
+    applied_count: int | None = None
+    latest: str | None = None
+    """The newest applied migration."""
+    pending_count: int | None = None
+    pending: Strings | None = None
+    failed: Strings | None = None
+    """Migrations that started and did not finish. They block every deploy until they are resolved."""
+    changed: Strings | None = None
+    """Applied migrations whose file has been edited since."""
+    missing: Strings | None = None
+    """Applied migrations that the source lacks."""
+    out_of_order: Strings | None = None
+    """Pending migrations that sort before an applied one."""
+
+
+class StatementFinding(Model):
+    """A pending statement that deletes data or blocks a table."""
+
+    migration: str
+    kind: str
+    """`Destructive`, `Locking`, or `NotAtomic` if a failure can leave the migration partly applied."""
+    message: str
+
+
+class MigrationTiming(Model):
+    """What one migration did."""
+
+    name: str
+    milliseconds: Int64
+    lock: str | None = None
+    """The strongest lock held on an existing table, and that table. Measured in rehearsals."""
+    lost: Strings | None = None
+    """The tables, columns and rows that disappeared. Measured in rehearsals."""
+
+
+Timings = Annotated[list[MigrationTiming], Field(max_length=100, json_schema_extra=LIST_ATOMIC)]
+
+
+class MigrationRun(Model):
+    """The operator's record of the current or latest run."""
+
+    number: int
+    revision: str
+    """A hash of the inputs. A run starts when it changes."""
+    started_at: Time
+    finished_at: Time | None = None
+    step: str | None = None
+    """The current step; unset once the run has finished."""
+    step_started_at: Time | None = None
+    created: bool | None = None
+    """The step's Job or Restore has been seen."""
+    check_only: bool | None = None
+    """The run follows a Restore, and deploys nothing."""
+    resolve: str | None = None
+    """The value of the annotation `matriarch.dev/resolve` that this run carries out."""
+    selector: Annotated[dict[str, str], Field(max_length=16)] | None = None
+    """The labels of the application that this run stops."""
+    may_restore: bool | None = None
+    """A failed deploy is followed by a Restore. Cleared if the application is started early."""
+    restored: bool | None = None
+    error: Failure | None = None
+
+
+class MigrationStatus(Status):
+    """Observed state of the migrations."""
+
+    run: MigrationRun | None = None
+    steps: Annotated[list[Step], Field(max_length=16, json_schema_extra=list_map("name"))] = Field(default_factory=list)
+    job: str | None = None
+    """The newest Job. Its log has the full report."""
+    backup: str | None = None
+    """The Backup taken before the deploy."""
+    restore: str | None = None
+    """The Restore that followed a failed deploy."""
+    source_digest: str | None = None
+    """A hash of the migration files that were checked. Only these are rehearsed and deployed."""
+    history: MigrationHistory | None = None
+    findings: Annotated[list[StatementFinding], Field(max_length=100, json_schema_extra=LIST_ATOMIC)] | None = None
+    rehearsal: Timings | None = None
+    """The rehearsed migrations. Of many, those that lost data and the slowest are listed."""
+    deployed: Timings | None = None
+    """The migrations that the run applied. Of many, the slowest are listed."""
+    invalid_indexes: Strings | None = None
+    """Indexes that an interrupted CREATE INDEX CONCURRENTLY left unusable."""
+    resolved: str | None = None
+    """The value of `matriarch.dev/resolve` that was carried out last."""
+
+
+class Migration(Resource):
+    """The schema migrations of one application."""
+
+    about: ClassVar[Kind] = Kind(
+        kind="Migration",
+        plural="migrations",
+        short="mig",
+        columns=(
+            Column("Cluster", ".spec.cluster"),
+            READY,
+            Column("Status", ".status.conditions[?(@.type=='Ready')].reason"),
+            Column("Applied", ".status.history.appliedCount", "integer"),
+            Column("Pending", ".status.history.pendingCount", "integer"),
+            AGE,
+            Column("Latest", ".status.history.latest", priority=1),
+            Column("Backup", ".status.backup", priority=1),
+            MESSAGE,
+        ),
+    )
+
+    spec: MigrationSpec
+    status: MigrationStatus = Field(default_factory=MigrationStatus)

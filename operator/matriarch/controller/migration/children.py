@@ -1,0 +1,124 @@
+"""Build what a run of a Migration creates: its Jobs, its Backup and its Restore."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Literal
+
+from matriarch.api.backup.spec import Backup
+from matriarch.api.migration import Migration, RehearsalSettings
+from matriarch.common.errors import Refused
+from matriarch.controller.backup import store
+from matriarch.controller.backup.context import BackupContext
+from matriarch.controller.backup.job import MIGRATION
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.template import job_template, memory_limit
+from matriarch.controller.migration.gather import child_name
+from matriarch.controller.schedule.drill_job import drill_volume
+from matriarch.decide.migration.facts import Run, Step
+from matriarch.jobs.migration_spec import MigrateTask, MigrationOptions, RehearseTask
+from matriarch.kube.client import Object
+from matriarch.resources import names, sqlite
+from matriarch.resources.drill_job import FOLDER, DrillJobTemplate, drill_job
+from matriarch.resources.job import DEADLINE, job
+from matriarch.resources.migration_job import MigrationJobTemplate, migration_job
+
+
+def step_job(env: Env, found: Object, migration: Migration, run: Run, cluster: BackupContext) -> Object:
+    """Return the Job of the run's current step. Raises Refused if it cannot be built."""
+    assert run.step is not None
+    assert cluster.cluster is not None
+    is_sqlite = cluster.cluster.spec.engine == "sqlite"
+    extras = MigrationJobTemplate(spec=migration.spec, tool_memory=memory_limit("1Gi", cluster.cluster.spec.backup))
+    if run.step is Step.REHEARSE:
+        extras = replace(extras, database_volume="drill" if is_sqlite else None)
+        return migration_job(_rehearsal_job(env, found, migration, run, cluster), extras)
+    action: Literal["check", "deploy"] = "deploy" if run.step is Step.DEPLOY else "check"
+    history = migration.status.history
+    task = MigrateTask(
+        action=action,
+        options=_options(migration, pinned=action == "deploy"),
+        sqlite_path=sqlite.DATABASE_PATH if is_sqlite else None,
+        resolve=run.resolve if run.step is Step.CHECK else None,
+        applied_before=history.applied_count if history is not None and action == "deploy" else None,
+    )
+    template = job_template(env, cluster, None, task, name=child_name(migration, run, run.step), owner=found)
+    manifest = job(replace(template, account=None))
+    extras = replace(extras, deploys=action == "deploy")
+    if is_sqlite:
+        sqlite.attach_volume(manifest["spec"]["template"], cluster.name)
+        return migration_job(manifest, replace(extras, database_volume="sqlite"))
+    return migration_job(manifest, replace(extras, credentials=names.app_secret(cluster.name)))
+
+
+def _rehearsal_job(env: Env, found: Object, migration: Migration, run: Run, cluster: BackupContext) -> Object:
+    """Return a drill's Job, which can read the store and has no access to the cluster."""
+    name = child_name(migration, run)
+    backup = next((Backup.model_validate(b) for b in cluster.backups if b["metadata"]["name"] == name), None)
+    location = store.location_of(backup) if backup is not None else None
+    if backup is None or location is None or cluster.defaults is None:
+        raise Refused(f"Backup {name} was deleted before the rehearsal.")
+    task = RehearseTask(
+        options=_options(migration, pinned=True),
+        backup=backup.status.backup_name or "",
+        manifest_sha256=backup.status.manifest_sha256,
+        allow_unencrypted=location.key is None,
+        database=cluster.defaults.database,
+        role=cluster.defaults.owner,
+        folder=FOLDER,
+    )
+    settings = migration.spec.rehearsal or RehearsalSettings()
+    resources = settings.resources
+    drill = DrillJobTemplate(
+        timeout=DEADLINE,
+        volume=drill_volume(settings.storage, backup),
+        requests=(resources.requests if resources else None) or {},
+        limits=(resources.limits if resources else None) or {},
+    )
+    template = job_template(env, cluster, location, task, name=child_name(migration, run, Step.REHEARSE), owner=found)
+    return drill_job(template, drill)
+
+
+def _options(migration: Migration, *, pinned: bool) -> MigrationOptions:
+    spec, defaults = migration.spec, MigrationOptions(tool="prisma")
+    return MigrationOptions(
+        tool=spec.tool or defaults.tool,
+        flat=spec.source.config_map is not None,
+        image=spec.source.image.name if spec.source.image else "",
+        schema=spec.database_schema,
+        source_digest=migration.status.source_digest if pinned else None,
+        allow_destructive=tuple(spec.allow_destructive or ()),
+        lock_timeout=spec.lock_timeout_seconds or defaults.lock_timeout,
+        statement_timeout=spec.statement_timeout_seconds or defaults.statement_timeout,
+    )
+
+
+def backup_manifest(migration: Migration, run: Run) -> Object:
+    """Return the Backup before the deploy. It has no owner, so it outlives the Migration."""
+    spec = migration.spec
+    chosen = {"store": spec.backup.store} if spec.backup and spec.backup.store else {}
+    return {
+        "kind": "Backup",
+        "metadata": {
+            "name": child_name(migration, run),
+            "namespace": migration.metadata.namespace,
+            "labels": {names.BACKUP_OF_LABEL: spec.cluster},
+            "annotations": {MIGRATION: migration.metadata.name},
+        },
+        "spec": {"cluster": spec.cluster, "target": "primary", **chosen},
+    }
+
+
+def restore_manifest(migration: Migration, run: Run) -> Object:
+    """Return the Restore after a failed deploy. It is deleted with the Migration, when the application starts again."""
+    name, cluster, metadata = child_name(migration, run), migration.spec.cluster, migration.metadata
+    owner = {"apiVersion": migration.api_version, "kind": "Migration", "name": metadata.name, "uid": metadata.uid}
+    return {
+        "kind": "Restore",
+        "metadata": {"name": name, "namespace": metadata.namespace, "ownerReferences": [owner]},
+        "spec": {
+            "source": {"backup": {"name": name}},
+            "target": {"cluster": cluster},
+            "inPlace": {"confirm": cluster, "applicationSelector": {"matchLabels": run.selector}},
+        },
+    }

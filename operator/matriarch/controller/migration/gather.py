@@ -1,0 +1,196 @@
+"""Read everything that the next decision about a Migration needs."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from dataclasses import dataclass, replace
+
+from matriarch.api.migration import Migration
+from matriarch.api.model import refusals
+from matriarch.controller.backup import context
+from matriarch.controller.backup.context import BackupContext, is_finished
+from matriarch.controller.backup.status import parse_time
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.lifecycle import read_job
+from matriarch.controller.jobs.status import ABSENT, JobStatus, is_stuck
+from matriarch.controller.migration.status import read_run
+from matriarch.controller.restore.application import read_workloads
+from matriarch.decide.jobs import Phase, Result
+from matriarch.decide.migration.facts import JOB_STEPS, ChildFacts, MigrationFacts, Run, Step
+from matriarch.decide.migration.plan import RETRY
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.jobs.migration_spec import MigrationResult
+from matriarch.kube.client import Object
+from matriarch.resources.job import job_name
+from matriarch.resources.migration_job import SOURCE_CONTAINER
+
+RESOLVE = "matriarch.dev/resolve"
+"""The annotation that settles a failed migration: `applied/NAME` or `rolled-back/NAME`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Gathered:
+    facts: MigrationFacts
+    cluster: BackupContext
+    job: JobStatus
+    report: MigrationResult | None
+
+
+def child_name(migration: Migration, run: Run, purpose: str = "migrate") -> str:
+    """Return the name of the run's Backup or Restore or, with a step as the purpose, of that step's Job."""
+    return job_name(migration.spec.cluster, purpose.lower(), migration.metadata.uid[:6], run.number)
+
+
+async def gather(migration: Migration, env: Env) -> Gathered:
+    spec, metadata = migration.spec, migration.metadata
+    cluster = await context.gather(metadata.namespace, spec.cluster, env)
+    config_map = None
+    if spec.source.config_map is not None:
+        config_map = await env.kube.get("ConfigMap", metadata.namespace, spec.source.config_map.name)
+    run, resolve = read_run(migration.status.run), metadata.annotations.get(RESOLVE)
+    others = [r for r in cluster.restores if not _is_owned_by(r, metadata.uid)]
+    completed = [
+        r["status"].get("finishedAt") for r in others if (r.get("status") or {}).get("phase") == Phase.COMPLETE
+    ]
+    restoring = next((r["metadata"]["name"] for r in others if _is_running(r)), None)
+    facts = MigrationFacts(
+        now=cluster.now,
+        uid=metadata.uid,
+        revision=_revision(migration, cluster, config_map),
+        run=run,
+        backs_up=spec.backs_up,
+        rehearses=bool(spec.rehearse),
+        restores=spec.on_failure == "restore",
+        own_tool=spec.tool == "command",
+        selector=spec.application_selector.match_labels if spec.application_selector else None,
+        resolve=resolve if resolve != migration.status.resolved else None,
+        obstacle=_obstacle(migration, cluster, config_map, restoring),
+        cluster_exists=cluster.cluster is not None,
+        open_backup=next((b["metadata"]["name"] for b in cluster.open), None),
+        restoring=restoring,
+        restored_at=parse_time(max(filter(None, completed), default=None)),
+    )
+    if run is None or run.step is None:
+        return Gathered(facts, cluster, ABSENT, None)
+    name, selector = child_name(migration, run), run.selector or facts.selector
+    facts = replace(
+        facts,
+        earlier_run=await _earlier_run(migration, env) if run.step is Step.CHECK else None,
+        workloads=await read_workloads(env, metadata.namespace, selector, ends=True) if selector else (),
+        backup=_child(name, cluster.backups),
+        restore=_child(name, cluster.restores),
+    )
+    if run.step not in JOB_STEPS:
+        return Gathered(facts, cluster, ABSENT, None)
+    return await _with_job(facts, cluster, child_name(migration, run, run.step), env)
+
+
+async def _with_job(facts: MigrationFacts, cluster: BackupContext, name: str, env: Env) -> Gathered:
+    job = await read_job(env, cluster.namespace, name, facts.uid, cluster.now)
+    if job.active:
+        return Gathered(replace(facts, job=job.job), cluster, job, None)
+    pods = await env.kube.list("Pod", cluster.namespace, {"batch.kubernetes.io/job-name": name})
+    report = job.report.migration if job.report is not None else None
+    pending = None
+    if report is not None:  # the user's own tool counts as one migration, which is pending until it has succeeded
+        pending = report.history.pending_count if report.history is not None else 1
+    unreadable = _source_failure(pods) if job.job is not None and job.result is None else None
+    facts = replace(
+        facts,
+        job=job.job,
+        job_has_pods=any(_may_run(pod) and not is_stuck(pod, cluster.now) for pod in pods),
+        result=job.result or unreadable,
+        untouched=report is not None and report.untouched,
+        pending=pending,
+    )
+    return Gathered(facts, cluster, job, report)
+
+
+def _may_run(pod: Object) -> bool:
+    return (pod.get("status") or {}).get("phase") not in ("Succeeded", "Failed")
+
+
+def _source_failure(pods: list[Object]) -> Result | None:
+    """Return the error of the init container that copies the migrations out of the image, if it failed."""
+    for pod in pods:
+        for container in (pod.get("status") or {}).get("initContainerStatuses") or ():
+            ended = (container.get("state") or {}).get("terminated") or {}
+            if container["name"] == SOURCE_CONTAINER and ended.get("exitCode"):
+                cause = " ".join((ended.get("message") or ended.get("reason") or "").split())[:500]
+                message = (
+                    f"The migrations cannot be copied from the image ({cause}). Check source.image.path. The image "
+                    "needs cp, and the files must be readable by every user."
+                )
+                return Result(ok=False, reason="SourceUnreadable", message=message)
+    return None
+
+
+def _revision(migration: Migration, cluster: BackupContext, config_map: Object | None) -> str:
+    inputs = [
+        migration.metadata.generation,
+        cluster.cluster.metadata.uid if cluster.cluster else None,
+        [migration.metadata.annotations.get(name) for name in (RETRY, RESOLVE)],
+        [(config_map or {}).get(part) for part in ("data", "binaryData")],
+    ]
+    return hashlib.sha256(json.dumps(inputs, sort_keys=True).encode()).hexdigest()[:16]
+
+
+def _obstacle(
+    migration: Migration, cluster: BackupContext, config_map: Object | None, restoring: str | None
+) -> Verdict | None:
+    spec, name = migration.spec, migration.spec.cluster
+    if invalid := refusals(spec, "spec"):
+        return Verdict(Readiness.STALLED, "InvalidSpec", "; ".join(invalid))
+    if cluster.cluster is None:
+        return Verdict(Readiness.WORKING, "MissingCluster", f"There is no DatabaseCluster {name} in this namespace.")
+    if spec.source.config_map is not None and config_map is None:
+        message = f"There is no ConfigMap {spec.source.config_map.name} in this namespace."
+        return Verdict(Readiness.WORKING, "MissingConfigMap", message)
+    store = spec.backup.store if spec.backup else None
+    if spec.backs_up and context.cluster_store_location(cluster, store) is None:
+        message = (
+            f"DatabaseCluster {name} has no backup store{f' named {store}' if store else ''}. Add one to its "
+            "spec.backup.stores, or set backup.enabled to false in this Migration."
+        )
+        return Verdict(Readiness.STALLED, "NoStore", message)
+    if restoring is not None:
+        return Verdict(Readiness.WORKING, "ClusterNotReady", f"Waiting for Restore {restoring}.")
+    if not any(c.type == "Available" and c.status == "True" for c in cluster.cluster.status.conditions):
+        return Verdict(Readiness.WORKING, "ClusterNotReady", f"Waiting for DatabaseCluster {name} to accept writes.")
+    return None
+
+
+async def _earlier_run(migration: Migration, env: Env) -> str | None:
+    assert migration.status.run is not None
+    own = (migration.status.run.started_at, migration.metadata.name)
+    for other in await env.kube.list("Migration", migration.metadata.namespace):
+        run = (other.get("status") or {}).get("run") or {}
+        if other["spec"]["cluster"] != migration.spec.cluster or not run.get("step"):
+            continue
+        # Start times are whole seconds, so a run that is past its check goes first whatever its name.
+        if run["step"] != Step.CHECK or (run["startedAt"], other["metadata"]["name"]) < own:
+            return str(other["metadata"]["name"])
+    return None
+
+
+def _child(name: str, candidates: tuple[Object, ...]) -> ChildFacts:
+    found = next((c for c in candidates if c["metadata"]["name"] == name), None)
+    if found is None:
+        return ChildFacts(name=name)
+    status = found.get("status") or {}
+    message = next((c.get("message") for c in status.get("conditions") or () if c["type"] == "Ready"), None)
+    return ChildFacts(
+        name=name,
+        phase=Phase(status.get("phase") or Phase.PENDING),
+        message=message or "",
+        databases=status.get("databases") or 1,
+    )
+
+
+def _is_owned_by(obj: Object, uid: str) -> bool:
+    return any(ref["uid"] == uid for ref in obj["metadata"].get("ownerReferences") or ())
+
+
+def _is_running(restore: Object) -> bool:
+    return not is_finished(restore) and not restore["metadata"].get("deletionTimestamp")

@@ -1,0 +1,95 @@
+"""Reconcile a Migration: gather the facts, record the plan in the status, and then carry out its action."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from matriarch.api.migration import Migration
+from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_absent, expire_soon
+from matriarch.controller.metrics.registry import METRICS
+from matriarch.controller.migration import children
+from matriarch.controller.migration.gather import RESOLVE, Gathered, gather
+from matriarch.controller.migration.status import migration_gauges, migration_status
+from matriarch.controller.queue import Key
+from matriarch.controller.reconcile import reconciles
+from matriarch.controller.restore import application
+from matriarch.decide.migration.facts import Action, MigrationFacts, MigrationPlan
+from matriarch.decide.migration.plan import plan_migration
+from matriarch.decide.verdict import Readiness
+from matriarch.kube.client import Object
+
+RUNNING_POLL = 2.0
+"""Seconds between reconciles during a run. The application's workloads, the Backup and the Restore are not watched."""
+WAITING_POLL = 5.0
+IDLE_POLL = 20.0
+"""Seconds between reconciles of a finished Migration. A changed ConfigMap is noticed within this time."""
+
+
+@reconciles("Migration")
+async def reconcile_migration(key: Key, env: Env) -> float | None:
+    """Reconcile one Migration, and return the seconds until its next reconcile."""
+    found = await env.kube.get("Migration", key.namespace, key.name)
+    if found is None or found["metadata"].get("deletionTimestamp"):
+        METRICS.forget_migration(key.namespace, key.name)
+        await application.restart_workloads(env, key.namespace)
+        return None
+    migration = Migration.model_validate(found)
+    gathered = await gather(migration, env)
+    plan = plan_migration(gathered.facts)
+    found = await _record(env, found, gathered, plan)
+    try:
+        await _act(env, found, migration, gathered, plan)
+    except REFUSALS as error:
+        plan = plan_migration(replace(gathered.facts, refused=str(error)))
+        await _record(env, found, gathered, plan)
+    moved_on = _position(gathered.facts) != _position(plan)
+    await clean_up(env, gathered.job, delete=gathered.job.active and (moved_on or plan.action is Action.DELETE_JOB))
+    if moved_on and gathered.job.manifest is not None:
+        await expire_soon(env, gathered.job.manifest)
+    if moved_on:
+        return 0.0
+    if plan.run is not None and plan.run.step is not None:
+        return RUNNING_POLL
+    return WAITING_POLL if plan.verdict.standing is Readiness.WORKING else IDLE_POLL
+
+
+async def _act(env: Env, found: Object, migration: Migration, gathered: Gathered, plan: MigrationPlan) -> None:
+    run, namespace, uid = plan.run, migration.metadata.namespace, migration.metadata.uid
+    if run is None:
+        return
+    match plan.action:
+        case Action.CREATE_JOB:
+            await create_if_absent(env, children.step_job(env, found, migration, run, gathered.cluster))
+        case Action.CREATE_BACKUP:
+            await create_if_absent(env, children.backup_manifest(migration, run))
+        case Action.CREATE_RESTORE:
+            await create_if_absent(env, children.restore_manifest(migration, run))
+        case Action.STOP_APPLICATION:
+            for workload in gathered.facts.workloads:
+                await application.stop(env, namespace, workload, uid)
+        case Action.START_APPLICATION:
+            await application.restart_workloads(env, namespace, done=uid)
+
+
+async def _record(env: Env, found: Object, gathered: Gathered, plan: MigrationPlan) -> Object:
+    """Write the status, the metrics and an Event for the plan, and return the updated Migration."""
+    metadata, previous = found["metadata"], found.get("status") or {}
+    resolve = (metadata.get("annotations") or {}).get(RESOLVE)
+    status = migration_status(found, gathered.facts, plan, gathered.report, resolve=resolve)
+    METRICS.migrations[metadata["namespace"], found["spec"]["cluster"], metadata["name"]] = migration_gauges(status)
+    if status == previous:
+        return found
+    # The precondition keeps a plan from being recorded for a spec that has changed meanwhile.
+    target = {key: metadata[key] for key in ("name", "namespace", "resourceVersion")}
+    found = await env.kube.apply_status({"kind": "Migration", "metadata": target, "status": status}, manager=MANAGER)
+    if _position(gathered.facts) != _position(plan) or status["phase"] != previous.get("phase"):
+        stalled = plan.verdict.standing is Readiness.STALLED
+        await env.recorder.record(
+            found, plan.verdict.reason, plan.verdict.message, kind="Warning" if stalled else "Normal"
+        )
+    return found
+
+
+def _position(state: MigrationFacts | MigrationPlan) -> tuple[int, str | None] | None:
+    return (state.run.number, state.run.step) if state.run is not None else None

@@ -1,0 +1,137 @@
+"""Convert between a Migration's status and the state that its decisions use."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from datetime import datetime
+from typing import Any
+
+from pydantic.alias_generators import to_camel
+
+from matriarch.api.migration import MigrationRun
+from matriarch.common.jsonclass import encode
+from matriarch.controller.backup.status import parse_time, rfc3339
+from matriarch.decide.conditions import Condition, conditions, readiness_conditions
+from matriarch.decide.jobs import Phase
+from matriarch.decide.migration.facts import Failure, MigrationFacts, MigrationPlan, Run, Step
+from matriarch.decide.verdict import Readiness
+from matriarch.jobs.migration_spec import MigrationResult
+from matriarch.kube.client import Object
+
+_KEPT_BETWEEN_RUNS = ("history", "resolved", "invalidIndexes")
+
+
+def read_run(stored: MigrationRun | None) -> Run | None:
+    if stored is None:
+        return None
+    return Run(
+        number=stored.number,
+        revision=stored.revision,
+        started_at=datetime.fromisoformat(stored.started_at),
+        finished_at=parse_time(stored.finished_at),
+        step=Step(stored.step) if stored.step else None,
+        step_started_at=parse_time(stored.step_started_at),
+        created=bool(stored.created),
+        check_only=bool(stored.check_only),
+        resolve=stored.resolve,
+        selector=stored.selector,
+        may_restore=bool(stored.may_restore),
+        restored=bool(stored.restored),
+        error=Failure(stored.error.reason or "", stored.error.message or "") if stored.error else None,
+    )
+
+
+def migration_status(
+    found: Object, facts: MigrationFacts, plan: MigrationPlan, report: MigrationResult | None, *, resolve: str | None
+) -> Object:
+    """Return the whole status. `report` is from the current step's Job, and `resolve` is the annotation's value."""
+    previous, before, run = found.get("status") or {}, facts.run, plan.run
+    is_new = run is not None and (before is None or before.number != run.number)
+    status = {key: value for key, value in previous.items() if not is_new or key in _KEPT_BETWEEN_RUNS}
+    if run is not None:
+        status["run"] = _camel_case(asdict(run))
+        status["steps"] = _steps(status.get("steps") or [], plan, rfc3339(facts.now))
+    if before is not None and before.step is not None:
+        status |= _step_results(facts, before, report)
+    if resolve is None:  # so that the same value can be set again later
+        status.pop("resolved", None)
+    generation = found["metadata"]["generation"]
+    status["observedGeneration"] = generation
+    status["phase"] = str(_phase(plan))
+    wanted = readiness_conditions(plan.verdict)
+    if plan.verdict.standing is Readiness.STALLED:
+        wanted.append(Condition("Failed", "True", plan.verdict.reason, plan.verdict.message))
+    if indexes := status.get("invalidIndexes"):
+        message = f"Queries cannot use these indexes: {', '.join(indexes)}. Run REINDEX INDEX CONCURRENTLY on each."
+        wanted.append(Condition("IndexesValid", "False", "InvalidIndexes", message))
+    status["conditions"] = conditions(previous.get("conditions") or (), wanted, generation, rfc3339(facts.now))
+    return {key: value for key, value in status.items() if value not in (None, [])}
+
+
+def migration_gauges(status: Object) -> dict[str, float]:
+    gauges = {"matriarch_migration_failed": float(status["phase"] == Phase.FAILED)}
+    if "history" in status:
+        gauges["matriarch_migration_pending"] = float(status["history"]["pendingCount"])
+    return gauges
+
+
+def _phase(plan: MigrationPlan) -> Phase:
+    if plan.verdict.standing is Readiness.WORKING:
+        return Phase.RUNNING if plan.run is not None and plan.run.step is not None else Phase.PENDING
+    return Phase.COMPLETE if plan.verdict.standing is Readiness.READY else Phase.FAILED
+
+
+def _step_results(facts: MigrationFacts, run: Run, report: MigrationResult | None) -> Object:
+    """Return the status fields that the current step has produced so far."""
+    fields: Object = {}
+    if facts.job is not None:
+        fields["job"] = facts.job.name
+    if facts.backup.phase is not None:
+        fields["backup"] = facts.backup.name
+    if facts.restore.phase is not None:
+        fields["restore"] = facts.restore.name
+    if report is None:
+        return fields
+    reported = _camel_case(encode(report))
+    if run.step is Step.REHEARSE:
+        return {**fields, "rehearsal": reported.get("timings")}
+    fields |= {key: reported.get(key) for key in ("history", "invalidIndexes")}
+    if run.step is Step.CHECK:
+        fields |= {key: reported.get(key) for key in ("sourceDigest", "findings")}
+        if run.resolve is not None:
+            fields["resolved"] = run.resolve
+    if run.step is Step.DEPLOY:
+        fields["deployed"] = reported.get("timings")
+    return fields
+
+
+def _steps(steps: list[Object], plan: MigrationPlan, now: str) -> list[Object]:
+    """Close the entry of a step that the plan leaves, and open one for the step that it enters."""
+    assert plan.run is not None
+    current = plan.run.step
+    if steps and steps[-1]["state"] == "running":
+        if steps[-1]["name"] == current:
+            return steps
+        failure = plan.step_failure
+        outcome = {"state": "failed", "message": failure.message[:1024]} if failure else {"state": "done"}
+        steps = [*steps[:-1], {**steps[-1], **outcome, "finishedAt": now}]
+    return steps if current is None else [*steps, {"name": str(current), "state": "running", "startedAt": now}]
+
+
+def _camel_case(fields: dict[str, Any]) -> Object:
+    """Convert a dataclass's fields to their status form, omitting empty ones. Label names are left as they are."""
+
+    def convert(value: Any) -> Any:
+        if isinstance(value, dict):
+            return _camel_case(value)
+        if isinstance(value, list):
+            return [convert(item) for item in value]
+        if isinstance(value, str):
+            return str(value)[:4096]
+        return rfc3339(value) if isinstance(value, datetime) else value
+
+    return {
+        to_camel(name): value if name == "selector" else convert(value)
+        for name, value in fields.items()
+        if value is not None and value is not False and value != []
+    }

@@ -1,0 +1,129 @@
+"""The inputs and outputs of the decisions about a Migration."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from datetime import datetime
+from enum import Enum, StrEnum, auto
+
+from matriarch.decide.jobs import JobFacts, Phase, Result
+from matriarch.decide.restore.facts import Workload
+from matriarch.decide.verdict import Verdict
+
+
+class Step(StrEnum):
+    """The steps of a run, in order. A run skips those that it does not need."""
+
+    CHECK = "Check"
+    STOP_APPLICATION = "StopApplication"
+    BACKUP = "Backup"
+    REHEARSE = "Rehearse"
+    DEPLOY = "Deploy"
+    RESTORE = "Restore"
+    START_APPLICATION = "StartApplication"
+    INSPECT = "Inspect"
+    """Reads the history again after a restore, or after a deploy that left no result."""
+
+
+JOB_STEPS = (Step.CHECK, Step.REHEARSE, Step.DEPLOY, Step.INSPECT)
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    reason: str
+    message: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Run:
+    """One attempt to deploy one revision. `api.migration.MigrationRun` stores and documents these fields."""
+
+    number: int
+    revision: str
+    started_at: datetime
+    finished_at: datetime | None = None
+    step: Step | None = None
+    step_started_at: datetime | None = None
+    created: bool = False
+    check_only: bool = False
+    resolve: str | None = None
+    selector: dict[str, str] | None = None
+    may_restore: bool = False
+    restored: bool = False
+    error: Failure | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ChildFacts:
+    """The run's Backup or Restore."""
+
+    name: str
+    phase: Phase | None = None
+    """None if the resource does not exist."""
+    message: str = ""
+    databases: int = 1
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MigrationFacts:
+    """Everything that one decision needs."""
+
+    now: datetime
+    uid: str
+    revision: str
+    run: Run | None = None
+
+    backs_up: bool = True
+    rehearses: bool = False
+    restores: bool = False
+    own_tool: bool = False
+    """The spec has `tool: command`, whose history the operator cannot read."""
+    selector: dict[str, str] | None = None
+    resolve: str | None = None
+    """A resolve annotation that has not been carried out yet."""
+
+    obstacle: Verdict | None = None
+    """Why no run can start now, such as a missing cluster or ConfigMap."""
+    cluster_exists: bool = True
+    earlier_run: str | None = None
+    """Another Migration of the cluster whose run started first and has not finished."""
+    open_backup: str | None = None
+    restoring: str | None = None
+    """A Restore of the cluster that has not finished and is not this run's."""
+    restored_at: datetime | None = None
+    """When the newest such Restore completed."""
+    workloads: tuple[Workload, ...] = ()
+
+    job: JobFacts | None = None
+    job_has_pods: bool = False
+    """A Pod of the step's Job may still be running, even if the Job has failed or is gone."""
+    result: Result | None = None
+    """The result of the step's Job, once it has finished."""
+    untouched: bool = False
+    """The result proves that the deploy changed nothing."""
+    pending: int | None = None
+    """The number of pending migrations according to the result; None if it does not tell."""
+    refused: str | None = None
+    """Why Kubernetes rejected the previous plan's action."""
+    backup: ChildFacts = field(default_factory=lambda: ChildFacts(name=""))
+    restore: ChildFacts = field(default_factory=lambda: ChildFacts(name=""))
+
+
+class Action(Enum):
+    CREATE_JOB = auto()
+    DELETE_JOB = auto()
+    CREATE_BACKUP = auto()
+    CREATE_RESTORE = auto()
+    STOP_APPLICATION = auto()
+    START_APPLICATION = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class MigrationPlan:
+    """The run to record and the verdict to show. An action always belongs to a step that is recorded already."""
+
+    run: Run | None
+    verdict: Verdict
+    action: Action | None = None
+    step_failure: Failure | None = None
+    """Why the step that this plan leaves did not succeed."""

@@ -1,0 +1,311 @@
+"""Decide the next step of a Migration.
+
+A run checks the history, stops the application if asked, takes a backup, rehearses, and deploys. Every step before the
+deploy leaves the database unchanged, so a newer revision can cut it short. Once the deploy's Job exists, the run is
+finished first. Each step is recorded in the status before anything is done for it, so a restarted controller continues
+where the previous one stopped.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+
+from matriarch.decide.jobs import BEGINS_WITHIN, JobState, Phase, start_timed_out, why_failed
+from matriarch.decide.migration.facts import Action, Failure, MigrationFacts, MigrationPlan, Run, Step
+from matriarch.decide.restore.application import APPLICATION_WITHIN
+from matriarch.decide.verdict import Readiness, Verdict
+
+RETRY = "matriarch.dev/retry"
+"""Changing this annotation on a Migration starts a new run."""
+SUPERSEDED = "Superseded"
+INTERRUPTED = "DeployInterrupted"
+"""The deploy's Job ended without a result, so only the database can tell what was applied."""
+
+_UNCHANGED = "No migration was applied."
+_READ_ONLY_STEPS = (Step.CHECK, Step.STOP_APPLICATION, Step.BACKUP, Step.REHEARSE)
+_PROGRESS = {
+    Step.CHECK: ("Checking", "Comparing the migrations with the database."),
+    Step.STOP_APPLICATION: ("StoppingApplication", "Stopping the application."),
+    Step.BACKUP: ("BackingUp", "Backing up the database."),
+    Step.REHEARSE: ("Rehearsing", "Running the migrations on a restored copy."),
+    Step.DEPLOY: ("Deploying", "Applying the migrations."),
+    Step.RESTORE: ("Restoring", "The deploy failed; restoring the backup."),
+    Step.START_APPLICATION: ("StartingApplication", "Starting the application."),
+    Step.INSPECT: ("Inspecting", "Reading the migration history again."),
+}
+
+
+def plan_migration(facts: MigrationFacts) -> MigrationPlan:
+    """Return the run's next state, or a new run if the inputs have changed."""
+    run = facts.run
+    if run is None or run.step is None:
+        return _idle(facts)
+    if _is_before_deploy(facts, run) and (failure := _reason_to_stop(facts, run)) is not None:
+        return _fail(facts, run, failure)
+    if run.may_restore and run.step is Step.DEPLOY and _running(facts):
+        run = replace(run, may_restore=False)
+    match run.step:
+        case Step.CHECK:
+            return _check(facts, run)
+        case Step.STOP_APPLICATION:
+            return _stop_application(facts, run)
+        case Step.BACKUP:
+            return _backup(facts, run)
+        case Step.REHEARSE:
+            return _rehearse(facts, run)
+        case Step.DEPLOY:
+            return _deploy(facts, run)
+        case Step.RESTORE:
+            return _restore(facts, run)
+        case Step.START_APPLICATION:
+            return _start_application(facts, run)
+        case _:
+            return _inspect(facts, run)
+
+
+def holds_application(step: str | None) -> bool:
+    """Return whether a run in this step keeps the workloads stopped that it has scaled to zero."""
+    return step in (Step.STOP_APPLICATION, Step.BACKUP, Step.REHEARSE, Step.DEPLOY, Step.RESTORE)
+
+
+def _idle(facts: MigrationFacts) -> MigrationPlan:
+    last = facts.run
+    changed = last is None or last.revision != facts.revision or (last.error and last.error.reason == SUPERSEDED)
+    # A Restore may have removed migrations. It may also have been meant to, so they are not deployed again unasked.
+    restored = last is not None and not facts.own_tool and _restored_since(facts, last)
+    if last is not None and not changed and not restored:
+        return MigrationPlan(last, _final_verdict(last))
+    if facts.obstacle is not None:
+        return MigrationPlan(last, facts.obstacle)
+    run = Run(
+        number=last.number + 1 if last else 1,
+        revision=facts.revision,
+        started_at=facts.now,
+        check_only=not changed,
+        resolve=facts.resolve,
+    )
+    return _enter(facts, run, Step.CHECK)
+
+
+def _restored_since(facts: MigrationFacts, run: Run) -> bool:
+    return facts.restored_at is not None and facts.restored_at > run.started_at
+
+
+def _is_before_deploy(facts: MigrationFacts, run: Run) -> bool:
+    return run.step in _READ_ONLY_STEPS or (run.step is Step.DEPLOY and facts.job is None and not run.created)
+
+
+def _reason_to_stop(facts: MigrationFacts, run: Run) -> Failure | None:
+    """Return why a run that has not changed the database must not continue."""
+    if run.revision != facts.revision or not facts.cluster_exists:
+        return Failure(SUPERSEDED, "The Migration or its cluster has changed.")
+    if facts.refused is not None:
+        return Failure("Refused", f"Kubernetes refused step {run.step}: {facts.refused} {_UNCHANGED}")
+    if facts.restoring is not None or _restored_since(facts, run):
+        return Failure("DatabaseRestored", f"A Restore of the cluster interrupted the run. {_UNCHANGED}")
+    if run.selector is not None and run.step is not Step.STOP_APPLICATION and (running := _running(facts)):
+        message = (
+            f"{running} was scaled up while it had to stay stopped. Remove spec.replicas from its manifest in Git, "
+            f"or pause whatever scales it. {_UNCHANGED}"
+        )
+        return Failure("ApplicationRestarted", message)
+    return None
+
+
+def _check(facts: MigrationFacts, run: Run) -> MigrationPlan:
+    if facts.earlier_run is not None:
+        return _wait(run, "AnotherMigration", f"Waiting for Migration {facts.earlier_run} of the same cluster.")
+    if (unfinished := _await_job(facts, run, "check")) is not None:
+        return unfinished
+    if facts.pending == 0:
+        return _finish(facts, run)
+    if run.check_only:
+        message = f"The database was restored, and {facts.pending} migrations are pending again."
+        return _fail(facts, run, Failure("DatabaseRestored", message))
+    if facts.selector is None:
+        return _enter(facts, run, Step.BACKUP if facts.backs_up else Step.DEPLOY)
+    if not facts.workloads:
+        message = f"applicationSelector matches no Deployment or StatefulSet in this namespace. {_UNCHANGED}"
+        return _fail(facts, run, Failure("MissingApplication", message))
+    if facts.backs_up and facts.open_backup is not None:  # the stopped application would wait for it too
+        return _wait(
+            run, "BackupInProgress", f"Waiting for Backup {facts.open_backup} before stopping the application."
+        )
+    return _enter(facts, replace(run, selector=facts.selector, may_restore=facts.restores), Step.STOP_APPLICATION)
+
+
+def _stop_application(facts: MigrationFacts, run: Run) -> MigrationPlan:
+    busy = ", ".join(str(w) for w in facts.workloads if w.replicas or w.there)
+    if not busy:
+        return _enter(facts, run, Step.BACKUP if facts.backs_up else Step.DEPLOY)
+    if facts.now - (run.step_started_at or facts.now) > APPLICATION_WITHIN:
+        message = f"{busy} did not stop within {_minutes(APPLICATION_WITHIN)}. {_UNCHANGED}"
+        return _fail(facts, run, Failure("ApplicationDoesNotStop", message))
+    return _stay(run, Action.STOP_APPLICATION, f"Waiting for {busy}.")
+
+
+def _backup(facts: MigrationFacts, run: Run) -> MigrationPlan:
+    backup = facts.backup
+    if backup.phase is None:
+        return _stay(run, Action.CREATE_BACKUP)
+    if backup.phase is Phase.FAILED:
+        return _fail(facts, run, Failure("BackupFailed", f"Backup {backup.name} failed: {backup.message} {_UNCHANGED}"))
+    if backup.phase is not Phase.COMPLETE:
+        return _stay(run, detail=backup.message)
+    if run.may_restore and backup.databases > 1:
+        message = (
+            f"The cluster has {backup.databases} databases, and onFailure: restore would also discard writes to the "
+            f"others. Use onFailure: keep. {_UNCHANGED}"
+        )
+        return _fail(facts, run, Failure("OtherDatabases", message))
+    return _enter(facts, run, Step.REHEARSE if facts.rehearses else Step.DEPLOY)
+
+
+def _rehearse(facts: MigrationFacts, run: Run) -> MigrationPlan:
+    return _await_job(facts, run, "rehearsal") or _enter(facts, run, Step.DEPLOY)
+
+
+def _deploy(facts: MigrationFacts, run: Run) -> MigrationPlan:
+    job, result = facts.job, facts.result
+    if job is None and not run.created:
+        return _stay(run, Action.CREATE_JOB)
+    run = replace(run, created=True)
+    if job is not None and job.state is JobState.ACTIVE:
+        stuck = start_timed_out(job, None, facts.now, physical=False)
+        return _stay(run, Action.DELETE_JOB if stuck else None, job.waiting or _follow(job.name))
+    if result is not None and result.ok:
+        return _wind_up(facts, run)
+    if facts.job_has_pods:
+        return _stay(run, detail="Waiting for the Pod of the deploy to stop.")
+    if result is None or facts.pending is None:
+        cause = why_failed(job, result, "deploy")[1] if job else "The Job of the deploy was deleted or did not start."
+        failure = Failure(INTERRUPTED, f"{cause} Some statements may have been applied.")
+    else:
+        failure = Failure(result.reason, result.message)
+    if facts.untouched or run.selector is None:
+        return _fail(facts, run, failure)
+    if run.may_restore:
+        return replace(_enter(facts, replace(run, error=failure), Step.RESTORE), step_failure=failure)
+    if facts.restores:
+        note = "The backup was not restored, because the application was scaled up and may have written since."
+        failure = _with_note(failure, note)
+    return _fail(facts, run, failure)
+
+
+def _restore(facts: MigrationFacts, run: Run) -> MigrationPlan:
+    assert run.error is not None
+    restore = facts.restore
+    if restore.phase is Phase.COMPLETE:
+        note = f"The database was then restored from Backup {facts.backup.name}, so nothing of this deploy remains."
+        return _wind_up(facts, replace(run, restored=True, error=_with_note(run.error, note)))
+    if restore.phase is Phase.FAILED:
+        cause = f"Restore {restore.name} failed: {restore.message}"
+    elif restore.phase is not None:
+        return _stay(replace(run, created=True), detail=restore.message)
+    elif run.created:
+        cause = f"Restore {restore.name} was deleted before it finished."
+    elif running := _running(facts):
+        cause = f"The backup was not restored, because {running} was scaled up and may have written since."
+    elif facts.refused is not None:
+        cause = f"Kubernetes refused the Restore: {facts.refused}"
+    else:
+        return _stay(run, Action.CREATE_RESTORE)
+    plan = _wind_up(facts, replace(run, error=_with_note(run.error, cause)))
+    return replace(plan, step_failure=Failure("RestoreFailed", cause))
+
+
+def _start_application(facts: MigrationFacts, run: Run) -> MigrationPlan:
+    if any(w.stopped_by == facts.uid for w in facts.workloads):
+        return _stay(run, Action.START_APPLICATION, facts.refused or "")
+    return _conclude(facts, run)
+
+
+def _inspect(facts: MigrationFacts, run: Run) -> MigrationPlan:
+    assert run.error is not None
+    job, result = facts.job, facts.result
+    if run.revision != facts.revision or not facts.cluster_exists or facts.refused is not None:
+        return _finish(facts, run)
+    if job is None:
+        return _stay(run, Action.CREATE_JOB)
+    if job.state is JobState.ACTIVE and not start_timed_out(job, None, facts.now, physical=False):
+        return _stay(run, detail=job.waiting)
+    if run.restored or result is None:
+        return _finish(facts, run)
+    if result.ok and facts.pending == 0:  # the deploy had finished, and only its result was lost
+        return _finish(facts, replace(run, error=None))
+    return _finish(facts, replace(run, error=_with_note(run.error, result.message)))
+
+
+def _await_job(facts: MigrationFacts, run: Run, what: str) -> MigrationPlan | None:
+    """Run a Job that can safely be repeated. Return None once it has succeeded."""
+    job, result = facts.job, facts.result
+    if job is None:
+        return _stay(run, Action.CREATE_JOB)
+    if result is not None:
+        return None if result.ok else _fail(facts, run, Failure(result.reason, result.message))
+    if job.state is not JobState.ACTIVE:
+        reason, message = why_failed(job, None, what)
+        return _fail(facts, run, Failure(reason, f"{message} {_UNCHANGED}"))
+    if start_timed_out(job, None, facts.now, physical=False):
+        message = f"The {what} did not start within {_minutes(BEGINS_WITHIN)}. {job.waiting} {_UNCHANGED}"
+        return _fail(facts, run, Failure("PodWaiting", message))
+    return _stay(run, detail=job.waiting or _follow(job.name))
+
+
+def _fail(facts: MigrationFacts, run: Run, failure: Failure) -> MigrationPlan:
+    return replace(_wind_up(facts, replace(run, error=failure)), step_failure=failure)
+
+
+def _wind_up(facts: MigrationFacts, run: Run) -> MigrationPlan:
+    return _enter(facts, run, Step.START_APPLICATION) if run.selector is not None else _conclude(facts, run)
+
+
+def _conclude(facts: MigrationFacts, run: Run) -> MigrationPlan:
+    history_unknown = run.restored or (run.error is not None and run.error.reason == INTERRUPTED)
+    return _enter(facts, run, Step.INSPECT) if history_unknown and not facts.own_tool else _finish(facts, run)
+
+
+def _enter(facts: MigrationFacts, run: Run, step: Step) -> MigrationPlan:
+    return _stay(replace(run, step=step, step_started_at=facts.now, created=False))
+
+
+def _finish(facts: MigrationFacts, run: Run) -> MigrationPlan:
+    run = replace(run, step=None, step_started_at=None, created=False, finished_at=facts.now)
+    return MigrationPlan(run, _final_verdict(run))
+
+
+def _final_verdict(run: Run) -> Verdict:
+    if run.error is None:
+        return Verdict(Readiness.READY, "UpToDate", "All migrations are applied.")
+    if run.error.reason == SUPERSEDED:
+        return Verdict(Readiness.WORKING, SUPERSEDED, run.error.message)
+    advice = f"To try again, change the Migration or set its annotation {RETRY} to a new value."
+    return Verdict(Readiness.STALLED, run.error.reason, f"{run.error.message} {advice}")
+
+
+def _stay(run: Run, action: Action | None = None, detail: str = "") -> MigrationPlan:
+    assert run.step is not None
+    reason, message = _PROGRESS[run.step]
+    return MigrationPlan(run, Verdict(Readiness.WORKING, reason, f"{message} {detail}".strip()), action)
+
+
+def _wait(run: Run, reason: str, message: str) -> MigrationPlan:
+    return MigrationPlan(run, Verdict(Readiness.WORKING, reason, message))
+
+
+def _running(facts: MigrationFacts) -> str:
+    """Return the selected workloads that are scaled up, as text."""
+    return ", ".join(str(w) for w in facts.workloads if w.replicas)
+
+
+def _with_note(failure: Failure, note: str) -> Failure:
+    return Failure(failure.reason, f"{failure.message} {note}")
+
+
+def _follow(job: str) -> str:
+    return f"Follow it with `kubectl logs -f job/{job}`."
+
+
+def _minutes(span: timedelta) -> str:
+    return f"{span // timedelta(minutes=1)} minutes"

@@ -1,0 +1,112 @@
+"""Run the user's own migration tool, which waits in another container of the Job's Pod.
+
+The containers share one folder. We write `env`, which the other container's shell reads before it starts the command,
+and it writes the exit code to `exit`. `resources/migration_job.py` has that side. The command's output stays in its
+container's log, because it may contain credentials.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shlex
+import shutil
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import unquote, urlsplit
+
+import asyncpg
+
+from matriarch.common.database_url import is_sqlite_url
+from matriarch.common.migration_paths import EXCHANGE_FOLDER
+from matriarch.jobs.migration_spec import MigrationOptions
+from matriarch.migrations.database import open_database
+from matriarch.migrations.drivers.base import LOCK_MODES, Lock, Table
+from matriarch.migrations.reasons import MigrationReason
+from matriarch.migrations.rehearsal import Rehearsal, RehearsedMigration, losses, snapshot
+from matriarch.migrations.runner import Failure
+from matriarch.migrations.statements import quote
+
+POLL_INTERVAL = 0.05
+"""Seconds between checks for the exit code, and between samples of the locks. A shorter lock can be missed."""
+
+
+@dataclass(frozen=True, slots=True)
+class CommandOutcome:
+    exit_code: int
+    milliseconds: int
+
+    def describe(self) -> str:
+        return f"The command exited with code {self.exit_code}; see the log of the Job's container `tool`."
+
+
+def environment(url: str, options: MigrationOptions) -> dict[str, str]:
+    """Return the variables that point the tool at the database. Drivers built on libpq also honour the timeouts."""
+    if is_sqlite_url(url):
+        return {"DATABASE_URL": url}
+    parts = urlsplit(url)
+    settings = f"-c lock_timeout={options.lock_timeout}s -c statement_timeout={options.statement_timeout}s"
+    if options.schema is not None:
+        settings += " -c search_path=" + quote(options.schema).replace("\\", "\\\\").replace(" ", "\\ ")
+    return {
+        "DATABASE_URL": url,
+        "PGHOST": parts.hostname or "",
+        "PGPORT": str(parts.port or 5432),
+        "PGUSER": unquote(parts.username or ""),
+        "PGPASSWORD": unquote(parts.password or ""),
+        "PGDATABASE": unquote(parts.path.removeprefix("/")),
+        "PGOPTIONS": settings,
+    }
+
+
+async def run(url: str, options: MigrationOptions, *, authority: Path | None = None) -> CommandOutcome:
+    """Start the command and wait for it. The Job's deadline limits the wait."""
+    folder = Path(EXCHANGE_FOLDER)
+    if authority is not None:
+        shutil.copyfile(authority, folder / "ca.crt")
+    script = "".join(f"export {name}={shlex.quote(value)}\n" for name, value in environment(url, options).items())
+    (folder / "env.new").write_text(script)
+    (folder / "env.new").rename(folder / "env")
+    started, ended = folder / "started", folder / "exit"
+    while not (ended.exists() and (code := ended.read_text().strip())):  # noqa: ASYNC110 - written by another container
+        await asyncio.sleep(POLL_INTERVAL)
+    seconds = min(ended.stat().st_mtime, time.time()) - started.stat().st_mtime
+    return CommandOutcome(int(code), round(seconds * 1000))
+
+
+async def rehearse(url: str, options: MigrationOptions) -> Rehearsal:
+    """Run the command against a copy. It counts as one migration, which is named after its image."""
+    async with open_database(url) as copy:
+        before = await snapshot(copy)
+    locks: set[Lock] = set()
+    plain_url = url.partition("?")[0]
+    sampling = asyncio.create_task(_sample_locks(plain_url, before.tables, locks))
+    try:
+        outcome = await run(plain_url, options)
+    finally:
+        sampling.cancel()
+        await asyncio.gather(sampling, return_exceptions=True)
+    if outcome.exit_code != 0:
+        cause = outcome.describe().removesuffix(".")
+        return Rehearsal(
+            (), Failure(options.image, MigrationReason.COMMAND_FAILED, "Unknown", cause, cause, needs_resolve=False)
+        )
+    async with open_database(url) as copy:
+        lost = losses(before, await snapshot(copy))
+    strongest = max(locks, key=Lock.strength, default=None)
+    return Rehearsal((RehearsedMigration(options.image, outcome.milliseconds / 1000, strongest, lost),))
+
+
+async def _sample_locks(url: str, tables: tuple[Table, ...], seen: set[Lock]) -> None:
+    """Add the locks that other sessions hold on these PostgreSQL tables to `seen`, until cancelled."""
+    if is_sqlite_url(url):
+        return
+    labels = {table.id: table.label for table in tables}
+    connection = await asyncpg.connect(url, timeout=10, command_timeout=10)
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(connection.terminate)
+        while True:
+            held = await connection.fetch("SELECT relation, mode FROM pg_locks WHERE granted")
+            seen.update(Lock(mode, labels[oid]) for oid, mode in held if oid in labels and mode in LOCK_MODES)
+            await asyncio.sleep(POLL_INTERVAL)

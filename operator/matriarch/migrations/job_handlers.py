@@ -1,0 +1,301 @@
+"""The handlers of a Migration's Jobs. `jobs/kinds.py` names them.
+
+A result must fit into 4 KiB, so everything is also written to the Job's log.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import logging
+import shutil
+import tempfile
+from collections.abc import Iterable
+from pathlib import Path
+from urllib.parse import urlencode
+
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.migration_paths import CREDENTIALS_FOLDER, SOURCE_FOLDER
+from matriarch.common.reasons import Reason
+from matriarch.jobs.migration_spec import (
+    FindingResult,
+    HistoryResult,
+    MigrateTask,
+    MigrationOptions,
+    MigrationResult,
+    RehearseTask,
+    TimingResult,
+)
+from matriarch.jobs.result import Result
+from matriarch.jobs.runner import Job
+from matriarch.migrations import command_tool
+from matriarch.migrations.database import Database, Timeouts, open_database
+from matriarch.migrations.deploy import DeployFailed, DeployProgress, deploy, resolve
+from matriarch.migrations.plan import Plan, check_plan, read_plan
+from matriarch.migrations.reasons import MigrationReason
+from matriarch.migrations.rehearsal import RehearsedMigration, check_rehearsal, rehearse, restored_copy
+from matriarch.migrations.runner import AppliedMigration
+from matriarch.migrations.source import MigrationSource, read_migrations
+
+log = logging.getLogger(__name__)
+
+
+async def run_migrate(job: Job, task: MigrateTask) -> Result:
+    """Check or deploy. A temporary error is raised, so that Kubernetes runs another Pod."""
+    url = _production_url(task)
+    if task.options.tool == "command":
+        return await _run_command(task, url)
+    source = _read_source(task.options)
+    async with open_database(url) as database:
+        return await (_deploy if task.action == "deploy" else _check)(database, source, task)
+
+
+async def _check(database: Database, source: MigrationSource, task: MigrateTask) -> Result:
+    if task.resolve is not None:
+        await _resolve(database, source, task.resolve)
+    # The lock waits for the session of a killed deploy, whose last statement may still be running.
+    async with database.deploy_lock(_timeouts(task.options), lambda: _log_progress(DeployProgress("Waiting"))):
+        plan = await read_plan(database, source)
+    report = _report(plan, source)
+    try:
+        check_plan(plan, task.options.allow_destructive)
+    except Refused as error:
+        return _result("migrate", report, str(error), error.reason)
+    return _result("migrate", report, f"{_applied_count(plan)} migrations are applied, {len(plan.pending)} pending.")
+
+
+async def _resolve(database: Database, source: MigrationSource, request: str) -> None:
+    resolution, _, name = request.strip().partition("/")
+    if resolution not in ("applied", "rolled-back") or not name:
+        raise Refused(
+            f"The annotation matriarch.dev/resolve must be applied/NAME or rolled-back/NAME, not {request[:300]!r}.",
+            reason=MigrationReason.NOT_RESOLVABLE,
+        )
+    # A retried Pod, or a Migration that was recreated from Git, finds the request already carried out.
+    if name not in (await read_plan(database, source)).names("Applied"):
+        await resolve(database, source, name, "applied" if resolution == "applied" else "rolled-back")
+        log.info("recorded %s as %s", name, resolution)
+
+
+async def _deploy(database: Database, source: MigrationSource, task: MigrateTask) -> Result:
+    options = task.options
+    error: DeployFailed | Refused | None = None
+    applied: tuple[AppliedMigration, ...] = ()
+    try:
+        done = await deploy(
+            database,
+            source,
+            allow_destructive=options.allow_destructive,
+            timeouts=_timeouts(options),
+            progress=_log_progress,
+        )
+        applied = done.applied
+    except DeployFailed as failed:
+        if failed.reason in (MigrationReason.CONNECTION_LOST, MigrationReason.DATABASE_UNAVAILABLE):
+            raise Unavailable(str(failed), reason=MigrationReason.CONNECTION_LOST) from failed
+        applied, error = failed.result.applied, failed
+    except Refused as refused:
+        error = refused
+    plan = await read_plan(database, source)
+    count = _applied_count(plan) - (task.applied_before or 0)
+    timings = tuple(TimingResult(name=one.name, milliseconds=round(one.seconds * 1000)) for one in applied)
+    report = _report(plan, source, timings=timings, untouched=count == 0 and not plan.names("Failed"))
+    if error is None:
+        return _result("migrate", report, f"Applied {count} migrations.")
+    if isinstance(error, DeployFailed):
+        message = f"Migration {error.failure.migration} failed. {error.failure.message}"
+    else:
+        message = str(error)
+    return _result("migrate", report, f"{message} Migrations applied by this run: {count}.", error.reason)
+
+
+async def _run_command(task: MigrateTask, url: str) -> Result:
+    if task.resolve is not None:
+        raise Refused(
+            "The annotation matriarch.dev/resolve does not apply to tool: command. Remove it, and repair the history "
+            "with that tool.",
+            reason=MigrationReason.NOT_RESOLVABLE,
+        )
+    if task.action == "check":  # The Pod has started, so the image can be pulled and has a shell.
+        async with open_database(url) as database:
+            report = MigrationResult(invalid_indexes=await database.invalid_indexes())
+        return _result("migrate", report, "The database and the image are available.")
+    tool_url, authority = url, None
+    if task.sqlite_path is None:  # The tool gets the application's URL, because drivers disagree on parameters.
+        tool_url, authority = Path(CREDENTIALS_FOLDER, "uri").read_text(), Path(CREDENTIALS_FOLDER, "ca.crt")  # noqa: ASYNC240
+    outcome = await command_tool.run(tool_url, task.options, authority=authority)
+    invalid: tuple[str, ...] = ()
+    with contextlib.suppress(MatriarchError):  # A lost connection must not hide the command's outcome.
+        async with open_database(url) as database:
+            invalid = await database.invalid_indexes()
+    timing = TimingResult(name=task.options.image, milliseconds=outcome.milliseconds)
+    if outcome.exit_code == 0:
+        return _result("migrate", MigrationResult(timings=(timing,), invalid_indexes=invalid), "The command succeeded.")
+    message = f"{outcome.describe()} It may have applied some of its migrations."
+    return _result("migrate", MigrationResult(invalid_indexes=invalid), message, MigrationReason.COMMAND_FAILED)
+
+
+async def run_rehearsal(job: Job, task: RehearseTask) -> Result:
+    """Apply the pending migrations to a restored copy. A failure or an unexpected loss of data fails the Job."""
+    options = task.options
+    source = _read_source(options) if options.tool != "command" else None
+    log.info("restoring %s", task.backup)
+    async with restored_copy(
+        job.store,
+        job.keys,
+        task.backup,
+        database=task.database,
+        role=task.role,
+        schema=options.schema,
+        scratch=Path(task.folder),
+        allow_unencrypted=task.allow_unencrypted,
+        tracker=job.tracker,
+        stop=job.stop,
+        loopback=source is None,
+    ) as url:
+        if source is None:
+            rehearsal = await command_tool.rehearse(url, options)
+        else:
+            async with open_database(url) as copy:
+                rehearsal = await rehearse(copy, source, timeouts=_timeouts(options), progress=_log_progress)
+    report = MigrationResult(timings=tuple(map(_rehearsed, rehearsal.migrations)))
+    for timing in report.timings:
+        log.info(
+            "%s: strongest lock: %s; lost: %s", timing.name, timing.lock or "none", ", ".join(timing.lost) or "nothing"
+        )
+    try:
+        check_rehearsal(rehearsal)
+        _check_losses(report.timings, options)
+    except Refused as error:
+        return _result("rehearse", report, str(error), error.reason)
+    return _result("rehearse", report, f"{len(report.timings)} migrations succeeded on the copy.")
+
+
+def _check_losses(timings: tuple[TimingResult, ...], options: MigrationOptions) -> None:
+    if lossy := next((t for t in timings if t.lost and t.name not in options.allow_destructive), None):
+        raise Refused(
+            f"In the rehearsal, {lossy.name} deleted {', '.join(lossy.lost)}. Nothing was deployed. If that is "
+            "intended, list it in allowDestructive.",
+            reason=MigrationReason.DESTRUCTIVE,
+        )
+
+
+def _production_url(task: MigrateTask) -> str:
+    if task.sqlite_path is not None:
+        return f"file:{task.sqlite_path}"
+    parameters = {"sslmode": "verify-full", "sslrootcert": f"{CREDENTIALS_FOLDER}/ca.crt"}
+    if task.options.schema is not None:
+        parameters["schema"] = task.options.schema
+    return f"{Path(CREDENTIALS_FOLDER, 'uri').read_text()}?{urlencode(parameters)}"
+
+
+def _read_source(options: MigrationOptions) -> MigrationSource:
+    """Read the mounted migrations. Raises Refused if they are not the ones that the check saw, or there are none."""
+    folder = Path(SOURCE_FOLDER)
+    if options.tool == "sql":
+        source = read_migrations(folder, "sql")
+    else:
+        source = read_migrations(_as_prisma_folders(folder) if options.flat else folder, "prisma")
+    if not source.files:
+        raise Refused(
+            "The source contains no migrations. Check source.image.path, or the keys of the ConfigMap.",
+            reason=MigrationReason.BAD_SOURCE,
+        )
+    if options.source_digest not in (None, _digest(source)):
+        raise Refused(
+            "The migration files have changed since they were checked. Give each release its own image tag.",
+            reason=Reason.SOURCE_CHANGED,
+        )
+    return source
+
+
+def _as_prisma_folders(config_map: Path) -> Path:
+    """Lay out the keys `NAME.sql` of a ConfigMap as `NAME/migration.sql`."""
+    folder = Path(tempfile.mkdtemp())
+    for path in config_map.glob("[!.]*"):
+        if path.name == "migration_lock.toml":
+            shutil.copy(path, folder)
+        elif path.suffix == ".sql" and path.stem != "migration":
+            (folder / path.stem).mkdir()
+            shutil.copy(path, folder / path.stem / "migration.sql")
+        else:
+            raise Refused(
+                f"The ConfigMap's key {path.name} does not name a migration. Use the name of its folder, as in "
+                "20250709035454_init.sql.",
+                reason=MigrationReason.BAD_SOURCE,
+            )
+    return folder
+
+
+def _digest(source: MigrationSource) -> str:
+    return hashlib.sha256("\0".join(f"{file.name}\0{file.checksum}" for file in source.files).encode()).hexdigest()
+
+
+def _timeouts(options: MigrationOptions) -> Timeouts:
+    return Timeouts(lock=options.lock_timeout, statement=options.statement_timeout)
+
+
+def _applied_count(plan: Plan) -> int:
+    return sum(migration.applied_at is not None for migration in plan.migrations)
+
+
+def _report(
+    plan: Plan, source: MigrationSource, *, timings: tuple[TimingResult, ...] = (), untouched: bool = False
+) -> MigrationResult:
+    applied = [migration.name for migration in plan.migrations if migration.applied_at is not None]
+    for migration in plan.migrations:
+        if migration.state != "Applied":
+            log.info("%s: %s", migration.name, migration.state)
+    findings = tuple(
+        FindingResult(migration=f.migration, kind=f.kind, message=f"Line {f.line}: {f.message}") for f in plan.findings
+    )
+    for finding in findings:
+        log.info("%s: %s: %s", finding.migration, finding.kind, finding.message)
+    history = HistoryResult(
+        applied_count=len(applied),
+        latest=applied[-1] if applied else None,
+        pending_count=len(plan.pending),
+        pending=plan.pending,
+        failed=plan.names("Failed"),
+        changed=plan.names("Changed"),
+        missing=plan.names("Missing"),
+        out_of_order=tuple(migration.name for migration in plan.migrations if migration.out_of_order),
+    )
+    return MigrationResult(
+        source_digest=_digest(source),
+        history=history,
+        findings=findings,
+        timings=timings,
+        invalid_indexes=plan.invalid_indexes,
+        untouched=untouched,
+    )
+
+
+def _rehearsed(migration: RehearsedMigration) -> TimingResult:
+    lock = migration.lock
+    return TimingResult(
+        name=migration.name,
+        milliseconds=round(migration.seconds * 1000),
+        lock=None if lock is None else f"{lock.mode} on {lock.table}" if lock.table else lock.mode,
+        lost=_first(loss.describe() for loss in migration.losses),
+    )
+
+
+def _first(texts: Iterable[str], limit: int = 5) -> tuple[str, ...]:
+    found = tuple(texts)
+    return found if len(found) <= limit else (*found[:limit], f"and {len(found) - limit} more")
+
+
+def _result(task: str, report: MigrationResult, message: str, failure: str | None = None) -> Result:
+    return Result(
+        ok=failure is None, task=task, reason=str(failure or Reason.COMPLETED), message=message, migration=report
+    )
+
+
+def _log_progress(progress: DeployProgress) -> None:
+    if progress.step == "Waiting":
+        log.info("waiting for another deploy to finish")
+    elif progress.step == "Applying":
+        log.info("applying %s (%d of %d)", progress.migration, progress.done + 1, progress.total)
+    else:
+        log.info("applied %s in %.3f s", progress.migration, progress.seconds)

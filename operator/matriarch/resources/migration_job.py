@@ -1,0 +1,131 @@
+"""Build the Jobs of a Migration: an ordinary Job, plus the migration files or the user's own tool.
+
+Files in an image are copied out by an init container. The user's tool runs as a sidecar that waits until our container
+hands it a database. It sees no volume of ours except that exchange folder and, for SQLite, the database itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from matriarch.api.migration import MigrationSpec
+from matriarch.common.migration_paths import CREDENTIALS_FOLDER, EXCHANGE_FOLDER, SOURCE_FOLDER
+
+Object = dict[str, Any]
+
+SOURCE_CONTAINER = "source"
+TOOL_CONTAINER = "tool"
+DEFAULT_PATH = "prisma/migrations"
+SOURCE_LIMIT = "256Mi"
+
+# The kubelet restarts a sidecar that exits. The script therefore never exits by itself, and after a restart it reports
+# the command as killed instead of running it twice.
+_RUN_COMMAND = f"""
+exchange={EXCHANGE_FOLDER}
+trap 'kill "$command" 2>/dev/null; wait; exit 0' TERM
+if [ -e $exchange/started ]; then
+  [ -s $exchange/exit ] || echo 137 > $exchange/exit
+else
+  until [ -e $exchange/env ]; do sleep 1; done
+  . $exchange/env
+  : > $exchange/started
+  "$@" &
+  command=$!
+  wait $command
+  echo $? > $exchange/exit
+fi
+while :; do sleep 1; done
+"""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MigrationJobTemplate:
+    spec: MigrationSpec
+    credentials: str | None = None
+    """The application's Secret, for a Job that connects to PostgreSQL."""
+    database_volume: str | None = None
+    """The Job's volume that holds a SQLite file, which the user's tool mounts too."""
+    deploys: bool = False
+    """The user's tool runs against production: it gets its Secrets, and is never repeated."""
+    tool_memory: str = "1Gi"
+
+
+def migration_job(job: Object, template: MigrationJobTemplate) -> Object:
+    """Complete a Job from `job.job` or `drill_job.drill_job`, and return it."""
+    spec, pod = template.spec, job["spec"]["template"]["spec"]
+    job["spec"].pop("ttlSecondsAfterFinished", None)  # set once the result is recorded
+    if template.credentials is not None:
+        items = [{"key": key, "path": key} for key in ("uri", "ca.crt")]
+        secret = {"secretName": template.credentials, "defaultMode": 0o440, "items": items}
+        _mount(pod, {"name": "app", "secret": secret}, CREDENTIALS_FOLDER)
+    if spec.source.image is None:
+        assert spec.source.config_map is not None
+        _mount(pod, {"name": "source", "configMap": {"name": spec.source.config_map.name}}, SOURCE_FOLDER)
+        return job
+    names = {s["name"] for s in pod.get("imagePullSecrets", ())} | {
+        s.name for s in spec.source.image.pull_secrets or ()
+    }
+    if names:
+        pod["imagePullSecrets"] = [{"name": name} for name in sorted(names)]
+    if spec.command is None:
+        _add_copy(job, spec.source.image.name, spec.source.image.path or DEFAULT_PATH)
+    else:
+        _add_tool(job, spec.source.image.name, template)
+    return job
+
+
+def _add_copy(job: Object, image: str, path: str) -> None:
+    pod = job["spec"]["template"]["spec"]
+    mount = _mount(pod, {"name": "source", "emptyDir": {"sizeLimit": SOURCE_LIMIT}}, SOURCE_FOLDER)
+    command = ["cp", "-RL", "--", f"{_literal(path)}/.", SOURCE_FOLDER]
+    container = _container(SOURCE_CONTAINER, image, command, [mount], "64Mi")
+    pod["initContainers"] = [{**container, "terminationMessagePolicy": "FallbackToLogsOnError"}]
+    failed = {"containerName": SOURCE_CONTAINER, "operator": "NotIn", "values": [0]}
+    job["spec"]["podFailurePolicy"]["rules"].append({"action": "FailJob", "onExitCodes": failed})
+
+
+def _add_tool(job: Object, image: str, template: MigrationJobTemplate) -> None:
+    spec, pod = template.spec, job["spec"]["template"]["spec"]
+    exchange = _mount(pod, {"name": "exchange", "emptyDir": {"medium": "Memory", "sizeLimit": "1Mi"}}, EXCHANGE_FOLDER)
+    pod["volumes"].append({"name": "tool-tmp", "emptyDir": {}})
+    mounts = [exchange, {"name": "tool-tmp", "mountPath": "/tmp"}]  # noqa: S108 - an emptyDir private to this container
+    mounts += [m for m in pod["containers"][0]["volumeMounts"] if m["name"] == template.database_volume]
+    command = ["sh", "-c", _RUN_COMMAND, "sh", *(_literal(word) for word in spec.command or ())]
+    container = _container(TOOL_CONTAINER, image, command, mounts, template.tool_memory)
+    env: dict[str, Mapping[str, Any]] = {"HOME": {"value": "/tmp"}}  # noqa: S108 - as above
+    for variable in spec.env or ():
+        if variable.secret_key_ref is not None and template.deploys:
+            env[variable.name] = {"valueFrom": {"secretKeyRef": variable.secret_key_ref.model_dump()}}
+        elif variable.value is not None:
+            env[variable.name] = {"value": _literal(variable.value)}
+    container["env"] = [{"name": name, **source} for name, source in env.items()]
+    pod["initContainers"] = [{**container, "restartPolicy": "Always"}]
+    if template.deploys:
+        job["spec"]["backoffLimit"] = 0
+        del job["spec"]["podFailurePolicy"]
+
+
+def _container(name: str, image: str, command: list[str], mounts: list[Object], memory: str) -> Object:
+    return {
+        "name": name,
+        "image": image,
+        "command": command,
+        "volumeMounts": mounts,
+        "resources": {"requests": {"cpu": "50m", "memory": "64Mi"}, "limits": {"memory": memory}},
+        "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
+    }
+
+
+def _mount(pod: Object, volume: Object, path: str) -> Object:
+    """Add a volume, mount it in our container, and return the mount."""
+    mount = {"name": volume["name"], "mountPath": path}
+    pod["volumes"].append(volume)
+    pod["containers"][0]["volumeMounts"].append(mount)
+    return mount
+
+
+def _literal(text: str) -> str:
+    """Escape text so that Kubernetes does not expand `$(NAME)` or `$$` in it."""
+    return text.replace("$", "$$")
