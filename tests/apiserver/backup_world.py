@@ -20,6 +20,7 @@ from matriarch.common import pki, reasons
 from matriarch.controller.agent_client import AgentClient
 from matriarch.controller.backup import reconcile as backup_reconcile
 from matriarch.controller.env import Env
+from matriarch.controller.migration import reconcile as migration_reconcile
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.reconcile import RECONCILERS, run_one
 from matriarch.controller.restore import reconcile as restore_reconcile
@@ -33,7 +34,8 @@ from matriarch.kube.events import Recorder
 OURS = {
     k
     for k, fn in RECONCILERS.items()
-    if fn.__module__ in (backup_reconcile.__name__, restore_reconcile.__name__, schedule_reconcile.__name__)
+    if fn.__module__
+    in {m.__name__ for m in (backup_reconcile, restore_reconcile, schedule_reconcile, migration_reconcile)}
 }
 SYSTEM = "7412345678901234567"
 IMAGE = "localhost/matriarch/postgres:test"

@@ -16,7 +16,7 @@ from matriarch.common.reasons import Reason
 from matriarch.controller.backup.job import SCHEDULE_LABEL
 from matriarch.controller.restore.source import RestoreSourceState, source_of, wait_for_retention
 from matriarch.controller.restore.status import restore_status
-from matriarch.controller.schedule.drill_job import PHYSICAL_ROOM, WAL
+from matriarch.controller.schedule.drill_job import PHYSICAL_ROOM, WAL, drill_volume
 from matriarch.decide.restore.facts import Mode, Step
 from matriarch.decide.restore.plan import plan_restore
 from matriarch.jobs.result import Result
