@@ -25,8 +25,8 @@ MUTANTS: Mapping[str, tuple[Patch, ...]] = {
     # A voter promises and continues to stream from the old primary.
     "no-cut": (
         Patch(
-            "instance.following = None\n        await instance.server.following.cut_stream()\n",
-            "instance.following = None\n",
+            "instance.standby.following = None\n        await instance.server.following.cut_stream()\n",
+            "instance.standby.following = None\n",
         ),
     ),
     # The longest WAL wins the election, whatever its timeline.

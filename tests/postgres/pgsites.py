@@ -29,6 +29,7 @@ from matriarch.agent.member_files import MemberFiles
 from matriarch.agent.primary import leadership
 from matriarch.agent.replica_cluster import role_changes
 from matriarch.agent.standby import follow
+from matriarch.agent.state import ConfigRead
 from matriarch.agent.status import instance_status
 from matriarch.agent.volume.archiving import ArchiverProcess
 from matriarch.common.errors import Unavailable
@@ -170,12 +171,12 @@ class Site:
             config=ClusterConfig(
                 1, names, len(names) - 1, required=False, replica=self.replica, archive=self.archive
             ),
-            config_fresh=True,
+            config_read=ConfigRead(fresh=True),
         )  # fmt: skip
         self.instance.addresses.update({n: s.member.address for n, s in self.cluster.items()})
         known = self.files.incarnation()
         self.instance.me = Named(member.instance, known.id) if known else None
-        self.instance.fenced, self.instance.promised = self.files.fenced(), self.files.promise()
+        self.instance.fencing.fenced_epoch, self.instance.election.promised = self.files.fenced(), self.files.promise()
         if (kept := self.files.lease()) is not None:
             leases.state = lease_codec.decode(kept["state"])
         if member.server.postmaster() is not None:
@@ -223,10 +224,12 @@ class Site:
         self.instance.nudge()
 
     async def leads(self) -> None:
-        await eventually(lambda: self.instance.door == "open", f"{self.member.instance} leads", within=60)
+        await eventually(lambda: self.instance.gate.state == "open", f"{self.member.instance} leads", within=60)
 
     async def follows(self) -> None:
-        await eventually(lambda: self.instance.site.get("streaming"), f"{self.member.instance} follows", within=60)
+        await eventually(
+            lambda: self.instance.report.site.get("streaming"), f"{self.member.instance} follows", within=60
+        )
 
     async def demoted(self) -> str:
         await eventually(lambda: self.api.state.mode == "follow", "demoted", within=60)

@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import asyncpg
@@ -19,11 +18,13 @@ import pytest
 from matriarch.agent.clock import boottime
 from matriarch.agent.member_files import MemberFiles
 from matriarch.agent.standby.connection_probe import ConnectionProbe
+from matriarch.agent.state import SettingsState
 from matriarch.agent.volume import last_good_config
 from matriarch.agent.volume.ballast import Ballast
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.unit.support.agent_fakes import FakeInstance
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -47,7 +48,7 @@ async def test_a_postmaster_that_stands_still_is_seen_and_woken(box: Box) -> Non
     """The agent's own session and the stream go on without it."""
     one = await box.primary()
     two = await box.standby(2, one, parameters={"shared_buffers": "16MB", "log_min_messages": "info"})
-    knocks = ConnectionProbe(SimpleNamespace(server=two.server, server_role="standby"))  # type: ignore[arg-type]  # all it needs
+    knocks = ConnectionProbe(FakeInstance(server=two.server, server_role="standby"))  # type: ignore[arg-type]  # all it needs
 
     async def frozen() -> bool:
         await asyncio.sleep(0.5)
@@ -143,7 +144,7 @@ async def test_settings_that_keep_a_standby_down_are_named(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     files = MemberFiles(two.paths.volume / "member")
-    agent: Any = SimpleNamespace(server=two.server, files=files, ran_with=None)
+    agent: Any = FakeInstance(server=two.server, files=files, settings=SettingsState(last_good=None))
     last_good_config.record_good_start(agent)
     assert await two.server.lifecycle.stop("fast")
     await two.server.lifecycle.configure(replace(two.settings, preload=("nowhere",)))
@@ -151,7 +152,7 @@ async def test_settings_that_keep_a_standby_down_are_named(box: Box) -> None:
         await two.server.lifecycle.start_standby(two.upstream(one))
     assert await last_good_config.changed_parameters(agent) == ("shared_preload_libraries",)
     await eventually(files.settings, "it is on the volume")
-    after_a_restart: Any = SimpleNamespace(server=two.server, files=files, ran_with=None)
+    after_a_restart: Any = FakeInstance(server=two.server, files=files, settings=SettingsState(last_good=None))
     assert await last_good_config.changed_parameters(after_a_restart) == ("shared_preload_libraries",)
     await two.server.lifecycle.configure(two.settings)
     await two.server.lifecycle.start_standby(two.upstream(one))

@@ -125,7 +125,7 @@ async def streams(upstream: Site, member: Site) -> None:
     """Waits until `member` gets its WAL from `upstream` and from nobody else."""
 
     async def there() -> bool:
-        if upstream.instance.status is None:
+        if upstream.instance.postgres.status is None:
             return False
         senders = await upstream.member.server.queries.replication()
         return any(s.application_name == str(member.instance.me) and s.state == "streaming" for s in senders)
@@ -188,7 +188,7 @@ async def test_it_streams_from_its_relay_and_past_its_loss(sites: list[Site]) ->
 
     async def slots_are_free() -> bool:
         """On every member, with no rows kept on the primary for readers that the relay speaks for."""
-        lsn = one.instance.relayed.get("orders-3", 0)
+        lsn = one.instance.primary.relayed_lsns.get("orders-3", 0)
         kept = [
             s
             for m in sites
@@ -208,7 +208,7 @@ async def test_it_streams_from_its_relay_and_past_its_loss(sites: list[Site]) ->
 
     await two.crash()
     await streams(one, three)
-    await eventually(lambda: "orders-2 does not answer" in three.instance.reason, "it says why")
+    await eventually(lambda: "orders-2 does not answer" in three.instance.report.reason, "it says why")
     await write(one, 5)
     await three.counts(15)
     await start(two)
@@ -227,8 +227,8 @@ async def test_it_goes_on_over_a_failover_to_its_relay_and_away_from_it(sites: l
     await write(two, 1)
     await three.counts(11)
     await streams(two, three)
-    assert three.instance.following is not None
-    assert three.instance.following[0] == two.instance.me
+    assert three.instance.standby.following is not None
+    assert three.instance.standby.following[0] == two.instance.me
     await start(one)
     await one.counts(11, within=60)
 

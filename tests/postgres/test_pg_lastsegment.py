@@ -8,10 +8,12 @@ from typing import Any
 import pytest
 
 from matriarch.agent.primary import last_segment
+from matriarch.agent.state import VolumeState
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.switchover_segment import SPARED
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from tests.postgres.pgbox import Box, Member
+from tests.unit.support.agent_fakes import FakeInstance
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -40,9 +42,12 @@ async def test_consumers_of_logical_slots_are_spared(box: Box) -> None:
 
 
 async def _prepare(one: Member, heir: Member) -> None:
-    instance: Any = SimpleNamespace(
-        server=one.server, look=one.server.queries.status, server_role="primary", space=SimpleNamespace(state="ok"),
+    instance: Any = FakeInstance(
+        server=one.server,
+        look=one.server.queries.status,
+        server_role="primary",
+        volume=VolumeState(space=SimpleNamespace(state="ok")),
         config=SimpleNamespace(archive="a store"),
-    )  # fmt: skip
+    )
     named: Any = heir.name
     await last_segment.prepare(instance, LeaseState(epoch=1, holder=None, bootstrap=""), named)

@@ -35,7 +35,9 @@ async def test_the_volume_of_a_lost_primary_leads_under_a_new_claim_when_somebod
         with pytest.raises(Refused, match="retry in"):
             await take_over(home.instance, lost.epoch)
         await asyncio.sleep(2)
-        assert (home.instance.following, home.instance.state) == (None, "waiting"), "it would follow itself"
+        assert (home.instance.standby.following, home.instance.report.state) == (None, "waiting"), (
+            "it would follow itself"
+        )
         assert home.api.state == lost
         monkeypatch.setattr(takeover, "SILENCE", takeover.SECOND)
         await take_over(home.instance, lost.epoch)
@@ -101,20 +103,20 @@ async def test_databases_that_want_a_vacuum_or_new_indexes_are_told_of(
         monkeypatch.setattr(leadership, "SYNC_OVERRIDES_EVERY", 0.5)
         await home.start()
         await home.leads()
-        assert home.instance.ageing == ()
+        assert home.instance.primary.xid_age_warnings == ()
         await home.member.sql("UPDATE pg_database SET datcollversion = '0' WHERE datname = 'app'")
-        await eventually(lambda: home.instance.ageing, "another collation")
-        (said,) = home.instance.ageing
+        await eventually(lambda: home.instance.primary.xid_age_warnings, "another collation")
+        (said,) = home.instance.primary.xid_age_warnings
         assert "differs from that of database app" in said
         for statement in said.rpartition(": ")[2].split("; "):
             await home.member.sql(statement)
-        await eventually(lambda: not home.instance.ageing, "what is said undoes it")
+        await eventually(lambda: not home.instance.primary.xid_age_warnings, "what is said undoes it")
         await home.member.sql("""
             UPDATE pg_database SET datfrozenxid = ((txid_current() + (1::bigint << 32) - 1100000000))::text::xid
              WHERE datname = 'app'
         """)
-        await eventually(lambda: home.instance.ageing, "an old one")
-        (said,) = home.instance.ageing
+        await eventually(lambda: home.instance.primary.xid_age_warnings, "an old one")
+        (said,) = home.instance.primary.xid_age_warnings
         assert said.startswith("database app has not been frozen for 1100 million transactions")
         await home.member.sql(said.rpartition(": ")[2])
-        await eventually(lambda: not home.instance.ageing, "what is said undoes it")
+        await eventually(lambda: not home.instance.primary.xid_age_warnings, "what is said undoes it")

@@ -19,6 +19,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.postgres.config.pgbouncer import POOLER_ROLE, Pool, render
 from tests.postgres.pgbox import Box, Member, eventually
 from tests.postgres.pgpooler import Pooler, Service, pair, pooler, service
+from tests.unit.support.agent_fakes import FakeInstance
 
 __all__ = ["pair", "pooler", "service"]
 
@@ -332,7 +333,7 @@ async def test_the_pod_pauses_at_an_agents_word_and_ends_in_order(
         host="127.0.0.60", port=5432, user="app", password="secret", database="app", ssl="require"
     )
     assert await client.fetchval("SELECT current_setting('cluster_name')") == "orders-1"
-    agent = SimpleNamespace(
+    agent = FakeInstance(
         config=SimpleNamespace(pooler_pause=2.0),
         poolers={"orders-pooler-rw-x": ("127.0.0.1", "192.0.2.1")},  # the second one never answers
         peers=SimpleNamespace(tls=Tls(one.paths.secret)),

@@ -6,12 +6,12 @@ import asyncio
 import os
 import signal
 from dataclasses import replace
-from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
 
 from matriarch.agent.postgres.facts import Promotion
+from matriarch.agent.state import GateState, VolumeState
 from matriarch.agent.volume.old_timeline_cleanup import OldTimelineCleanup
 from matriarch.common.errors import Refused
 from matriarch.decide.instance.disk_space import Space
@@ -19,6 +19,7 @@ from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn, segment_start
 from matriarch.postgres.standby_names import NOBODY, render_names
 from matriarch.postgres.timeline import Switch, WalPosition, follows, history_file
 from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.unit.support.agent_fakes import FakeInstance
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -369,18 +370,17 @@ async def test_failovers_in_a_row_do_not_fill_a_small_volume(box: Box) -> None:
         await one.server.lifecycle.start_standby(None)
         await one.server.promotion.promote(claim)
     await eventually(lambda: _former(one, 6), "a segment of each timeline")
-    instance = SimpleNamespace(
+    instance = FakeInstance(
         server=one.server,
         server_role="primary",
-        door="open",
+        gate=GateState(state="open"),
         busy="",
-        archive=None,
-        space=Space(64 * small, 32 * small),
+        volume=VolumeState(archive=None, space=Space(64 * small, 32 * small)),
     )
     keeper = OldTimelineCleanup(cast(Any, instance))
     await keeper.look()
     assert await one.server.datadir.former_segments() >= 6, "on a large volume nothing is done for it"
-    instance.space = Space(small, small // 2)
+    instance.volume.space = Space(small, small // 2)
     await one.sql("SELECT pg_create_physical_replication_slot('away', true)")
     for name in "abc":
         await one.sql("SELECT pg_switch_wal()")
@@ -389,10 +389,10 @@ async def test_failovers_in_a_row_do_not_fill_a_small_volume(box: Box) -> None:
     await keeper.look()
     assert await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())") == before, "a replica that is away needs it"
     await one.sql("SELECT pg_drop_replication_slot('away')")
-    instance.archive = {"pending": 9}
+    instance.volume.archive = {"pending": 9}
     await OldTimelineCleanup(cast(Any, instance)).look()
     assert await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())") == before, "the archive has not kept up"
-    instance.archive = None
+    instance.volume.archive = None
     await OldTimelineCleanup(cast(Any, instance)).look()
     assert await one.server.datadir.former_segments() <= 3
     await one.sql("CREATE TABLE t ()")

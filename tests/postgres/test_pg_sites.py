@@ -54,12 +54,12 @@ async def test_the_role_moves_by_a_token_and_back(sites: tuple[Site, Site]) -> N
 async def test_a_token_is_refused_waits_and_is_used_once(sites: tuple[Site, Site]) -> None:
     home, away = sites
     away.wish(enabled=False)
-    await eventually(lambda: away.instance.site.get("promotion") == "refuse", "refused without a token")
-    assert "needs replica.promotionToken" in away.instance.site["message"]
+    await eventually(lambda: away.instance.report.site.get("promotion") == "refuse", "refused without a token")
+    assert "needs replica.promotionToken" in away.instance.report.site["message"]
     await home.member.sql("INSERT INTO t VALUES (1)")
     await away.counts(1)  # it follows on
     await away.member.server.following.cut_stream()
-    away.instance.following = None
+    away.instance.standby.following = None
     home.wish(enabled=True)
     token = await home.demoted()
     away.wish(token=token)
@@ -69,8 +69,10 @@ async def test_a_token_is_refused_waits_and_is_used_once(sites: tuple[Site, Site
     away.wish(enabled=True, token="")
     await away.demoted()
     away.wish(enabled=False, token=token)
-    await eventually(lambda: away.instance.site.get("promotion") == "refuse", "refused the second time", within=30)
-    assert "is valid only once" in away.instance.site["message"]
+    await eventually(
+        lambda: away.instance.report.site.get("promotion") == "refuse", "refused the second time", within=30
+    )
+    assert "is valid only once" in away.instance.report.site["message"]
     assert away.api.state.epoch > used
     assert away.instance.server_role == "standby"
 
@@ -143,7 +145,7 @@ async def test_nothing_is_rewound_by_an_old_copy_of_the_lease(sites: tuple[Site,
     await away.member.sql("INSERT INTO t VALUES (2), (3), (4)")  # acknowledged by the primary of its own Lease
     await started_by(before, away)
     said = "cannot justify a rewind or re-clone"
-    await eventually(lambda: said in away.instance.site.get("problem", ""), "it says why it waits", within=40)
+    await eventually(lambda: said in away.instance.report.site.get("problem", ""), "it says why it waits", within=40)
     away.api.away = False
     await away.leads()
     await away.counts(3)
@@ -161,7 +163,7 @@ async def test_force_parts_the_sites_and_the_old_one_keeps_what_it_acknowledged(
     home.wish(enabled=True)
     await home.demoted()
     said = "lacks its last writes"
-    await eventually(lambda: said in home.instance.site.get("problem", ""), "it says what it has", within=40)
+    await eventually(lambda: said in home.instance.report.site.get("problem", ""), "it says what it has", within=40)
     assert await home.count() == 2
 
 
@@ -172,8 +174,8 @@ async def test_a_source_that_is_another_database_stops_nothing(sites: tuple[Site
     await other.server.lifecycle.start_primary()
     await other.server.bootstrap.bootstrap_sql("app", "app", "secret", None)
     home.wish(enabled=True, host=other.address)
-    await eventually(lambda: home.instance.site.get("promotion") == "refuse", "refused", within=30)
-    assert "can never follow the source" in home.instance.site["message"]
+    await eventually(lambda: home.instance.report.site.get("promotion") == "refuse", "refused", within=30)
+    assert "can never follow the source" in home.instance.report.site["message"]
     assert home.api.state.mode == "alone"
     await home.member.sql("INSERT INTO t VALUES (1)")
 
@@ -298,7 +300,7 @@ async def test_a_demotion_waits_until_logical_slots_are_dropped(sites: tuple[Sit
     home, _ = sites
     await home.member.sql("SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")
     home.wish(enabled=True)
-    await eventually(lambda: home.instance.site.get("promotion") == "refuse", "refused", within=30)
-    assert "the logical slots cdc cannot move" in home.instance.site["message"]
+    await eventually(lambda: home.instance.report.site.get("promotion") == "refuse", "refused", within=30)
+    assert "the logical slots cdc cannot move" in home.instance.report.site["message"]
     await home.member.sql("INSERT INTO t VALUES (1)")
     assert home.api.state.mode == "alone"

@@ -91,7 +91,7 @@ class Far:
             await site.counts(rows, within=100)
 
     async def replays(self) -> None:
-        await eventually(lambda: self.away.instance.site.get("replays"), "it replays the archive", within=90)
+        await eventually(lambda: self.away.instance.report.site.get("replays"), "it replays the archive", within=90)
 
 
 def _wal(store: Store) -> set[str]:
@@ -155,7 +155,7 @@ async def test_from_the_archive_alone_to_a_forced_promotion(far: Far) -> None:
     await away.start()
     await far.brings(2)
     await far.replays()
-    assert away.instance.site["last_commit"]
+    assert away.instance.report.site["last_commit"]
     assert away.api.state.system_identifier == far.system
     await far.writes(3)
     await far.brings(3)
@@ -216,7 +216,7 @@ async def test_the_archive_bridges_a_broken_line(far: Far) -> None:
     away.wish(host="127.0.0.99")
     await far.writes(1)
     await far.replays()
-    await eventually(lambda: "127.0.0.99" in away.instance.site["problem"], "it says whom it does not reach")
+    await eventually(lambda: "127.0.0.99" in away.instance.report.site["problem"], "it says whom it does not reach")
     for row in (2, 3, 4):
         await far.writes(row)
     await far.brings(4)
@@ -252,7 +252,7 @@ async def test_what_is_wrong_with_the_archive_is_said(far: Far) -> None:
     assert good is not None
     away.replica = replace(away.replica, archive=replace(good, prefix=f"{good.prefix}0"))
     await away.start()
-    await eventually(lambda: "is not a cluster's folder" in away.instance.reason, "another folder", within=60)
+    await eventually(lambda: "is not a cluster's folder" in away.instance.report.reason, "another folder", within=60)
     away.wish(archive=good)
     await far.replays()
 
@@ -260,7 +260,7 @@ async def test_what_is_wrong_with_the_archive_is_said(far: Far) -> None:
     other = bytes(reversed(KEY.secret))
     (far.keys / "home" / "backup-key").write_bytes(other)
     await far.writes(2)
-    await eventually(lambda: "key" in away.instance.site.get("problem", ""), "the key is missing", within=60)
+    await eventually(lambda: "key" in away.instance.report.site.get("problem", ""), "the key is missing", within=60)
     (far.keys / "away" / "backup-key").write_bytes(other)
     await far.brings(2)
     await far.replays()
@@ -300,8 +300,10 @@ async def test_a_gap_is_named_and_a_new_copy_leads_over_it(far: Far) -> None:
         if lost in entry.key:
             far.store.delete(entry.key)
     await away.start()
-    await eventually(lambda: f"missing {lost}" in away.instance.site.get("problem", ""), "it is named", within=120)
-    assert not away.instance.site["replays"]
+    await eventually(
+        lambda: f"missing {lost}" in away.instance.report.site.get("problem", ""), "it is named", within=120
+    )
+    assert not away.instance.report.site["replays"]
     assert await away.count() == 1
 
     await far.back_up()
@@ -337,7 +339,7 @@ async def test_another_instance_takes_the_place(far: Far, box: Box) -> None:
     await far.brings(3, two)
     await far.writes(4)
     await far.brings(4, two)
-    assert three.instance.site["replays"]
+    assert three.instance.report.site["replays"]
     for each in (two, three):
         each.wish(enabled=False, forced=True)
     await three.leads()

@@ -7,7 +7,6 @@ import os
 import signal
 import socket
 from dataclasses import replace
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -18,6 +17,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha import member as decided
 from matriarch.postgres.timeline import WalPosition
 from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.unit.support.agent_fakes import FakeInstance
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -84,7 +84,7 @@ async def test_a_primary_sees_whether_its_heir_replays(box: Box, monkeypatch: py
     one = await box.primary()
     two = await box.standby(2, one)
     heir = decided.Member.parse(two.name)
-    holder: Any = SimpleNamespace(server=one.server)
+    holder: Any = FakeInstance(server=one.server)
     assert heir is not None
     await one.sql("CREATE TABLE t (i int)")
     monkeypatch.setattr(demotion, "REPLAY_WAIT", 30.0)

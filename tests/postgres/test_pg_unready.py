@@ -22,6 +22,7 @@ from matriarch.postgres.standby_names import render_names
 from matriarch.postgres.timeline import Switch, WalPosition
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 from tests.postgres.test_pg_fork import dies_in_the_middle_of_a_record
+from tests.unit.support.agent_fakes import FakeInstance
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -45,7 +46,7 @@ async def _looks(member: Member, holder: Member, lease: LeaseState, *, within: f
     follower.upstream = lambda *_: member.upstream(holder)  # type: ignore[method-assign]  # which knows the port
     for _ in range(int(2 * within)):
         await follower._not_ready(lease, instance.me, _name(holder))
-        if instance.following is not None:
+        if instance.standby.following is not None:
             return True
         await asyncio.sleep(0.5)
     return False

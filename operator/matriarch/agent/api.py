@@ -156,7 +156,7 @@ class Api:
         if body.get("again"):
             upstream.grant_clone_permit(instance, member.instance)
         if body.get("done"):
-            instance.permits.pop(member.instance, None)
+            instance.primary.clone_permits.pop(member.instance, None)
         await instance.server.slots.ensure_slots({slot_name(i): None for i in instance.others})
         return {"slot": slot_name(member.instance)}
 
@@ -172,9 +172,9 @@ class Api:
         return {}
 
     async def switchover(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:
-        if self._instance.switchover.get("state") == "running":
+        if self._instance.primary.switchover.get("state") == "running":
             raise Refused(
-                f"a switchover to {self._instance.switchover['to']} is in progress; wait until it finishes",
+                f"a switchover to {self._instance.primary.switchover['to']} is in progress; wait until it finishes",
                 reason="Running",
             )
         heir = await check_switchover_target(self._instance, str(body["to"]))
@@ -192,7 +192,9 @@ class Api:
             )
         if instance.busy or instance.server_role in ("stopped", "starting"):
             raise Refused(f"{instance.env.instance} is {instance.busy or instance.server_role}", reason="Busy")
-        if not instance.restarts:  # otherwise a restart is in progress and the caller's next poll repeated the request
+        if (
+            not instance.postgres.restart_pending
+        ):  # otherwise a restart is in progress and the caller's next poll repeated the request
             self._restart()
         return {}
 
@@ -205,7 +207,7 @@ class Api:
         instance = self._instance
         if not instance.is_holder:
             raise Refused(f"{instance.env.instance} is not the primary", reason="NotPrimary")
-        if not instance.archive or instance.archive.get("error"):
+        if not instance.volume.archive or instance.volume.archive.get("error"):
             raise Refused(f"{instance.env.instance} is not archiving WAL", reason="NotArchiving")
         at, status = time.time(), await instance.look()  # read the clock first; commit timestamps use the same one
         if status is None or status.in_recovery:
@@ -216,7 +218,7 @@ class Api:
         instance = self._instance
         if is_ready(instance) and not is_counted(instance):
             return False, "the replica is catching up and is not a voter yet"
-        return is_ready(instance), instance.reason or instance.door_reason
+        return is_ready(instance), instance.report.reason or instance.gate.reason
 
 
 def _caller(request: web.Request) -> str:

@@ -29,9 +29,9 @@ def adopt_config(instance: Instance, manifest: Mapping[str, Any]) -> None:
     except ValueError as e:
         log.error("%s", e)
         return
-    instance.config_version = str(manifest["metadata"].get("resourceVersion") or "")
-    if not instance.config_fresh:
-        instance.config_fresh = True
+    instance.config_read.version = str(manifest["metadata"].get("resourceVersion") or "")
+    if not instance.config_read.fresh:
+        instance.config_read.fresh = True
         instance.nudge()
     if config != instance.config:
         instance.config = config
@@ -43,7 +43,7 @@ async def fetch_config(instance: Instance) -> None:
     """Read the configuration, and retry until the API server responds or this instance loses the Lease."""
     env = instance.env
     while instance.is_holder:
-        before = instance.config_version
+        before = instance.config_read.version
         try:
             found = await instance.kube.get("ConfigMap", env.namespace, f"{env.cluster}-config", timeout=1.0)
         except (MatriarchError, OSError) as e:
@@ -51,6 +51,6 @@ async def fetch_config(instance: Instance) -> None:
             await asyncio.sleep(AGAIN)
             continue
         # If the watch delivered a version in the meantime, that one may be newer than this response.
-        if found is not None and instance.config_version == before:
+        if found is not None and instance.config_read.version == before:
             adopt_config(instance, found)
         return

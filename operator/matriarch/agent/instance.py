@@ -12,8 +12,7 @@ import contextlib
 import logging
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
-from datetime import datetime
-from typing import Any, Literal
+from typing import Literal
 
 from matriarch.agent.clock import boottime
 from matriarch.agent.config import ClusterConfig, Environment
@@ -25,14 +24,25 @@ from matriarch.agent.peers import Peers
 from matriarch.agent.postgres.facts import ServerStatus
 from matriarch.agent.postgres.server import Server
 from matriarch.agent.primary.routing import Routing
+from matriarch.agent.state import (
+    ConfigRead,
+    ElectionState,
+    FencingState,
+    GateState,
+    PostgresState,
+    PrimaryState,
+    SettingsState,
+    StandbyState,
+    StatusReport,
+    TransitionLogState,
+    VolumeState,
+)
 from matriarch.agent.supervisor.client import SupervisorClient
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.election import LeaderLiveness, Voter
-from matriarch.decide.ha.guard import Guard, guard_of, should_yield
+from matriarch.decide.ha.guard import guard_of, should_yield
 from matriarch.decide.ha.lease import LeaseState, without_renewal_fields
 from matriarch.decide.ha.member import Member
-from matriarch.decide.ha.transitions import Role as NotedRole
-from matriarch.decide.instance.disk_space import Space
 from matriarch.decide.instance.frozen import BELIEVED_FOR
 from matriarch.kube.client import Kube
 from matriarch.postgres.timeline import WalPosition
@@ -44,7 +54,7 @@ ServerRole = Literal["stopped", "starting", "primary", "standby"]
 
 @dataclass(slots=True)
 class Instance:
-    """The shared state. `server_role` is the role last started or observed, and `status` is the latest poll result."""
+    """The agent's clients, the facts that every component reads, and each component's own state (`state.py`)."""
 
     env: Environment
     files: MemberFiles
@@ -56,68 +66,24 @@ class Instance:
     routing: Routing
     peers: Peers
     config: ClusterConfig | None = None
-    config_fresh: bool = False  # this process read it from the API server, not from the copy on the volume
-    config_version: str = ""  # resourceVersion of the newest configuration read
-    config_asked: asyncio.Task[None] | None = None  # after a promotion, the gate stays closed until this read ends
     addresses: dict[str, str] = field(default_factory=dict)
     poolers: dict[str, tuple[str, ...]] = field(default_factory=dict)  # write pooler's EndpointSlice → Pod addresses
     me: Member | None = None
-    promised: int = 0
-    fenced: int = 0
-    quiet_since: int = field(default_factory=boottime)
-    server_role: ServerRole = "stopped"
-    status: ServerStatus | None = None
-    system_identifier: str = ""
-    state: str = "starting"  # as reported in InstanceStatus
-    reason: str = ""
+    server_role: ServerRole = "stopped"  # the role last started or observed
     busy: str = ""
-    noted: NotedRole = "none"  # the role in the last line of the transition log
-    notes: int = 0  # lines that this process has written to the transition log
-    starts_primary: bool = False  # whether the server was last started or promoted as primary
-    restarts: bool = False  # the checkpoint before a requested restart is running
-    stopping: int = 0  # above 0 while PostgreSQL is being stopped on purpose; the loop then does nothing
     terminating: bool = False
-    door: Literal["open", "closed"] = "closed"
-    door_reason: str = ""
-    closed_by: str = ""  # UID of the in-place Restore that shuts clients out; set once all sessions have ended
-    confirmed: tuple[Member, ...] = ()  # primary: voters that flushed past the promotion record
-    switchover: dict[str, str] = field(default_factory=dict)
-    site: dict[str, Any] = field(default_factory=dict)  # source and promotion status of a replica cluster
-    courtesy_until: int = 0  # a candidate that got this member's promise has until then to use it (boot-time ns)
-    vouching: Guard | None = None  # the fencing rule in force while the voters or the mode change
-    served: int = field(default_factory=boottime)  # when PostgreSQL last ran normally
-    clock_jumped: bool = False  # the clock jumped, and the Lease has not been read since
-    refusal: str = ""  # the latest reason why no election is possible
-    follows_line: bool = False  # standby: has followed a primary since it started
-    clients_expected_until: int = 0  # switchover target: clients are held at the gate until then (boot-time ns)
-    holder_ends: int = 0  # switchover target: the epoch whose primary reported that its Pod is terminating
-    ran_with: str | None = None  # settings that PostgreSQL accepted connections with (`volume/last_good_config.py`)
-    summarizes: bool = True  # whether PostgreSQL's WAL summarizer may run
-    applied: tuple[object, ...] | None = None  # the inputs from which PostgreSQL's settings were last generated
-    space: Space = field(default_factory=Space)  # the volume's usage at the last poll
-    read_only: bool = False  # the volume is read-only after disk errors, and PostgreSQL is not running
-    ends: list[tuple[int, bool]] = field(default_factory=list)  # crashes of PostgreSQL: (time, was primary)
-    illness: dict[str, Any] | None = None  # the current diagnosis of replica repair, for the status
-    starved_since: datetime | None = None  # standby: no WAL since then (`decide/instance/replication_stall.py`)
-    kept_data: tuple[str, ...] = ()  # UIDs of the Restores whose replaced data is still on this volume
-    archive: dict[str, Any] | None = None  # the archiver's latest status, or None if nothing is archived
-    permits: dict[str, int] = field(default_factory=dict)  # primary: replica → expiry of its permit to re-clone
-    armed: bool = False  # the heartbeat process computes and extends the fencing deadline
-    guarded: bool = False  # the supervisor enforces that deadline
-    outdated: str = ""  # why the Lease holder must not be primary with this data (`decide/ha/stale_volume.py`)
-    mute: bool = False  # fencing failed, so heartbeats are withheld to let the voters start an election
-    warnings: dict[str, str] = field(default_factory=dict)
-    stuck: str = ""  # primary: why commits fail, if a failover would not help or is impossible
-    asked_to_stand: tuple[int, Member] | None = None  # (Lease epoch, the member asked to run for election)
-    lowered: tuple[str, ...] = ()  # primary: status warnings about commits that do not wait for replicas
-    advice: tuple[str, ...] = ()  # primary: status warnings about objects that were possibly created by mistake
-    ageing: tuple[str, ...] = ()  # primary: status warnings about databases that need a vacuum or a reindex
-    frozen_since: int = 0  # standby: accepts no connections since then (boot-time ns; `decide/instance/frozen.py`)
-    frozen: dict[str, int] = field(default_factory=dict)  # primary: replica → when it reported being frozen
-    following: tuple[Member, str] | None = None  # the Lease holder, and the address that its WAL is streamed from
-    relayed: dict[str, int] = field(default_factory=dict)  # primary: cascading replica → its LSN
+    config_read: ConfigRead = field(default_factory=ConfigRead)
+    postgres: PostgresState = field(default_factory=PostgresState)
+    settings: SettingsState = field(default_factory=SettingsState)
+    gate: GateState = field(default_factory=GateState)
+    election: ElectionState = field(default_factory=ElectionState)
+    fencing: FencingState = field(default_factory=FencingState)
+    primary: PrimaryState = field(default_factory=PrimaryState)
+    standby: StandbyState = field(default_factory=StandbyState)
+    volume: VolumeState = field(default_factory=VolumeState)
+    report: StatusReport = field(default_factory=StatusReport)
+    transitions: TransitionLogState = field(default_factory=TransitionLogState)
     control: asyncio.Lock = field(default_factory=asyncio.Lock)
-    applying: asyncio.Lock = field(default_factory=asyncio.Lock)  # serializes writes of PostgreSQL's settings
     wake: asyncio.Event = field(default_factory=asyncio.Event)
     _beats_due: tuple[bool, object, int] | None = None  # (heartbeats expected, (epoch, holder), since when)
     _sequence: int = 0
@@ -145,19 +111,23 @@ class Instance:
         It does so when PostgreSQL has failed to start for too long, or must not start because the volume is stale.
         """
         lease = self.lease
-        if self.outdated and self.is_holder:
+        if self.fencing.stale_reason and self.is_holder:
             return True
-        return lease is not None and self.server_role != "primary" and should_yield(lease, boottime() - self.served)
+        return (
+            lease is not None
+            and self.server_role != "primary"
+            and should_yield(lease, boottime() - self.postgres.last_served)
+        )
 
     @property
     def lets_in(self) -> bool:
         """Whether the running server, primary or standby, accepts clients."""
-        runs = self.server_role in ("primary", "standby") and not self.frozen_since
-        return runs and self.applied is not None and self.applied[1] == "open"
+        runs = self.server_role in ("primary", "standby") and not self.standby.frozen_since
+        return runs and self.settings.applied is not None and self.settings.applied[1] == "open"
 
     def is_frozen(self, replica: str) -> bool:
         """On the primary, return whether `replica` recently reported that PostgreSQL accepts no connections."""
-        told = self.frozen.get(replica)
+        told = self.primary.frozen_replicas.get(replica)
         return told is not None and boottime() - told < BELIEVED_FOR
 
     @property
@@ -240,11 +210,11 @@ class Instance:
     @contextlib.contextmanager
     def wanted_stop(self) -> Iterator[None]:
         """Mark an exit of PostgreSQL as intentional, and keep the loop from starting anything. May be nested."""
-        self.stopping += 1
+        self.postgres.stopping += 1
         try:
             yield
         finally:
-            self.stopping -= 1
+            self.postgres.stopping -= 1
 
     # --- voting -----------------------------------------------------------------------------------------------
 
@@ -263,7 +233,7 @@ class Instance:
         return LeaderLiveness(
             now=now,
             since=self._beats_due[2],
-            started=view.started or self.quiet_since,
+            started=view.started or self.election.quiet_since,
             granted_until=granted,
             fenced=peer.fenced if peer else 0,
             gone=peer is not None and peer.presence == "refused",
@@ -277,7 +247,7 @@ class Instance:
         if self.lease.mode == "async":
             # An API server outage fences the primary. Afterwards it gets the first chance, as it has lost no data.
             seen = max(seen, self.leases.watched_since)
-        return Voter(self.me, self.lease, self.promised, self.sight(), self.unable(), renewal_seen=seen)
+        return Voter(self.me, self.lease, self.election.promised, self.sight(), self.unable(), renewal_seen=seen)
 
     def unable(self) -> str:
         """Return why this member cannot vote now, or an empty string if it can."""
@@ -315,8 +285,8 @@ class Instance:
         """Poll PostgreSQL and record the result. Return None if it does not respond."""
         status = await self.server.queries.status(timeout=timeout)
         if status is not None:
-            self.status = status
-            self.system_identifier = status.system_identifier
+            self.postgres.status = status
+            self.postgres.system_identifier = status.system_identifier
             before_promotion = status.in_recovery and self.server.handle.leads  # the query raced with the promotion
             if self.server_role in ("starting", "primary", "standby") and not before_promotion:
                 self.server_role = "standby" if status.in_recovery else "primary"
@@ -336,7 +306,13 @@ class Instance:
         if self.is_holder:
             # Voters never elect while they receive heartbeats, so giving way only stops those. PostgreSQL keeps
             # running, or a long recovery would start over each time.
-            return "holder" if self.fenced < lease.epoch and not self.mute and not self.gives_way else "none"
+            return (
+                "holder"
+                if self.fencing.fenced_epoch < lease.epoch
+                and not self.fencing.heartbeats_stopped
+                and not self.gives_way
+                else "none"
+            )
         return "voter" if self.me in lease.voters else "none"
 
     async def sync_beats(self) -> int:
@@ -344,12 +320,12 @@ class Instance:
         lease, me = self.lease, self.me
         if me is None or lease is None:
             return self._sequence + 1  # not a member yet: no heartbeats, no replies and no state to be in force
-        known = self.leases.fresh and (self.status is not None or self.gives_way)
+        known = self.leases.fresh and (self.postgres.status is not None or self.gives_way)
         if self._sent is None and self.server_role != "stopped" and not known:
             # The agent restarted while PostgreSQL kept running. The heartbeat process keeps its previous state.
             return self._sequence + 1
         role = self._beat_role()
-        guard = self.vouching or guard_of(lease)
+        guard = self.fencing.guard_override or guard_of(lease)
         leads = role == "holder" and guard is not None
         wanted = HeartbeatState(
             sequence=0,
@@ -361,12 +337,12 @@ class Instance:
             k=guard.k if guard is not None else lease.k,
             by_lease=guard is not None and guard.by_lease,
             addresses={i: a for i, a in self.addresses.items() if i != self.env.instance},
-            promised=self.promised,
-            fence=leads and self.armed,
-            fenced=self.fenced,
+            promised=self.election.promised,
+            fence=leads and self.fencing.armed,
+            fenced=self.fencing.fenced_epoch,
             lease_renewed=self.leases.renewed if role == "holder" else None,
             no_voters=lease.no_voters,
-            flush_lsn=self.status.position.lsn if self.status else 0,
+            flush_lsn=self.postgres.status.position.lsn if self.postgres.status else 0,
         )
         if self._sent is not None and _same(wanted, self._sent):
             return self._sent.sequence
@@ -377,7 +353,7 @@ class Instance:
 
     async def arm(self, *, timeout: float = 1.0) -> None:
         """Start enforcing the fencing deadline. Raises Unavailable if that is not possible."""
-        self.armed = True
+        self.fencing.armed = True
         sequence = await self.sync_beats()
         if not await self.heartbeat.in_force(sequence, timeout):
             raise Unavailable("the heartbeat process did not apply the new state")
@@ -387,11 +363,11 @@ class Instance:
                 raise Unavailable("cannot set a fencing deadline: too few voters respond and the Lease is not renewed")
             await self.heartbeat.next_view(0.1)
         await self.supervisor.arm()
-        self.guarded = True
+        self.fencing.enforced = True
 
     async def disarm(self) -> None:
         """Stop enforcing the fencing deadline, once no server that needs fencing can acknowledge or serve reads."""
-        self.armed = self.guarded = False
+        self.fencing.armed = self.fencing.enforced = False
         await self.sync_beats()
         await self.supervisor.disarm()
 

@@ -87,16 +87,19 @@ class Loop:
 
     def _pause_after(self, what: str) -> float:
         self._failures += 1
-        self._instance.reason = what
+        self._instance.report.reason = what
         log.warning("%s", what)
         return min(0.1 * 2.0 ** min(self._failures, 8), MAX_PAUSE)
 
     async def _once(self) -> float:
         instance = self._instance
         if instance.config is None:
-            instance.state, instance.reason = "starting", "the cluster configuration has not been read yet"
+            instance.report.state, instance.report.reason = (
+                "starting",
+                "the cluster configuration has not been read yet",
+            )
             return 0.5
-        if instance.stopping:
+        if instance.postgres.stopping:
             return 0.02
         if not instance.is_holder:
             self.holder.won = None
@@ -113,8 +116,8 @@ class Loop:
         if step.kind != "lead":
             self.holder.leadership = None if instance.server_role != "primary" else self.holder.leadership
         if step.kind == "wait":
-            instance.state = "waiting" if instance.state != "fenced" else "fenced"
-            instance.reason = step.why
+            instance.report.state = "waiting" if instance.report.state != "fenced" else "fenced"
+            instance.report.reason = step.why
             return float((step.again_in or SECOND // 2) / SECOND)
         acts: dict[str, Callable[[], Awaitable[float]]] = {  # every kind of Step except `wait`
             "initialize": self._initialize,
@@ -158,23 +161,23 @@ class Loop:
             server=instance.server_role,
             lease=instance.lease,
             lease_fresh=instance.leases.fresh,
-            system_identifier=instance.system_identifier,
+            system_identifier=instance.postgres.system_identifier,
             authority=instance.leases.authority,
-            promised=instance.promised,
+            promised=instance.election.promised,
             promise_heard=instance.promise_heard,
             epoch_heard=instance.epoch_heard,
-            fenced=instance.fenced,
+            fenced=instance.fencing.fenced_epoch,
             single=config is not None and config.instances == (instance.env.instance,),
             now=boottime(),
             claiming=instance.leases.claiming,
             epoch_seen=instance.leases.epoch_seen,
-            quiet_since=instance.quiet_since,
+            quiet_since=instance.election.quiet_since,
             told_since=(told := max(instance.leases.watched_since, instance.leases.read_since)),
             heard=instance.heard_since(told),
             filled_by=await self._filled_by(),
             beside=await instance.server.restored.beside() if instance.server_role == "stopped" else (),
             gives_way=instance.gives_way,
-            outdated=instance.outdated,
+            outdated=instance.fencing.stale_reason,
             api_away=instance.api_away,
             settled=instance.leases.settled,
             following=instance.answering(SECOND),
@@ -196,8 +199,8 @@ class Loop:
             past = lease.wal is None or lease.wal.lsn <= control.checkpoint
             reaches = past or (lease.wal is not None and await instance.server.following.reaches(lease.wal.lsn))
             found = stale_volume.stale_reason(stale_volume.VolumeFacts(lease, timeline, reaches))
-        if found != instance.outdated:
-            instance.outdated = found
+        if found != instance.fencing.stale_reason:
+            instance.fencing.stale_reason = found
             log.warning("%s", found or "the volume is no longer considered stale")
             await instance.sync_beats()  # stop the heartbeats, so that the voters start an election
 
@@ -220,7 +223,7 @@ class Loop:
             return "broken"
         if control is None:
             return "none"
-        instance.system_identifier = control.system_identifier
+        instance.postgres.system_identifier = control.system_identifier
         self._timeline, self._control = max(control.timeline, control.minimum_recovery_timeline), control
         return await instance.server.datadir.kind()
 
@@ -228,21 +231,21 @@ class Loop:
 
     async def _initialize(self) -> float:
         instance = self._instance
-        instance.busy = instance.state = "initializing"
+        instance.busy = instance.report.state = "initializing"
         try:
             made = instance.files.renew_incarnation(instance.env.claim_uid)
             instance.me = Member(instance.env.instance, made.id)
-            instance.system_identifier = await instance.server.datadir.initdb()
+            instance.postgres.system_identifier = await instance.server.datadir.initdb()
         finally:
             instance.busy = ""
         return 0.0
 
     async def _record_bootstrap(self) -> float:
         instance = self._instance
-        me, identifier = instance.me, instance.system_identifier
+        me, identifier = instance.me, instance.postgres.system_identifier
         assert me is not None
         line = await instance.server.datadir.history()
-        heard = [instance.promised, instance.promise_heard]
+        heard = [instance.election.promised, instance.promise_heard]
         async with instance.control:
             state = await instance.leases.change(
                 lambda s: lease_changes.bootstrapped(s, me, identifier, new_nonce(), line, heard)
@@ -272,7 +275,7 @@ class Loop:
         assert lease.filling is not None
         async with instance.control:
             made = instance.files.renew_incarnation(instance.env.claim_uid)
-            instance.me, instance.following = Member(instance.env.instance, made.id), None
+            instance.me, instance.standby.following = Member(instance.env.instance, made.id), None
             await instance.server.restored.exchange(lease.filling.restore)
         log.warning("switched to the data of Restore %s; the previous data directory is kept", lease.filling.restore)
         return 0.0
@@ -306,12 +309,12 @@ class Loop:
         if (pause := await self._follower.doctor.examine(None)) is not None:
             return pause
         async with instance.control:
-            instance.server_role, instance.starts_primary = "starting", False
-            instance.state, instance.reason = "starting", ""
+            instance.server_role, instance.postgres.started_as_primary = "starting", False
+            instance.report.state, instance.report.reason = "starting", ""
             source = lease.mode == "follow" and instance.is_holder
             upstream = self._source.first_upstream() if source else self._follower.first_upstream(lease)
             line = lease.lineage if lease.promoting is None else ()
-            instance.follows_line = upstream is not None
+            instance.standby.has_followed = upstream is not None
             await apply_before_start(instance, NOBODY, door=standby_gate_state(instance))
             # Some standbys never accept connections without an upstream. The `follow` step attaches those.
             wait = START_WAIT if upstream is not None else ORPHAN_WAIT
@@ -321,7 +324,7 @@ class Loop:
                 log_transition(instance, "start-standby")
             finally:  # a standby can start streaming long before it accepts connections
                 if upstream is not None and lease.holder is not None and instance.server.postmaster() is not None:
-                    instance.following = self._source.key if source else (lease.holder, upstream.address)
+                    instance.standby.following = self._source.key if source else (lease.holder, upstream.address)
                     log_transition(instance, "attach-source" if source else "attach")
             await instance.look()
         await instance.sync_beats()

@@ -96,7 +96,7 @@ class Agent:
         """Run until the supervisor requests termination of the Pod."""
         instance = self.instance
         # Load this before the API starts, because an instance without kept data may be deleted.
-        instance.kept_data = await _list_replaced_data(instance)
+        instance.volume.kept_data = await _list_replaced_data(instance)
         await self.api.start()
         loop = asyncio.create_task(self.loop.run())
         archiving = ArchiverProcess(instance)
@@ -152,7 +152,7 @@ class Agent:
                         await demotion.handle_postgres_exit(self.instance, event.status)
                     except MatriarchError as e:
                         log.error("cannot handle the exit of PostgreSQL: %s", e)
-                        self.instance.reason = str(e)
+                        self.instance.report.reason = str(e)
                     self.instance.nudge()
 
     async def _guard(self) -> None:
@@ -162,9 +162,11 @@ class Agent:
             await instance.leases.changed.wait()
             instance.leases.changed.clear()
             lease = instance.lease
-            if instance.mute and not instance.is_holder:
-                instance.mute = False
-            runs = instance.server_role == "primary" or (instance.server_role == "starting" and instance.starts_primary)
+            if instance.fencing.heartbeats_stopped and not instance.is_holder:
+                instance.fencing.heartbeats_stopped = False
+            runs = instance.server_role == "primary" or (
+                instance.server_role == "starting" and instance.postgres.started_as_primary
+            )
             if lease is not None and not instance.is_holder and runs and lease.epoch:
                 log.warning("%s holds the Lease at epoch %d: this instance is deposed", lease.holder, lease.epoch)
                 with contextlib.suppress(MatriarchError):
@@ -183,16 +185,19 @@ class Agent:
             if instance.is_holder and instance.lease and instance.answering(MISSED) < len(instance.lease.voters):
                 instance.nudge()  # a voter missed a heartbeat, so its stream may have ended
             if instance.terminating or not answer.yes:
-                instance.refusal, instance.asked_to_stand = candidate.refusal(instance, answer), None
+                instance.election.refusal, instance.election.requested_candidate = (
+                    candidate.refusal(instance, answer),
+                    None,
+                )
                 failures = 0
-                if not instance.refusal:  # heartbeats from the primary are arriving
-                    instance.warnings.pop("heartbeats", None)
+                if not instance.election.refusal:  # heartbeats from the primary are arriving
+                    instance.report.warnings.pop("heartbeats", None)
                 continue
             pause = 0.0
             try:
                 if await heartbeat_loss.only_beats_are_lost(instance):
-                    instance.warnings["heartbeats"] = heartbeat_loss.message(instance)
-                    raise candidate.ElectionDeferred(instance.warnings["heartbeats"], 1.0)
+                    instance.report.warnings["heartbeats"] = heartbeat_loss.message(instance)
+                    raise candidate.ElectionDeferred(instance.report.warnings["heartbeats"], 1.0)
                 won = await candidate.run_election(instance)
                 if won is not None:
                     self._won(won)
@@ -201,10 +206,10 @@ class Agent:
                 pause = 0.3
             except candidate.ElectionDeferred as e:
                 log.info("election deferred: %s", e)
-                instance.refusal, pause = str(e), e.wait
+                instance.election.refusal, pause = str(e), e.wait
             except (Unavailable, MatriarchError) as e:
                 log.info("election aborted: %s", e)
-                instance.refusal, pause = str(e), 0.2
+                instance.election.refusal, pause = str(e), 0.2
             failures += 1
             pause = min(max(pause, 0.02) + 0.02 * failures, 2.0)
             await asyncio.sleep(min(pause, 0.4))  # ignore election requests at first, to avoid two rival candidates
@@ -236,10 +241,10 @@ class Agent:
         """Stop PostgreSQL cleanly. The main loop then starts it again by its usual rules."""
         instance = self.instance
         if instance.server_role == "primary":  # do most of the shutdown checkpoint while clients can still connect
-            instance.restarts = True
+            instance.postgres.restart_pending = True
             with contextlib.suppress(MatriarchError):
                 await instance.server.quorum.checkpoint(timeout=demotion.CHECKPOINT_WAIT)
-            instance.restarts = False
+            instance.postgres.restart_pending = False
         instance.busy = "restarting"
         stopping = contextlib.ExitStack()
         try:
@@ -280,12 +285,12 @@ async def connect(env: Environment) -> tuple[Instance, Tls]:
     if await _holds_data(server):
         known = await asyncio.to_thread(files.ensure_incarnation, env.claim_uid)
     instance.me = Member(env.instance, known.id) if known else None
-    instance.promised = await asyncio.to_thread(files.promise)
-    instance.fenced = await asyncio.to_thread(files.fenced)
+    instance.election.promised = await asyncio.to_thread(files.promise)
+    instance.fencing.fenced_epoch = await asyncio.to_thread(files.fenced)
     _load_local_copies(instance)
     if server.postmaster() is not None:  # the agent restarted while PostgreSQL kept running
         instance.server_role = "starting"
-        instance.armed = instance.guarded = (await supervisor.state()).armed
+        instance.fencing.armed = instance.fencing.enforced = (await supervisor.state()).armed
         await instance.look(timeout=2.0)
     else:
         await forget_deadline(supervisor)

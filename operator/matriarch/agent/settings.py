@@ -29,22 +29,22 @@ def server_settings(instance: Instance, names: str, *, door: Door) -> ServerSett
     config = instance.config
     assert config is not None
     preload, missing = split_by_presence(config.preload, _libraries(instance.server.paths.bin.parent / "lib"))
-    instance.warnings.pop("libraries", None)
+    instance.report.warnings.pop("libraries", None)
     if missing:
-        instance.warnings["libraries"] = _missing_libraries_warning(missing)
+        instance.report.warnings["libraries"] = _missing_libraries_warning(missing)
     return ServerSettings(
         parameters=config.parameters,
         standby_names=names,
         preload=preload,
         memory=_memory_limit(),
-        volume=instance.space.total_bytes or _volume_size(),
+        volume=instance.volume.space.total_bytes or _volume_size(),
         standby_slots=tuple(slot_name(m.instance) for m in synchronized_voters(instance.lease))
         if instance.lease
         else (),
         delay=config.delays.get(instance.env.instance, 0),
         feedback=instance.gives_feedback,
-        read_only=instance.space.writes_stopped,
-        summarize=instance.summarizes,
+        read_only=instance.volume.space.writes_stopped,
+        summarize=instance.settings.summarizer_enabled,
         superuser_access=config.superuser_access,
         switches=_uses_archive_timeout(instance),
         archive="on" if config.archive is not None else "ready" if config.archive_ready else "off",
@@ -54,13 +54,13 @@ def server_settings(instance: Instance, names: str, *, door: Door) -> ServerSett
 
 async def apply_config(instance: Instance, names: str, *, door: Door) -> None:
     """Apply the current configuration and the state of the connection gate to PostgreSQL. Raises Unavailable."""
-    async with instance.applying:
+    async with instance.settings.lock:
         await _apply(instance, names, door)
 
 
 async def apply_before_start(instance: Instance, names: str, *, door: Door) -> None:
     """Apply the configuration before a start, regardless of what was applied earlier."""
-    instance.applied = None
+    instance.settings.applied = None
     await apply_config(instance, names, door=door)
 
 
@@ -70,27 +70,27 @@ async def _apply(instance: Instance, names: str, door: Door) -> None:
         return
     if door == "open" and config.closed_by:
         door = "closed"
-    space = instance.space
+    space = instance.volume.space
     here = (
         space.total_bytes,
         space.writes_stopped,
-        instance.summarizes,
+        instance.settings.summarizer_enabled,
         instance.gives_feedback,
         _uses_archive_timeout(instance),
     )
     wanted = (config, door, *here)
-    if instance.applied == wanted and not instance.server.handle.held_up:
+    if instance.settings.applied == wanted and not instance.server.handle.held_up:
         return
-    only_the_door = instance.applied in [(config, other, *here) for other in get_args(Door) if other != door]
-    instance.applied = None  # so that a failure below is retried
+    only_the_door = instance.settings.applied in [(config, other, *here) for other in get_args(Door) if other != door]
+    instance.settings.applied = None  # so that a failure below is retried
     if only_the_door:  # fast path: clients must not wait for a full reconfiguration
         await instance.server.lifecycle.set_door(door)
     else:
         await instance.server.lifecycle.configure(server_settings(instance, names, door=door))
     if door == "closed":
         await _disconnect_clients(instance)
-    instance.closed_by = config.closed_by if door == "closed" else ""
-    instance.applied = wanted
+    instance.gate.closed_by = config.closed_by if door == "closed" else ""
+    instance.settings.applied = wanted
 
 
 async def _disconnect_clients(instance: Instance) -> None:
@@ -109,9 +109,9 @@ def _uses_archive_timeout(instance: Instance) -> bool:
     It should not while archiving fails or writes are stopped. Even an idle server would then accumulate 30 GiB of
     segments a day that cannot be removed.
     """
-    if instance.space.writes_stopped:
+    if instance.volume.space.writes_stopped:
         return False
-    said = instance.archive or {}
+    said = instance.volume.archive or {}
     failing = said.get("failing_since") if said.get("pending") else None  # an error stays set until a file is stored
     return failing is None or time.time() - float(failing) < STORE_AWAY
 

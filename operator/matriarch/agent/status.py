@@ -37,13 +37,13 @@ async def instance_status(instance: Instance) -> dict[str, Any]:
         "node": env.node,
         "postgres_version": status.version if status else "",
         "role": role,
-        "state": instance.busy or instance.state,
-        "reason": instance.reason,
+        "state": instance.busy or instance.report.state,
+        "reason": instance.report.reason,
         "ready": is_ready(instance),
-        "door": instance.door if role == "primary" else "closed",
-        "door_reason": instance.door_reason,
+        "door": instance.gate.state if role == "primary" else "closed",
+        "door_reason": instance.gate.reason,
         "lets_in": instance.lets_in,
-        "closed_by": instance.closed_by,
+        "closed_by": instance.gate.closed_by,
         "told_closed_by": instance.config.closed_by if instance.config else "",
         "timeline": status.timeline if status else 0,
         "lsn": format_lsn(lsn),
@@ -62,30 +62,40 @@ async def instance_status(instance: Instance) -> dict[str, Any]:
         else "",
         "starved_since": _stalled_since(instance) if role == "replica" else None,
         "lease": encode(lease) if lease else "",
-        "promised": instance.promised,
-        "fenced": instance.fenced,
-        "confirmed": [[m.instance, m.incarnation] for m in instance.confirmed],
-        "system_identifier": instance.system_identifier,
+        "promised": instance.election.promised,
+        "fenced": instance.fencing.fenced_epoch,
+        "confirmed": [[m.instance, m.incarnation] for m in instance.primary.confirmed],
+        "system_identifier": instance.postgres.system_identifier,
         "config_generation": instance.config.generation if instance.config else 0,
         "pending_restart": {
             name: {"from": p.running, "to": p.wanted} for name, p in (status.pending_restart if status else {}).items()
         },
         "streams": [s for s in streams if s is not None],
-        "relayed": {i: format_lsn(lsn) for i, lsn in instance.relayed.items()} if role == "primary" else {},
-        "switchover": instance.switchover or None,
+        "relayed": {i: format_lsn(lsn) for i, lsn in instance.primary.relayed_lsns.items()}
+        if role == "primary"
+        else {},
+        "switchover": instance.primary.switchover or None,
         "disk": _disk(instance),
-        "illness": instance.illness,
-        "kept_data": list(instance.kept_data),
-        "archive": instance.archive,
-        **({"site": instance.site} if instance.site and instance.is_holder else {}),
+        "illness": instance.standby.diagnosis,
+        "kept_data": list(instance.volume.kept_data),
+        "archive": instance.volume.archive,
+        **({"site": instance.report.site} if instance.report.site and instance.is_holder else {}),
         "logical_slots": await _logical(instance) if status is not None else [],
-        "refusal": instance.refusal,
-        "outdated": instance.outdated,
-        "stuck": instance.stuck if role == "primary" else "",
+        "refusal": instance.election.refusal,
+        "outdated": instance.fencing.stale_reason,
+        "stuck": instance.primary.stuck_reason if role == "primary" else "",
         "warnings": sorted(
             (
-                *instance.warnings.values(),
-                *((*instance.advice, *instance.lowered, *instance.ageing) if role == "primary" else ()),
+                *instance.report.warnings.values(),
+                *(
+                    (
+                        *instance.primary.bootstrap_warnings,
+                        *instance.primary.sync_commit_warnings,
+                        *instance.primary.xid_age_warnings,
+                    )
+                    if role == "primary"
+                    else ()
+                ),
             )
         ),
     }
@@ -97,13 +107,13 @@ def is_ready(instance: Instance) -> bool:
     A standby is not ready if it accepts no connections, or has received no WAL for a minute although the primary
     serves, because a node drain must not rely on it. Standbys stay ready while there is no primary to stream from.
     """
-    if instance.terminating or instance.busy or instance.status is None:
+    if instance.terminating or instance.busy or instance.postgres.status is None:
         return False
     if instance.server_role == "primary":
-        return instance.is_holder and instance.door == "open"
-    streams = instance.following is not None and instance.starved_since is None
+        return instance.is_holder and instance.gate.state == "open"
+    streams = instance.standby.following is not None and instance.standby.stalled_since is None
     follows = streams or instance.delay > 0 or instance.feeds
-    return instance.server_role == "standby" and follows and not instance.frozen_since
+    return instance.server_role == "standby" and follows and not instance.standby.frozen_since
 
 
 def is_counted(instance: Instance) -> bool:
@@ -119,7 +129,7 @@ def is_counted(instance: Instance) -> bool:
 
 
 def _stalled_since(instance: Instance) -> str | None:
-    since = instance.starved_since if not instance.busy and not instance.is_holder else None
+    since = instance.standby.stalled_since if not instance.busy and not instance.is_holder else None
     return f"{since:%Y-%m-%dT%H:%M:%SZ}" if since is not None else None
 
 
@@ -144,14 +154,14 @@ def _stream(sender: WalSender, lsn: int) -> dict[str, Any] | None:
 
 def _disk(instance: Instance) -> dict[str, Any]:
     """Return the disk usage from the last poll. A fresh poll would block on a hung disk."""
-    space = instance.space
+    space = instance.volume.space
     return {
         "total_bytes": space.total_bytes,
         "free_bytes": space.free_bytes,
         "ballast_bytes": space.ballast_bytes,
         "state": space.state,
         "writes_stopped": space.writes_stopped and instance.is_holder,
-        "read_only": instance.read_only,
+        "read_only": instance.volume.read_only,
     }
 
 

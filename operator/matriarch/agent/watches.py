@@ -85,7 +85,7 @@ async def poll_lease(instance: Instance, *, every: float = 5.0, away: float = 1.
     """
     told = 0
     while True:
-        due = boottime() + int((away if "api" in instance.warnings else every) * SECOND)
+        due = boottime() + int((away if "api" in instance.report.warnings else every) * SECOND)
         while (left := due - boottime()) > 0:
             await instance.heartbeat.next_view(left / SECOND, when=partial(_reads_now, instance, told, due))
             if _is_behind(instance, told):
@@ -95,11 +95,13 @@ async def poll_lease(instance: Instance, *, every: float = 5.0, away: float = 1.
         told = max((p.epoch for p in instance.view.peers), default=0)
         try:
             await instance.leases.read(wait=2.0)
-            instance.warnings.pop("api", None)
+            instance.report.warnings.pop("api", None)
         except LeaseChanged as e:
-            instance.warnings["api"] = str(e)
+            instance.report.warnings["api"] = str(e)
         except MatriarchError as e:
-            instance.warnings["api"] = f"the API server is not responding ({e}); failover is not possible until it does"
+            instance.report.warnings["api"] = (
+                f"the API server is not responding ({e}); failover is not possible until it does"
+            )
 
 
 def _reads_now(instance: Instance, told: int, due: int) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -11,10 +10,11 @@ import pytest
 from matriarch.agent import settings
 from matriarch.agent.config import ClusterConfig
 from matriarch.agent.settings import apply_config
+from matriarch.agent.state import GateState, SettingsState, VolumeState
 from matriarch.agent.volume.disk_space import Space
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.config.preload import Door
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 DOCUMENT: dict[str, Any] = {
     "generation": 3,
@@ -55,16 +55,13 @@ def _only_the_door(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def instance(server: Server, closed_by: str = "") -> Any:
-    return SimpleNamespace(
+    return FakeInstance(
         config=ClusterConfig.parse({**DOCUMENT, **({"closed_by": closed_by} if closed_by else {})}),
         server=server,
-        applied=None,
-        applying=asyncio.Lock(),
-        space=Space(),
-        summarizes=True,
-        archive=None,
+        settings=SettingsState(applied=None, lock=asyncio.Lock(), summarizer_enabled=True),
+        volume=VolumeState(space=Space(), archive=None),
         gives_feedback=True,
-        closed_by="",
+        gate=GateState(closed_by=""),
         server_role="primary",
     )
 
@@ -74,9 +71,9 @@ async def test_it_is_said_only_once_nobody_is_left() -> None:
     one = instance(server, "r1")
     with pytest.raises(Unavailable):
         await apply_config(one, "", door="open")
-    assert (server.door, one.closed_by) == ("closed", "")
+    assert (server.door, one.gate.closed_by) == ("closed", "")
     await apply_config(one, "", door="open")
-    assert one.closed_by == "r1"
+    assert one.gate.closed_by == "r1"
     server.did.clear()
     await apply_config(one, "", door="open")
     assert server.did == [], "nothing changed"
@@ -86,7 +83,7 @@ async def test_a_standby_goes_on_while_a_reader_does_not_end() -> None:
     one = instance(Server(stays=1), "r1")
     one.server_role = "standby"
     await apply_config(one, "", door="open")
-    assert one.closed_by == "r1"
+    assert one.gate.closed_by == "r1"
 
 
 async def test_what_failed_is_done_again() -> None:
@@ -98,16 +95,16 @@ async def test_what_failed_is_done_again() -> None:
         await apply_config(one, "", door="open")
     one.config = instance(server).config
     await apply_config(one, "", door="open")
-    assert (server.did[-1], one.closed_by) == ("open", ""), "it is taken for open although it was closed"
+    assert (server.did[-1], one.gate.closed_by) == ("open", ""), "it is taken for open although it was closed"
 
 
 async def test_a_door_that_is_shut_anyhow_stays_as_it_is() -> None:
     server = Server()
     one = instance(server, "r1")
     await apply_config(one, "", door="waits")
-    assert (server.did, one.closed_by) == (["waits"], "")
+    assert (server.did, one.gate.closed_by) == (["waits"], "")
     await apply_config(one, "", door="open")
-    assert (server.did, one.closed_by) == (["waits", "closed", "send away"], "r1")
+    assert (server.did, one.gate.closed_by) == (["waits", "closed", "send away"], "r1")
 
 
 async def test_it_opens_when_the_restore_is_over() -> None:
@@ -116,4 +113,4 @@ async def test_it_opens_when_the_restore_is_over() -> None:
     await apply_config(one, "", door="open")
     one.config = instance(server).config
     await apply_config(one, "", door="open")
-    assert (server.did[-1], one.closed_by) == ("open", "")
+    assert (server.did[-1], one.gate.closed_by) == ("open", "")

@@ -8,8 +8,10 @@ from typing import Any
 
 from matriarch.agent import config_reader
 from matriarch.agent.config import CONFIG_KEY
+from matriarch.agent.state import ConfigRead
 from matriarch.common.errors import Unavailable
 from tests.unit.agent.test_client_access import DOCUMENT
+from tests.unit.support.agent_fakes import FakeInstance
 
 
 def manifest(version: int, **more: Any) -> dict[str, Any]:
@@ -24,10 +26,9 @@ class World:
 
     def __init__(self, answer: dict[str, Any], during: dict[str, Any] | None = None, fails: int = 0) -> None:
         self.answer, self.during, self.fails = answer, during, fails
-        self.instance: Any = SimpleNamespace(
+        self.instance: Any = FakeInstance(
             config=None,
-            config_fresh=False,
-            config_version="",
+            config_read=ConfigRead(fresh=False, version=""),
             env=SimpleNamespace(namespace="prod", cluster="orders"),
             files=SimpleNamespace(keep_config=lambda _: None),
             is_holder=True,

@@ -13,7 +13,7 @@ from matriarch.agent.election.leases import Leases
 from matriarch.agent.instance import Instance
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 ME = Member("orders-1", "a" * 12)
 LEASE = LeaseState(3, ME, "orders-1", mode="alone", system_identifier="7")
@@ -65,7 +65,7 @@ def test_nothing_is_thrown_away_by_a_lease_that_may_be_old() -> None:
     made.leases.fresh = False
     assert "has not been read" in made.not_by_a_copy(LEASE)
     made.leases.fresh = True
-    made.heartbeat.view = SimpleNamespace(peers=(SimpleNamespace(epoch=4, promised=4),))  # type: ignore[misc,assignment]
+    made.heartbeat.view = FakeInstance(peers=(SimpleNamespace(epoch=4, promised=4),))  # type: ignore[misc,assignment]
     assert "reports epoch 4" in made.not_by_a_copy(LEASE)
     made.leases.state = newer = replace(LEASE, epoch=4)
     assert "has changed" in made.not_by_a_copy(LEASE), "it was read while something was decided by the copy"

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from matriarch.agent.watches import watch_slices
+from tests.unit.support.agent_fakes import FakeInstance
 
 
 def of(name: str, *addresses: str) -> dict[str, Any]:
@@ -35,10 +36,15 @@ async def test_an_address_goes_with_its_member(events: list[tuple[str, dict[str,
 
     async def sync_beats() -> None: ...
 
-    instance: Any = SimpleNamespace(
-        env=SimpleNamespace(namespace="prod", cluster="orders"), kube=SimpleNamespace(watch=watch), addresses={},
-        poolers={}, config=SimpleNamespace(instances=("orders-1", "orders-2")), sync_beats=sync_beats,
-        nudge=lambda: None, routing=SimpleNamespace(seen=lambda _: None),
-    )  # fmt: skip
+    instance: Any = FakeInstance(
+        env=SimpleNamespace(namespace="prod", cluster="orders"),
+        kube=SimpleNamespace(watch=watch),
+        addresses={},
+        poolers={},
+        config=SimpleNamespace(instances=("orders-1", "orders-2")),
+        sync_beats=sync_beats,
+        nudge=lambda: None,
+        routing=SimpleNamespace(seen=lambda _: None),
+    )
     await watch_slices(instance)
     assert instance.addresses == known

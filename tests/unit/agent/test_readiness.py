@@ -4,18 +4,19 @@ from __future__ import annotations
 
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from matriarch.agent.api import Api
 from matriarch.agent.config import ClusterConfig
+from matriarch.agent.state import GateState, PostgresState, StandbyState, StatusReport
 from matriarch.agent.status import is_counted, is_ready
 from matriarch.controller.cluster import facts
 from matriarch.decide.cluster import rollout
 from matriarch.decide.cluster.facts import Agent, ClusterSnapshot, DesiredCluster, Instance
 from matriarch.decide.ha.lease import LeaseState
+from tests.unit.support.agent_fakes import FakeInstance
 from tests.unit.support.herd import ASYNC, QUORUM, B, C
 
 ALONE = replace(QUORUM, mode="alone", voters=(), k=0)
@@ -43,17 +44,28 @@ NOW = datetime(2026, 1, 1, tzinfo=UTC)
 def test_a_replica_counts_when_it_votes(lease: LeaseState | None, config: ClusterConfig | None, counted: bool) -> None:
     never_leads = config is not None and "orders-2" in config.nonvoting
     holder = lease is not None and lease.holder == B
-    instance: Any = SimpleNamespace(lease=lease, config=config, me=B, is_holder=holder, never_leads=never_leads)
+    instance: Any = FakeInstance(lease=lease, config=config, me=B, is_holder=holder, never_leads=never_leads)
     assert is_counted(instance) == counted
 
 
 def test_its_probe_says_so_while_its_status_stays() -> None:
     api = object.__new__(Api)
-    api._instance = instance = SimpleNamespace(  # type: ignore[assignment]
-        lease=ALONE, config=TWO, me=B, is_holder=False, never_leads=False, terminating=False, busy="", status=object(),
-        server_role="standby", following=(C, "192.0.2.1"), starved_since=None, delay=0, feeds=False, reason="",
-        door_reason="", frozen_since=0,
-    )  # fmt: skip
+    api._instance = instance = FakeInstance(  # type: ignore[assignment]
+        lease=ALONE,
+        config=TWO,
+        me=B,
+        is_holder=False,
+        never_leads=False,
+        terminating=False,
+        busy="",
+        postgres=PostgresState(status=object()),
+        server_role="standby",
+        standby=StandbyState(following=(C, "192.0.2.1"), stalled_since=None, frozen_since=0),
+        delay=0,
+        feeds=False,
+        report=StatusReport(reason=""),
+        gate=GateState(reason=""),
+    )
     assert api._ready() == (False, "the replica is catching up and is not a voter yet")
     assert is_ready(instance), "readers are led to it"  # type: ignore[arg-type]
     instance.lease = replace(QUORUM, voters=(B,))  # type: ignore[misc]

@@ -9,7 +9,9 @@ from typing import Any
 import pytest
 
 from matriarch.agent.settings import _uses_archive_timeout
+from matriarch.agent.state import VolumeState
 from matriarch.postgres.config.settings import ServerSettings, render_main
+from tests.unit.support.agent_fakes import FakeInstance
 
 
 @pytest.mark.parametrize(
@@ -26,7 +28,7 @@ from matriarch.postgres.config.settings import ServerSettings, render_main
 def test_not_while_they_would_have_to_stay(archive: dict[str, Any] | None, stopped: bool, switches: bool) -> None:
     if archive and archive["failing_since"]:
         archive = {**archive, "failing_since": time.time() - archive["failing_since"]}
-    instance: Any = SimpleNamespace(archive=archive, space=SimpleNamespace(writes_stopped=stopped))
+    instance: Any = FakeInstance(volume=VolumeState(archive=archive, space=SimpleNamespace(writes_stopped=stopped)))
     assert _uses_archive_timeout(instance) is switches
 
 

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from matriarch.agent.config import ArchiveSettings, ClusterConfig
+from matriarch.agent.state import PostgresState, StatusReport, VolumeState
 from matriarch.agent.volume import archiving as module
 from matriarch.agent.volume.archiving import ArchiverProcess, config_for
 from matriarch.api.backup.stores import EncryptionKeyRef
@@ -35,7 +36,7 @@ from matriarch.resources.archive import keys
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import KEY, config
 from matriarch.resources.pod import pod, pod_hash
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.cluster_world import world
 
 S3 = {"bucket": "backups", "prefix": "a/", "endpoint": "https://s3.example", "credentials": {"secretName": "s3"}}
@@ -272,16 +273,16 @@ def test_what_an_agent_says_of_its_archive() -> None:
 
 def an_instance(tmp_path: Path, wish: ArchiveSettings | None) -> Any:
     """As much of an Instance as the task looks at."""
-    return SimpleNamespace(
+    return FakeInstance(
         config=SimpleNamespace(archive=wish, uid="u"),
         env=SimpleNamespace(namespace="prod", cluster="orders"),
         server=FakeServer(paths=SimpleNamespace(pgdata=tmp_path / "pgdata", volume=tmp_path), postmaster=lambda: None),
         server_role="primary",
         is_holder=True,
         lease=None,
-        system_identifier="",
-        archive=None,
-        warnings={},
+        postgres=PostgresState(system_identifier=""),
+        volume=VolumeState(archive=None),
+        report=StatusReport(warnings={}),
     )
 
 
@@ -306,19 +307,19 @@ async def test_the_agent_keeps_an_archiver(tmp_path: Path, monkeypatch: pytest.M
     archiving = ArchiverProcess(instance, str(tmp_path / "s"))
     task = asyncio.create_task(archiving.keep())
     try:
-        await until(lambda: instance.archive is not None and instance.archive["leads"])
+        await until(lambda: instance.volume.archive is not None and instance.volume.archive["leads"])
         first = archiving._process
         assert first is not None
         instance.is_holder = False
-        await until(lambda: not instance.archive["leads"])
+        await until(lambda: not instance.volume.archive["leads"])
         first.kill()
         await until(lambda: archiving._process is not first and archiving._process is not None)
-        instance.archive = None
-        await until(lambda: instance.archive is not None)
+        instance.volume.archive = None
+        await until(lambda: instance.volume.archive is not None)
         second = archiving._process
         assert second is not None
         instance.config.archive = None
-        await until(lambda: instance.archive is None and second.returncode is not None)
+        await until(lambda: instance.volume.archive is None and second.returncode is not None)
     finally:
         task.cancel()
         with suppress(asyncio.CancelledError):

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import fields
 from types import SimpleNamespace
 from typing import Any
 
+from matriarch.agent import state
+from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.server import Identity, Paths, Server
 
 _PARTS = frozenset(vars(Server(Paths(), Identity("", "", "", "", ""), None))) - {"paths"}  # type: ignore[arg-type]
+_GROUPS = {f.name: getattr(state, str(f.type)) for f in fields(Instance) if hasattr(state, str(f.type))}
 
 
 class FakeServer(SimpleNamespace):
@@ -17,3 +21,15 @@ class FakeServer(SimpleNamespace):
         if name in _PARTS:
             return self
         raise AttributeError(name)
+
+
+class FakeInstance(SimpleNamespace):
+    """An `Instance` with real state groups, and otherwise only the given attributes. Unknown names are an error."""
+
+    def __init__(self, **attributes: Any) -> None:
+        for name, value in ({name: group() for name, group in _GROUPS.items()} | attributes).items():
+            setattr(self, name, value)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        assert hasattr(Instance, name), f"Instance has no attribute {name}"
+        super().__setattr__(name, value)

@@ -17,6 +17,7 @@ from matriarch.agent.election.candidate import complete_handed_over_election
 from matriarch.agent.election.leases import Leases
 from matriarch.agent.heartbeat.messages import HeartbeatState, HeartbeatView, PeerView
 from matriarch.agent.instance import Instance
+from matriarch.agent.state import ElectionState
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha import lease_codec
 from matriarch.decide.ha.lease import LeaseState
@@ -133,7 +134,7 @@ class Herd:
             config=ClusterConfig(1, ("orders-1", "orders-2", "orders-3"), 0, required=False, asynchronous=True),
             me=me,
             server_role="standby",
-            quiet_since=1,
+            election=ElectionState(quiet_since=1),
         )
         made.leases.seen(self.api.object)
         return made

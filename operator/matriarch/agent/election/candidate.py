@@ -80,9 +80,11 @@ def should_start_election(instance: Instance, others_answering: int = 0) -> Vote
         return VoteResponse(yes=False, why="not a voter")
     if voter.unable:
         return VoteResponse(yes=False, why=voter.unable)
-    left = instance.courtesy_until - boottime()
-    if left > 0 and instance.promised > voter.lease.epoch:
-        return VoteResponse(yes=False, why=f"epoch {instance.promised} was promised to another candidate", wait=left)
+    left = instance.election.candidate_grace_until - boottime()
+    if left > 0 and instance.election.promised > voter.lease.epoch:
+        return VoteResponse(
+            yes=False, why=f"epoch {instance.election.promised} was promised to another candidate", wait=left
+        )
     left = instance.leases.renewal_seen + SWITCHOVER_TARGET_WAIT - boottime()
     if voter.lease.heir is not None and left > 0:
         return VoteResponse(yes=False, why=f"{voter.lease.heir.instance} is the switchover target", wait=left)
@@ -162,7 +164,7 @@ async def run_election(instance: Instance) -> ElectionResult | None:
         and not _favourite_is_idle(instance, lease, favourite, held)
         and await _request_candidacy(instance, favourite)
     ):
-        instance.asked_to_stand = (lease.epoch, favourite)
+        instance.election.requested_candidate = (lease.epoch, favourite)
         raise ElectionDeferred(f"{favourite.instance} was asked to run for election", 0.25 + random.random() * 0.1)  # noqa: S311 - jitter
     if why := await _promotion_blocker(instance):
         raise ElectionDeferred(why, 1.0)
@@ -174,9 +176,9 @@ async def _promotion_blocker(instance: Instance) -> str:
 
     The check uses the status that was polled for the pre-vote.
     """
-    if instance.frozen_since:
+    if instance.standby.frozen_since:
         return f"PostgreSQL on {instance.env.instance} does not accept connections and cannot be promoted"
-    status = instance.status
+    status = instance.postgres.status
     left = to_replay(status.position, status.replayed_lsn) if status is not None else 0
     if left <= LONG_REPLAY:
         return ""
@@ -201,7 +203,7 @@ async def _elect(
     try:
         answers = await asyncio.gather(*(_promise_of(instance, m, epoch) for m in others))
         promised = [b for b in answers if b is not None]
-        if instance.lease is None or instance.lease.epoch != lease.epoch or instance.promised > epoch:
+        if instance.lease is None or instance.lease.epoch != lease.epoch or instance.election.promised > epoch:
             raise ElectionDeferred("another candidate was elected first", _jitter())
         if len(promised) + 1 < lease.election_quorum:
             raise ElectionDeferred(
@@ -235,9 +237,9 @@ def _favourite_is_idle(
     The favourite may be unable to reach the API server. If it has requested a promise, it has read the Lease, and it is
     given time to finish. If it takes over late, one of the two swaps fails.
     """
-    at_work = boottime() < instance.courtesy_until + int(PROMISE_WAIT * 1e9)
+    at_work = boottime() < instance.election.candidate_grace_until + int(PROMISE_WAIT * 1e9)
     same = positions[favourite] == positions.get(instance.me) if instance.me is not None else False
-    return same and not at_work and instance.asked_to_stand == (lease.epoch, favourite)
+    return same and not at_work and instance.election.requested_candidate == (lease.epoch, favourite)
 
 
 async def _own_promise(instance: Instance, epoch: int) -> Ballot:
@@ -262,8 +264,8 @@ async def acquire_lease(
     led = lease_changes.taken_over if others or not few else lease_changes.taken_over_alone
     evidence = instance.sight().evidence(lease)
     async with instance.control:
-        if instance.promised != epoch:
-            raise ElectionDeferred(f"epoch {instance.promised} was promised during this election", _jitter())
+        if instance.election.promised != epoch:
+            raise ElectionDeferred(f"epoch {instance.election.promised} was promised during this election", _jitter())
         try:
             wanted = led(lease, me, epoch, position, new_nonce())
             await instance.leases.swap(base, wanted, through_renewals=lease.mode != "async")
@@ -291,7 +293,7 @@ async def _collect_prevotes(instance: Instance, lease: LeaseState) -> tuple[int,
     answer = should_start_election(instance, others_answering=len(lease.voters) - 1)
     if not answer.yes:
         raise ElectionDeferred(f"the conditions for an election no longer hold: {answer.why}", 0.1)
-    epoch = next_epoch(lease, instance.promised, instance.promise_heard)
+    epoch = next_epoch(lease, instance.election.promised, instance.promise_heard)
     ballots = await _prevotes(instance, lease, epoch)
     higher = max((b.promised for b in ballots), default=0)
     if higher >= epoch:
@@ -372,7 +374,7 @@ async def complete_handed_over_election(instance: Instance, body: dict[str, Any]
     """
     epoch = int(body["epoch"])
     base = await _read(instance)
-    if not _is_same(base.state, str(body["state"])) or instance.promised != epoch:
+    if not _is_same(base.state, str(body["state"])) or instance.election.promised != epoch:
         raise Refused("the Lease or the promised epoch has changed", reason="Overtaken")
     if instance.me not in base.state.voters or int(body["others"]) + 1 < base.state.election_quorum:
         raise Refused("the promises do not form a quorum", reason="NoQuorum")

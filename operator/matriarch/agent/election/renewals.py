@@ -66,15 +66,15 @@ async def _replay_progresses(instance: Instance) -> bool:
 
     The other voters have as much WAL to replay, so giving way would only rotate the Lease among them.
     """
-    before = instance.status
+    before = instance.postgres.status
     if instance.server_role != "standby":
         return False
-    if before is None or boottime() - instance.served < PROMOTION:
+    if before is None or boottime() - instance.postgres.last_served < PROMOTION:
         return False
     now = await instance.server.queries.status()
     if now is None:
         return False
-    instance.status = now
+    instance.postgres.status = now
     return now.replayed_lsn > before.replayed_lsn
 
 
@@ -83,9 +83,9 @@ def _renewal_due_soon(instance: Instance) -> bool:
     lease = instance.lease
     if lease is None or not instance.is_holder:
         return False
-    if lease.mode == "quorum" and instance.vouching is None:
+    if lease.mode == "quorum" and instance.fencing.guard_override is None:
         return instance.answering(FRESH) < lease.k
-    return lease.mode != "alone" or instance.vouching is not None
+    return lease.mode != "alone" or instance.fencing.guard_override is not None
 
 
 async def keep_renewing(instance: Instance) -> None:
@@ -96,9 +96,14 @@ async def keep_renewing(instance: Instance) -> None:
         if instance.server_role in ("primary", "standby") or instance.busy or not instance.is_holder:
             stood = boottime()
         if await _is_serving(instance):
-            instance.served = boottime()
+            instance.postgres.last_served = boottime()
         lease = instance.lease
-        if lease is None or not instance.is_holder or instance.fenced >= lease.epoch or instance.mute:
+        if (
+            lease is None
+            or not instance.is_holder
+            or instance.fencing.fenced_epoch >= lease.epoch
+            or instance.fencing.heartbeats_stopped
+        ):
             continue
         if instance.server_role != "primary":
             await instance.sync_beats()  # heartbeats stop and resume as `gives_way` alternates
@@ -107,7 +112,7 @@ async def keep_renewing(instance: Instance) -> None:
         if instance.gives_way or (lease.mode == "follow" and boottime() - stood > UNRESPONSIVE_LIMIT):
             continue
         answering = instance.answering(SECOND)
-        guard = instance.vouching or guard_of(lease)
+        guard = instance.fencing.guard_override or guard_of(lease)
         stricter = replace(lease, k=max(lease.k, guard.k)) if guard is not None else lease  # while k is being raised
         if (
             boottime() - last
@@ -116,7 +121,7 @@ async def keep_renewing(instance: Instance) -> None:
             continue
         last = boottime()
         no_voters = lease.mode == "quorum" and answering == 0
-        wal = instance.status.position if instance.status is not None else None
+        wal = instance.postgres.status.position if instance.postgres.status is not None else None
         try:
             await instance.leases.renew(no_voters=no_voters, wal=wal, wait=1.0)
             await instance.sync_beats()

@@ -39,17 +39,17 @@ async def take_over(instance: Instance, epoch: int) -> int:
     others = [o for a in answers if (o := _parse_peer(a, base.state)) is not None]
     async with instance.control:
         position = await instance.position() if instance.server_role == "standby" else WalPosition(0, 0)
-        old = bool(instance.outdated)
+        old = bool(instance.fencing.stale_reason)
         facts = takeover.TakeoverFacts(
             epoch, me, base.state, position, _primary_silence(instance), others, _unable(instance), old
         )
         if why := takeover.refusal(facts):
             raise Refused(why, reason="NotNow")
         await instance.server.following.cut_stream()
-        instance.following = None
+        instance.standby.following = None
         position = await instance.position()
         heard = max((instance.promise_heard, *(int(a.get("promised") or 0) for a in answers)))
-        above = next_epoch(base.state, instance.promised, heard)
+        above = next_epoch(base.state, instance.election.promised, heard)
         wanted = lease_changes.force_takeover(base.state, me, above, position, new_nonce())
         try:
             # An intervening renewal shows that the primary is alive.
@@ -70,10 +70,9 @@ def _primary_silence(instance: Instance) -> int:
 
 def _unable(instance: Instance) -> str:
     lease = instance.lease
-    if lease is not None and instance.system_identifier != lease.system_identifier:
-        return (
-            f"{instance.env.instance} has data of another database system ({instance.system_identifier or 'unknown'})"
-        )
+    if lease is not None and instance.postgres.system_identifier != lease.system_identifier:
+        system = instance.postgres.system_identifier or "unknown"
+        return f"{instance.env.instance} has data of another database system ({system})"
     return instance.unable()
 
 

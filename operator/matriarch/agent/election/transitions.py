@@ -19,10 +19,10 @@ log = logging.getLogger("matriarch.transition")
 def log_transition(instance: Instance, event: str) -> None:
     """Log one transition. Call this after the change has taken effect and before any other process learns of it."""
     lease = instance.lease
-    before, instance.noted = instance.noted, instance.server_role
+    before, instance.transitions.last_role = instance.transitions.last_role, instance.server_role
     if lease is None or instance.me is None:
         return  # not a member yet
-    instance.notes += 1
+    instance.transitions.count += 1
     seen = LeaseSnapshot.of(lease)
     line = LoggedTransition(
         member=str(instance.me),
@@ -37,12 +37,12 @@ def log_transition(instance: Instance, event: str) -> None:
         claimed=seen.claimed,
         lineage=seen.lineage,
         heir=seen.heir,
-        promised=instance.promised,
-        fenced=instance.fenced,
+        promised=instance.election.promised,
+        fenced=instance.fencing.fenced_epoch,
         version=instance.leases.version,
         system=seen.system,
         revision=seen.revision,
-        count=instance.notes,
+        count=instance.transitions.count,
         forced=seen.forced,
     )
     log.info("%s", render(line))

@@ -67,7 +67,7 @@ class Voters:
         rule = parse_names(await instance.server.quorum.standby_names())
         guard = Guard(tuple(v for v in lease.voters if str(v) in rule.names), max(rule.k, lease.k))
         if len(guard.voters) >= guard.k and guard != Guard(lease.voters, lease.k):
-            instance.vouching = guard
+            instance.fencing.guard_override = guard
 
     async def keep(self, senders: list[WalSender]) -> None:
         """Apply the next voter change, or finish an interrupted one. Called once per round."""
@@ -76,7 +76,7 @@ class Voters:
         assert config is not None
         self.whole |= self._vouched(senders)
         whole = [s for s in senders if Member.parse(s.application_name) in self.whole]
-        streams = streams_of(whole, instance.status.flushed_lsn if instance.status else 0)
+        streams = streams_of(whole, instance.postgres.status.flushed_lsn if instance.postgres.status else 0)
         now = boottime()
         self.streaming = streaming = {s.member for s in streams if s.streaming}
         self._away = {v: self._away.get(v, now) for v in lease.voters if v not in streaming}
@@ -88,8 +88,10 @@ class Voters:
         guard = guard_during(lease, change) if change is not None else None
         if guard is not None and guard.by_lease and not await self._under(guard):
             return
-        forgotten = lease.mode == "alone" and instance.guarded and guard is None  # nothing extends that deadline
-        if forgotten or (instance.vouching is not None and instance.vouching != guard):
+        forgotten = (
+            lease.mode == "alone" and instance.fencing.enforced and guard is None
+        )  # nothing extends that deadline
+        if forgotten or (instance.fencing.guard_override is not None and instance.fencing.guard_override != guard):
             await self._settle()
         if change is not None:
             if STEPS[change.kind][0] != "lease" and (guard is None or not guard.by_lease):
@@ -115,9 +117,9 @@ class Voters:
         The Lease is renewed first. A deadline never moves back, so time granted under the previous rule has to run out.
         """
         instance = self.instance
-        if instance.vouching != guard:
+        if instance.fencing.guard_override != guard:
             await instance.leases.renew(no_voters=False)
-            instance.vouching = guard
+            instance.fencing.guard_override = guard
         await instance.arm()
         deadline = instance.view.deadline
         return deadline is not None and (guard.k == 0 or deadline <= boottime() + T_FENCE + SECOND // 2)
@@ -152,7 +154,7 @@ class Voters:
             if guard is None or not guard.by_lease:
                 after.push_async_callback(self._vouch_by_lease)
             if guard is not None and not guard.by_lease:
-                instance.vouching = guard
+                instance.fencing.guard_override = guard
                 await instance.sync_beats()
             for step in STEPS[change.kind]:
                 match step:
@@ -198,7 +200,7 @@ class Voters:
         if (now.voters, now.k, now.mode) != (planned_on.voters, planned_on.k, planned_on.mode):
             raise LeaseChanged("the voters in the Lease have changed")
         changed = lease_changes.set_voters(now, change.mode, change.voters, change.k)
-        wal = self.instance.status.position if self.instance.status is not None else None
+        wal = self.instance.postgres.status.position if self.instance.postgres.status is not None else None
         return lease_changes.renewed_with(changed, no_voters=False, wal=wal)
 
     async def _vouch_by_lease(self) -> None:
@@ -206,8 +208,8 @@ class Voters:
         instance, lease = self.instance, self.instance.lease
         if not instance.leases.settled:
             return  # the change may have been applied, or still be; the next round resolves that first
-        instance.vouching = None
-        if instance.armed and lease is not None and lease.mode == "alone" and self._leads(lease):
+        instance.fencing.guard_override = None
+        if instance.fencing.armed and lease is not None and lease.mode == "alone" and self._leads(lease):
             await instance.disarm()
         else:
             await instance.sync_beats()

@@ -25,14 +25,14 @@ async def prevote(instance: Instance, epoch: int) -> dict[str, Any]:
     voter = instance.voter()
     if voter is None:
         answer = VoteResponse(yes=False, why="this instance has not read the Lease")
-        return _encode_vote(answer) | {"promised": instance.promised}
+        return _encode_vote(answer) | {"promised": instance.election.promised}
     answer = would_promise(voter, epoch)
-    left = instance.courtesy_until - boottime()
-    if answer.yes and epoch > instance.promised and left > 0:
-        answer = VoteResponse(yes=False, why=f"epoch {instance.promised} was just promised", wait=left)
+    left = instance.election.candidate_grace_until - boottime()
+    if answer.yes and epoch > instance.election.promised and left > 0:
+        answer = VoteResponse(yes=False, why=f"epoch {instance.election.promised} was just promised", wait=left)
     told = _encode_vote(answer) | {
         "member": [voter.me.instance, voter.me.incarnation],
-        "promised": instance.promised,
+        "promised": instance.election.promised,
         "epoch": voter.lease.epoch,
         "evidence": voter.sight.evidence(voter.lease),
         "sign_age": _last_heard_age(voter.sight),
@@ -43,7 +43,7 @@ async def prevote(instance: Instance, epoch: int) -> dict[str, Any]:
             "timeline": status.position.timeline,
             "lsn": status.position.lsn,
             # A standby that cannot be promoted reports all WAL as not replayed, so it ranks last among equals.
-            "replayed": 1 if instance.frozen_since else status.replayed_lsn,
+            "replayed": 1 if instance.standby.frozen_since else status.replayed_lsn,
         }
     return told
 
@@ -69,11 +69,11 @@ async def promise(instance: Instance, epoch: int, *, to_another: bool) -> dict[s
         answer = would_promise(voter, epoch)
         if not answer.yes:
             raise Refused(answer.why, reason="NotNow" if answer.wait is not None else "No")
-        if to_another and epoch > instance.promised:
-            instance.courtesy_until = boottime() + CANDIDATE_GRACE
+        if to_another and epoch > instance.election.promised:
+            instance.election.candidate_grace_until = boottime() + CANDIDATE_GRACE
         await persist_promise(instance, epoch)
         sight = instance.sight()  # read after the promise is in force, so that it includes every peer lease granted
-        instance.following = None
+        instance.standby.following = None
         await instance.server.following.cut_stream()
         with contextlib.suppress(Unavailable):  # the promise does not depend on this; replay may just be slower
             await instance.server.following.end_client_sessions()
@@ -93,7 +93,7 @@ async def persist_promise(instance: Instance, epoch: int) -> None:
 
     Raises Unavailable if either takes too long, or MatriarchError if the write fails.
     """
-    if epoch > instance.promised:
+    if epoch > instance.election.promised:
         try:
             async with asyncio.timeout(2.0):
                 await asyncio.to_thread(instance.files.write_promise, epoch)
@@ -101,7 +101,7 @@ async def persist_promise(instance: Instance, epoch: int) -> None:
             raise Unavailable("could not write the promise to the volume within 2 s") from None
         except OSError as e:
             raise MatriarchError(f"could not write the promise to the volume: {e}") from e
-        instance.promised = epoch
+        instance.election.promised = epoch
         log_transition(instance, "promise")
     sequence = await instance.sync_beats()
     if not await instance.heartbeat.in_force(sequence, 0.5):

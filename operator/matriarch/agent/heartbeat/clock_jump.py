@@ -34,9 +34,9 @@ async def watch_clock(instance: Instance) -> None:
         await next_tick(1 if exposed else 5)
         now = time.time_ns() - boottime()
         if jumped(known, now) and instance.lease is not None and instance.lease.mode == "async":
-            instance.clock_jumped = True
+            instance.fencing.clock_jumped = True
         known = now
-        if instance.clock_jumped:
+        if instance.fencing.clock_jumped:
             try:
                 await _recheck_lease(instance)
             except MatriarchError as e:
@@ -45,11 +45,11 @@ async def watch_clock(instance: Instance) -> None:
 
 async def _recheck_lease(instance: Instance) -> None:
     """Close the gate, and then read the Lease. If this instance has lost it, the normal path deposes the server."""
-    if instance.door == "open" and instance.server_role == "primary" and instance.config and instance.lease:
+    if instance.gate.state == "open" and instance.server_role == "primary" and instance.config and instance.lease:
         log.warning("the node's clock jumped; clients are blocked until the Lease is read again")
-        instance.door, instance.door_reason = "closed", "the node's clock jumped"
+        instance.gate.state, instance.gate.reason = "closed", "the node's clock jumped"
         await apply_config(instance, standby_names(instance.lease, instance.config.wish), door="waits")
         await instance.server.following.end_client_sessions()
     await instance.leases.read(wait=1.0)
-    instance.clock_jumped = False
+    instance.fencing.clock_jumped = False
     instance.nudge()

@@ -49,7 +49,7 @@ class Canary:
                 now = boottime()
                 if now - before - int(turns * TICK_INTERVAL * SECOND) > STARVED:
                     self._starved = now
-                self._instance.frozen_since = self._knocks.look(now)
+                self._instance.standby.frozen_since = self._knocks.look(now)
                 if not self._is_watched(now):
                     self._forget(now)
                     continue
@@ -72,7 +72,7 @@ class Canary:
         if instance.server_role != "primary" or not instance.is_holder:
             self._primary_since = now
             return False
-        clients, stopping = instance.door == "open", instance.stopping > 0
+        clients, stopping = instance.gate.state == "open", instance.postgres.stopping > 0
         return canary.is_watched(clients=clients, stopping=stopping, primary_for=now - self._primary_since)
 
     def _collect(self, now: int) -> None:
@@ -92,10 +92,10 @@ class Canary:
         seen = CanaryFacts(now, self._succeeded, tuple(self._attempts.values()), self._failed, self._starved)
         match canary.verdict(seen):
             case "good":
-                instance.warnings.pop("canary", None)
-                instance.stuck = "PostgreSQL is out of transaction IDs" if self._out_of_ids else ""
+                instance.report.warnings.pop("canary", None)
+                instance.primary.stuck_reason = "PostgreSQL is out of transaction IDs" if self._out_of_ids else ""
             case "late":
-                instance.warnings["canary"] = (
+                instance.report.warnings["canary"] = (
                     f"no canary commit has completed for {(now - self._succeeded) / SECOND:.1f} s"
                 )
             case "hung" if demotion.enough_voters(instance):
@@ -111,8 +111,10 @@ class Canary:
                 with contextlib.suppress(MatriarchError):
                     await demotion.fence(instance, "PostgreSQL no longer completes commits")
             case "hung":
-                instance.stuck = "PostgreSQL does not complete commits, and no replica can be elected now"
-                instance.warnings["canary"] = instance.stuck
+                instance.primary.stuck_reason = (
+                    "PostgreSQL does not complete commits, and no replica can be elected now"
+                )
+                instance.report.warnings["canary"] = instance.primary.stuck_reason
 
     async def _restart(self) -> None:
         """Restart PostgreSQL in place, in mode `async`.

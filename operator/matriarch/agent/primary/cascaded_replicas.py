@@ -43,14 +43,14 @@ class CascadedReplicas:
         self._through: frozenset[str] = frozenset()
         self._asked_at = 0
         self._asking: asyncio.Task[None] | None = None
-        instance.relayed = {}
+        instance.primary.relayed_lsns = {}
 
     def among(self, senders: Iterable[WalSender]) -> frozenset[str]:
         """Return the cascading replicas that can serve reads now. `senders` are this primary's WAL senders."""
         instance, now = self._instance, boottime()
         config = instance.config
         if config is None or not config.cascading:
-            instance.relayed = {}
+            instance.primary.relayed_lsns = {}
             return frozenset()
         self._through = frozenset(
             {instance.env.instance}
@@ -68,7 +68,7 @@ class CascadedReplicas:
             and heard.address == instance.addresses.get(name)
             and self._follows(heard.told)
         }
-        instance.relayed = {name: heard.told.lsn for name, heard in self._heard.items()}
+        instance.primary.relayed_lsns = {name: heard.told.lsn for name, heard in self._heard.items()}
         if now - self._asked_at >= ASK_EVERY and (self._asking is None or self._asking.done()):
             self._asked_at = now
             # Poll in the background, because a replica may be down.
@@ -76,7 +76,7 @@ class CascadedReplicas:
         return frozenset(name for name, heard in self._heard.items() if heard.caught_up and heard.told.lets_in)
 
     def _follows(self, told: relay.Cascading) -> bool:
-        lease, status = self._instance.lease, self._instance.status
+        lease, status = self._instance.lease, self._instance.postgres.status
         if lease is None or status is None:
             return False
         return relay.follows(told, epoch=lease.epoch, timeline=status.timeline, through=self._through)
@@ -86,7 +86,10 @@ class CascadedReplicas:
 
     async def _ask_one(self, name: str) -> None:
         instance, at = self._instance, boottime()
-        address, flushed = instance.addresses.get(name), instance.status.flushed_lsn if instance.status else 0
+        address, flushed = (
+            instance.addresses.get(name),
+            instance.postgres.status.flushed_lsn if instance.postgres.status else 0,
+        )
         try:
             said = await instance.peers.get(name, "/v1/status")
             told = relay.Cascading(

@@ -62,9 +62,9 @@ async def kill_postgres(instance: Instance) -> bool:
             gone = False
         if gone:
             instance.server_role = "stopped"
-            instance.status = None
-            instance.following = None
-            instance.warnings.clear()  # they referred to the server that was killed
+            instance.postgres.status = None
+            instance.standby.following = None
+            instance.report.warnings.clear()  # they referred to the server that was killed
         return gone
 
 
@@ -73,7 +73,7 @@ async def handle_postgres_exit(instance: Instance, status: int | None) -> None:
 
     Intentional stops are ignored. Raises MatriarchError if processes remain or the volume does not respond.
     """
-    if instance.stopping or instance.server_role == "stopped":
+    if instance.postgres.stopping or instance.server_role == "stopped":
         return
     with instance.wanted_stop():
         log.warning(
@@ -82,8 +82,15 @@ async def handle_postgres_exit(instance: Instance, status: int | None) -> None:
             instance.answering(SECOND),
             "is unavailable" if instance.api_away else "was available",
         )
-        instance.ends = [*instance.ends[-9:], (boottime(), instance.starts_primary)]
-        led = instance.server_role in ("primary", "starting") and instance.starts_primary and instance.is_holder
+        instance.postgres.crashes = [
+            *instance.postgres.crashes[-9:],
+            (boottime(), instance.postgres.started_as_primary),
+        ]
+        led = (
+            instance.server_role in ("primary", "starting")
+            and instance.postgres.started_as_primary
+            and instance.is_holder
+        )
         instance.leases.authority = 0
         # Without the API server no election is possible, and "fenced" would be final. This instance then resumes by
         # itself as soon as k voters follow it (`decide/ha/role.py`). In mode `async` an election may lose commits that
@@ -92,7 +99,7 @@ async def handle_postgres_exit(instance: Instance, status: int | None) -> None:
         if led and mode == "quorum" and enough_voters(instance):
             await fence(instance, f"PostgreSQL exited with status {status}")
             return
-        instance.door, instance.door_reason = "closed", "PostgreSQL is restarting"
+        instance.gate.state, instance.gate.reason = "closed", "PostgreSQL is restarting"
         if not await kill_postgres(instance):
             raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
         if led:
@@ -102,14 +109,14 @@ async def handle_postgres_exit(instance: Instance, status: int | None) -> None:
 def enough_voters(instance: Instance) -> bool:
     """Return whether enough voters answer to elect a successor, and the API server is available to record it."""
     lease = instance.lease
-    if instance.api_away or "api" in instance.warnings:
+    if instance.api_away or "api" in instance.report.warnings:
         return False
     return lease is not None and lease.mode != "alone" and instance.answering(SECOND) >= lease.election_quorum
 
 
 async def depose(instance: Instance) -> None:
     """Kill PostgreSQL at once, whatever is in progress, because another instance holds the Lease."""
-    instance.door, instance.door_reason = "closed", "another instance is the primary"
+    instance.gate.state, instance.gate.reason = "closed", "another instance is the primary"
     instance.leases.authority = 0
     if not await kill_postgres(instance):
         raise MatriarchError(
@@ -125,13 +132,13 @@ async def stop(instance: Instance, why: str, *, timeout: float) -> None:
 
     The caller must hold `control` and be inside `wanted_stop`.
     """
-    led = instance.server_role in ("primary", "starting") and instance.starts_primary
+    led = instance.server_role in ("primary", "starting") and instance.postgres.started_as_primary
     if led:
         instance.leases.authority = 0
-        instance.door, instance.door_reason = "closed", why
+        instance.gate.state, instance.gate.reason = "closed", why
     if not await instance.server.lifecycle.stop("fast", timeout=timeout) and not await kill_postgres(instance):
         raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
-    instance.server_role, instance.status, instance.following = "stopped", None, None
+    instance.server_role, instance.postgres.status, instance.standby.following = "stopped", None, None
     if led:
         await instance.disarm()
 
@@ -155,7 +162,7 @@ async def fence(instance: Instance, why: str) -> None:
             return  # deposed or reclaimed in the meantime, so that epoch is over
         await _persist_fence(instance, lease.epoch, written)
         await _report_fenced(instance)
-        instance.state, instance.reason = "fenced", why
+        instance.report.state, instance.report.reason = "fenced", why
 
 
 async def _persist_fence(
@@ -167,7 +174,7 @@ async def _persist_fence(
     and the caller waits for its last processes.
     """
     instance.leases.authority = 0
-    instance.door, instance.door_reason = "closed", "fenced"
+    instance.gate.state, instance.gate.reason = "closed", "fenced"
     # Both steps must finish before "fenced" is reported. Their order does not matter, because the fence on disk only
     # forbids this member to resume by itself.
     written = written or asyncio.create_task(_write_fence(instance, epoch))
@@ -181,9 +188,9 @@ async def _persist_fence(
     if not gone:
         await stop_heartbeats(instance)
         raise MatriarchError("PostgreSQL cannot be killed, so the fence is not reported; the fencing deadline applies")
-    instance.fenced, instance.server_role = epoch, "stopped"
+    instance.fencing.fenced_epoch, instance.server_role = epoch, "stopped"
     log_transition(instance, "fence")
-    instance.quiet_since = boottime()
+    instance.election.quiet_since = boottime()
 
 
 async def _write_fence(instance: Instance, epoch: int) -> bool:
@@ -200,7 +207,7 @@ async def _write_fence(instance: Instance, epoch: int) -> bool:
 
 async def stop_heartbeats(instance: Instance) -> None:
     """Stop the heartbeats. The peer leases expire, the voters elect, and the deadline kills what remains here."""
-    instance.mute = True
+    instance.fencing.heartbeats_stopped = True
     await instance.sync_beats()
 
 
@@ -303,7 +310,7 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
     """
     lease = instance.lease
     assert lease is not None
-    instance.switchover = {"to": heir.instance, "state": "running", "message": ""}
+    instance.primary.switchover = {"to": heir.instance, "state": "running", "message": ""}
     stopping = contextlib.ExitStack()
     try:
         if not pod_ends:  # a terminating primary stops in any case
@@ -353,7 +360,7 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
                         wait=1.0,
                     )
                     times.append(boottime())
-                    instance.quiet_since = times[-1]  # the target's time to take over starts now
+                    instance.election.quiet_since = times[-1]  # the target's time to take over starts now
                     told = (
                         "%d ms to stop PostgreSQL, %d ms to write the fence, %d ms to record %s as the "
                         "switchover target"
@@ -365,12 +372,12 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
                 finally:
                     if clean is not None:  # after disarming, because this can take longer than the deadline
                         await _await_exit(instance, lease)
-        instance.switchover["state"] = "done"
+        instance.primary.switchover["state"] = "done"
     except (LeaseChanged, ValueError, OSError) as e:
-        instance.switchover |= {"state": "aborted", "message": str(e)}
+        instance.primary.switchover |= {"state": "aborted", "message": str(e)}
         raise Unavailable(str(e)) from e
     except BaseException as e:  # on any error, since a switchover left "running" would block all later ones
-        instance.switchover |= {"state": "aborted", "message": str(e) or repr(e)}
+        instance.primary.switchover |= {"state": "aborted", "message": str(e) or repr(e)}
         raise
     finally:
         stopping.close()
@@ -392,7 +399,7 @@ async def _fast_stop(instance: Instance, heir: Member) -> bool:
     others: list[int] = []
     with contextlib.suppress(MatriarchError):
         others = [s.pid for s in await instance.server.queries.replication() if s.application_name != str(heir)]
-    instance.door, instance.door_reason = "closed", "switchover"
+    instance.gate.state, instance.gate.reason = "closed", "switchover"
     return await instance.server.lifecycle.stop("fast", timeout=STOP_WAIT, late=others, final=True)
 
 

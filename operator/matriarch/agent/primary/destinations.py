@@ -96,7 +96,7 @@ class Destinations:
 
     async def keep(self, senders: list[WalSender]) -> None:
         """Update the EndpointSlices and labels. Called once per round."""
-        if self.instance.door != "open" or self.instance.switchover.get("state") == "running":
+        if self.instance.gate.state != "open" or self.instance.primary.switchover.get("state") == "running":
             return  # during a switchover, clients may already be routed to the target
         moved = [i for i, a in self.instance.addresses.items() if self._addresses.get(i) != a]
         if moved:

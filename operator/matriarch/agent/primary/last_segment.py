@@ -26,7 +26,7 @@ async def prepare(instance: Instance, lease: LeaseState, heir: Member) -> None:
         status, senders = await instance.look(), await instance.server.queries.replication()
         if status is None or instance.config is None or instance.server_role != "primary":
             return
-        if instance.space.state != "ok":  # without free space for another segment, PostgreSQL would crash
+        if instance.volume.space.state != "ok":  # without free space for another segment, PostgreSQL would crash
             return
         streams = streams_of(senders, status.flushed_lsn)
         if instance.config.archive is not None or instance.config.archive_ready:

@@ -83,9 +83,11 @@ class Leadership:
         self._seen: frozenset[tuple[int, str]] | None = None  # (PID, state) of the WAL senders in the last round
         self.voters = Voters(instance, record, fork, names, leads=self._leads, change=self._change)
         self.destinations = Destinations(instance, routing, leads=self._leads, due=self._due)
-        self.instance.confirmed = ()
-        self.instance.vouching = None  # left from a change in an older epoch, whose write can no longer be applied
-        self.instance.door, self.instance.door_reason = "closed", "PostgreSQL has just become primary"
+        self.instance.primary.confirmed = ()
+        self.instance.fencing.guard_override = (
+            None  # left from a change in an older epoch, whose write can no longer be applied
+        )
+        self.instance.gate.state, self.instance.gate.reason = "closed", "PostgreSQL has just become primary"
 
     def _leads(self, lease: LeaseState) -> bool:
         """Return whether this instance still holds the Lease. A higher epoch of its own is a reclaim and counts too."""
@@ -120,10 +122,10 @@ class Leadership:
         lease, config = instance.lease, instance.config
         if lease is None or config is None or not self._leads(lease):
             return TICK
-        instance.state, instance.reason = "running", ""
-        if lease.mode != "alone" and instance.door == "open" and not instance.guarded:
+        instance.report.state, instance.report.reason = "running", ""
+        if lease.mode != "alone" and instance.gate.state == "open" and not instance.fencing.enforced:
             await self._attempt("fence", instance.arm())
-        if lease.mode == "quorum" and instance.door != "open":
+        if lease.mode == "quorum" and instance.gate.state != "open":
             # Do this before any step that needs the API server, which may be unavailable.
             await self._attempt("door", self.door())
         if (left := self._opened + CLIENTS_FIRST - boottime()) > 0:
@@ -131,7 +133,7 @@ class Leadership:
         if self._due("look", 1.0):
             await instance.look()
         await self._attempt("history", self._record_history())
-        if instance.door == "open":
+        if instance.gate.state == "open":
             await self._attempt("configuration", apply_config(instance, standby_names(lease, config.wish), door="open"))
         senders = await self._senders()
         if senders is not None:
@@ -148,11 +150,11 @@ class Leadership:
         if self._due("synchronous_commit overrides", SYNC_OVERRIDES_EVERY):
             await self._attempt("synchronous_commit overrides", self._lowered())
             await self._attempt("transaction ID age", self._ageing())
-            if instance.door == "open":
+            if instance.gate.state == "open":
                 await self._attempt("CONNECT privileges", instance.server.bootstrap.admit(timeout=1.0))
         if self.bootstrapped and self._due("passwords", PASSWORDS_EVERY):
             self.bootstrapped = not self._has_other_passwords(config)
-        late = lease.opened and instance.door != "open"  # opening the gate takes priority
+        late = lease.opened and instance.gate.state != "open"  # opening the gate takes priority
         if not self.bootstrapped and not late and self._due("bootstrap", BOOTSTRAP_EVERY):
             await self._attempt("bootstrap", self._bootstrap())
         return CALM if self._is_calm(lease, senders) else TICK
@@ -163,9 +165,9 @@ class Leadership:
         return (
             before is not None
             and before == self._seen
-            and self.instance.door == "open"
+            and self.instance.gate.state == "open"
             and self.bootstrapped
-            and not self.instance.warnings
+            and not self.instance.report.warnings
             and self.voters.streaming.issuperset(lease.voters)
         )
 
@@ -173,19 +175,19 @@ class Leadership:
         try:
             await work
         except (MatriarchError, OSError) as e:
-            if self.instance.warnings.get(duty) != str(e):
+            if self.instance.report.warnings.get(duty) != str(e):
                 log.warning("%s: %s", duty, e)
-            self.instance.warnings[duty] = str(e)
+            self.instance.report.warnings[duty] = str(e)
         else:
-            self.instance.warnings.pop(duty, None)
+            self.instance.report.warnings.pop(duty, None)
 
     async def _senders(self) -> list[WalSender] | None:
         try:
             senders = await self.instance.server.queries.replication()
         except Unavailable as e:
-            self.instance.warnings["replication"] = str(e)
+            self.instance.report.warnings["replication"] = str(e)
             return None
-        self.instance.warnings.pop("replication", None)
+        self.instance.report.warnings.pop("replication", None)
         return senders
 
     # --- after a promotion ------------------------------------------------------------------------------------
@@ -218,7 +220,7 @@ class Leadership:
                 f"{former} and its owner"
             )
             log.warning("%s", said)
-            instance.advice = (said,)
+            instance.primary.bootstrap_warnings = (said,)
         self.bootstrapped, self._passwords = True, (password, superuser)
 
     def _has_other_passwords(self, config: ClusterConfig) -> bool:
@@ -237,18 +239,20 @@ class Leadership:
         """
         lease = self.instance.lease
         waits = lease is not None and lease.mode == "quorum"
-        self.instance.lowered = (
+        self.instance.primary.sync_commit_warnings = (
             sync_commit_overrides.warnings(await self.instance.server.queries.lowered()) if waits else ()
         )
 
     async def _ageing(self) -> None:
-        self.instance.ageing = xid_age.warnings(await self.instance.server.queries.ageing())
+        self.instance.primary.xid_age_warnings = xid_age.warnings(await self.instance.server.queries.ageing())
 
     # --- replicas ---------------------------------------------------------------------------------------------
 
     async def _slots(self) -> None:
         instance = self.instance
-        await instance.server.slots.ensure_slots({slot_name(i): instance.relayed.get(i) for i in instance.others})
+        await instance.server.slots.ensure_slots(
+            {slot_name(i): instance.primary.relayed_lsns.get(i) for i in instance.others}
+        )
 
     async def _foreign(self, senders: list[WalSender]) -> None:
         """Terminate WAL senders of foreign clients. Only the cluster's own Pods may count as voters (S7)."""
@@ -272,31 +276,39 @@ class Leadership:
         assert config is not None
         if lease.mode == "quorum":
             names = {str(v): v for v in lease.voters}
-            if instance.door != "open" or len(instance.confirmed) < len(names):
+            if instance.gate.state != "open" or len(instance.primary.confirmed) < len(names):
                 held = await instance.server.quorum.flushed_by(self.voters.record, list(names), fork=self.voters.fork)
                 self.voters.whole |= {names[h] for h in held if h in names}
-                instance.confirmed = tuple(sorted(self.voters.whole & set(lease.voters)))
-            closed = len(instance.confirmed) < lease.k and f"{len(instance.confirmed)} of {lease.k} voters confirmed"
+                instance.primary.confirmed = tuple(sorted(self.voters.whole & set(lease.voters)))
+            closed = (
+                len(instance.primary.confirmed) < lease.k
+                and f"{len(instance.primary.confirmed)} of {lease.k} voters confirmed"
+            )
         else:
             alone = lease.mode == "alone" and config.number > 0 and config.required and not lease.opened
             closed = alone and "no replica is streaming yet"
-        if instance.clock_jumped:
+        if instance.fencing.clock_jumped:
             closed = "the node's clock jumped, and the Lease has not been read since"
-        if instance.door == "open" or not self._leads(lease):
+        if instance.gate.state == "open" or not self._leads(lease):
             return
         if (other := await self._other_timeline(lease)) is not None:
             closed = other
         left = self.door_not_before - boottime()
         waits = lease.mode == "quorum" and closed and boottime() - self._begun > SECOND
         # Without free space for another segment, PostgreSQL would crash.
-        if waits and instance.space.state == "ok" and self._passed < MAX_SEGMENT_SWITCHES and self._due("segment", 3.0):
+        if (
+            waits
+            and instance.volume.space.state == "ok"
+            and self._passed < MAX_SEGMENT_SWITCHES
+            and self._due("segment", 3.0)
+        ):
             self._passed += 1
             await instance.server.quorum.pass_segment()
         if closed or left > 0:
-            instance.door_reason = closed or "the previous primary's lease has not expired yet"
+            instance.gate.reason = closed or "the previous primary's lease has not expired yet"
             return
-        if instance.config_asked is not None and not instance.config_asked.done():
-            instance.door_reason = "the configuration is being read from the API server"
+        if instance.config_read.task is not None and not instance.config_read.task.done():
+            instance.gate.reason = "the configuration is being read from the API server"
             return
         if not lease.opened:
             if not self.bootstrapped:
@@ -317,7 +329,7 @@ class Leadership:
             self.voters.names = None
             await instance.server.quorum.narrow_standby_names(rule)
         await apply_config(instance, standby_names(lease, config.wish), door="open")
-        instance.door, instance.door_reason = "open", ""
+        instance.gate.state, instance.gate.reason = "open", ""
         self._opened = boottime()
         log.info(
             "accepting clients at epoch %d, %d ms after PostgreSQL became primary",
@@ -333,7 +345,7 @@ class Leadership:
         The cached status may predate the promotion, so a mismatch is confirmed by a fresh poll.
         """
         claim = lease.promoting.timeline if lease.promoting is not None else None
-        status = self.instance.status
+        status = self.instance.postgres.status
         if claim is None or status is None or status.timeline == claim:
             return None
         status = await self.instance.look()
@@ -357,7 +369,7 @@ class Leadership:
             except (MatriarchError, OSError) as e:
                 log.info("cannot open the connection gate: %s", e)
             lease = self.instance.lease
-            if self.instance.door == "open" or lease is None or self.instance.promise_heard > lease.epoch:
+            if self.instance.gate.state == "open" or lease is None or self.instance.promise_heard > lease.epoch:
                 return  # a voter with a higher promise cannot follow until this instance reclaims the Lease
             if boottime() - begun > SECOND // 5 and lease.promoting is not None and self._recording is None:
                 # Members with WAL past the fork are waiting for the fork to be recorded in the Lease.

@@ -49,7 +49,7 @@ class Holder:
     async def reclaim(self) -> float:
         """Swap the Lease to an epoch above every known promise, with this member still as its holder (L1)."""
         instance = self._instance
-        heard = [instance.promised, instance.promise_heard]
+        heard = [instance.election.promised, instance.promise_heard]
 
         def again(state: LeaseState) -> LeaseState:
             if state.holder != instance.me:
@@ -64,8 +64,11 @@ class Holder:
             await persist_promise(
                 instance, state.epoch
             )  # this member must not vote in an election for the epoch it holds
-        if instance.switchover.get("state") in ("running", "done"):
-            instance.switchover |= {"state": "aborted", "message": "the switchover target did not take over in time"}
+        if instance.primary.switchover.get("state") in ("running", "done"):
+            instance.primary.switchover |= {
+                "state": "aborted",
+                "message": "the switchover target did not take over in time",
+            }
         log.info("reclaimed the Lease at epoch %d", state.epoch)
         return 0.0
 
@@ -79,8 +82,8 @@ class Holder:
                 return 0.0
             names = standby_names(lease, config.wish)
             await apply_before_start(instance, names, door="waits")
-            instance.server_role, instance.starts_primary = "starting", True
-            instance.state, instance.reason = "starting", "recovers"
+            instance.server_role, instance.postgres.started_as_primary = "starting", True
+            instance.report.state, instance.report.reason = "starting", "recovers"
             try:
                 await instance.server.lifecycle.start_primary(timeout=START_WAIT)
             except Unavailable as e:
@@ -90,7 +93,10 @@ class Holder:
                     why = f"PostgreSQL fails to start since {', '.join(changed)} changed; see its log"
                     raise Unavailable(why) from e
                 raise
-            instance.server_role, instance.mute = "primary", False  # the server that could not be fenced is gone
+            instance.server_role, instance.fencing.heartbeats_stopped = (
+                "primary",
+                False,
+            )  # the server that could not be fenced is gone
             log_transition(instance, "start-primary")
         return await self.lead()
 
@@ -158,12 +164,12 @@ class Holder:
             names = standby_names(lease, config.wish)
             others = {slot_name(i): None for i in instance.others}
             routing = asyncio.create_task(self._route_here(lease))
-            if instance.config_asked is not None:
-                instance.config_asked.cancel()
-            instance.config_asked = asyncio.create_task(config_reader.fetch_config(instance))
+            if instance.config_read.task is not None:
+                instance.config_read.task.cancel()
+            instance.config_read.task = asyncio.create_task(config_reader.fetch_config(instance))
             # The heartbeat process collects peer leases from now on, so that the gate need not wait for the first one.
             # The supervisor enforces the deadline only once the gate opens.
-            instance.armed = lease.mode != "alone"
+            instance.fencing.armed = lease.mode != "alone"
             promoting = ExitStack()
             try:
                 before: list[Awaitable[object]] = [
@@ -185,8 +191,8 @@ class Holder:
             if promotion is None:
                 await routing
                 return 0.0
-            instance.server_role, instance.starts_primary = "primary", True
-            instance.following, instance.mute = None, False
+            instance.server_role, instance.postgres.started_as_primary = "primary", True
+            instance.standby.following, instance.fencing.heartbeats_stopped = None, False
             log_transition(instance, "promote")
         log.info(
             "promoted to timeline %d at %X: %d ms to prepare, %d ms to promote",
@@ -224,7 +230,9 @@ class Holder:
         if self.leadership is None:
             lease = instance.lease
             assert lease is not None
-            instance.starts_primary = True  # a previous agent may have started it; an exit now counts as a primary's
+            instance.postgres.started_as_primary = (
+                True  # a previous agent may have started it; an exit now counts as a primary's
+            )
             await instance.look()
             record = await instance.server.quorum.write_record()
             line = await instance.server.datadir.history()
@@ -249,7 +257,7 @@ class Holder:
         base = instance.leases.known or await instance.leases.read(wait=1.0)
         if (base.state.epoch, base.state.heir, base.state.clean_stop) != (seen.epoch, instance.me, seen.clean_stop):
             return 0.01  # a different switchover is now in progress, and its last record must be replayed too
-        epoch = next_epoch(base.state, instance.promised, instance.promise_heard)
+        epoch = next_epoch(base.state, instance.election.promised, instance.promise_heard)
         async with instance.control:
             await persist_promise(instance, epoch)
             position = await instance.position()
@@ -259,7 +267,9 @@ class Holder:
             except LeaseChanged as e:
                 raise Unavailable(str(e)) from e
             await instance.server.following.cut_stream()
-        self.won = ElectionResult(epoch, 0, base.state.holder if instance.holder_ends == seen.epoch else None)
+        self.won = ElectionResult(
+            epoch, 0, base.state.holder if instance.standby.terminating_epoch == seen.epoch else None
+        )
         return 0.0
 
     async def depose(self) -> float:

@@ -67,7 +67,7 @@ async def step_down(instance: Instance) -> None:
     if instance.server_role == "primary" and not await _short_grace(instance):
         with suppress(MatriarchError):  # do most of the shutdown checkpoint while clients can still connect
             await instance.server.quorum.checkpoint(timeout=demotion.LAST_CHECKPOINT_WAIT)
-    instance.stopping += 1  # permanently
+    instance.postgres.stopping += 1  # permanently
     if lease is not None and lease.filling is not None:
         await demotion.stop(instance, "a Restore is replacing the data", timeout=45.0)
         return
@@ -79,15 +79,15 @@ async def step_down(instance: Instance) -> None:
     )
     if gone and instance.is_holder and lease is not None and lease.mode == "quorum":
         # This instance holds the Lease but had no primary to hand over. Voters would not elect while heartbeats arrive.
-        instance.mute = True
+        instance.fencing.heartbeats_stopped = True
         await instance.disarm()
 
 
 async def _await_switchover(instance: Instance) -> None:
-    if instance.switchover.get("state") != "running" or await _short_grace(instance):
+    if instance.primary.switchover.get("state") != "running" or await _short_grace(instance):
         return
     end = boottime() + RUNNING_WAIT
-    while instance.switchover.get("state") == "running" and boottime() < end:  # noqa: ASYNC110 - no event exists
+    while instance.primary.switchover.get("state") == "running" and boottime() < end:  # noqa: ASYNC110 - no event exists
         await asyncio.sleep(0.02)
 
 
@@ -103,8 +103,8 @@ async def _is_followed(instance: Instance, lease: LeaseState) -> bool:
 
 def _disable_canary(instance: Instance) -> None:
     """Disable the canary permanently. It would mistake a slow shutdown for a hang and report "fenced"."""
-    instance.stopping += 1
-    instance.door = "closed"
+    instance.postgres.stopping += 1
+    instance.gate.state = "closed"
 
 
 async def _short_grace(instance: Instance) -> bool:

@@ -53,12 +53,12 @@ async def expect_clients(instance: Instance, epoch: int, *, ends: bool = False) 
     lease = instance.lease
     if lease is None or lease.epoch != epoch or instance.is_holder or instance.server_role != "standby":
         raise Refused(f"{instance.env.instance} is not a standby at epoch {epoch}", reason="NotAnHeir")
-    instance.holder_ends = epoch if ends else 0
+    instance.standby.terminating_epoch = epoch if ends else 0
     if not instance.server.lifecycle.clients_wait():
         return {"waits": False}
-    instance.clients_expected_until = boottime() + EXPECTED
+    instance.gate.clients_expected_until = boottime() + EXPECTED
     await apply_config(instance, NOBODY, door="waits")
-    if instance.applied is None:
+    if instance.settings.applied is None:
         raise Unavailable("the cluster configuration has not been read yet")
     return {"waits": True}
 
@@ -69,8 +69,8 @@ def standby_gate_state(instance: Instance) -> Door:
     return routing.gate_state(
         routing.StandbyAccessFacts(
             now=now,
-            follows=instance.follows_line,
-            clients_expected_until=instance.clients_expected_until,
+            follows=instance.standby.has_followed,
+            clients_expected_until=instance.gate.clients_expected_until,
             led_here=instance.routing.led_here(now),
             api_away=instance.kube.away_at,
         )

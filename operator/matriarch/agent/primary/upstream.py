@@ -29,20 +29,23 @@ async def report_upstream(instance: Instance, asks: str, *, frozen: bool = False
     if address and instance.leases.away:  # without the API server, this is the only way to learn a new Pod's address
         instance.addresses[asks] = address
     if frozen:
-        instance.frozen[asks] = boottime()
+        instance.primary.frozen_replicas[asks] = boottime()
     else:
-        instance.frozen.pop(asks, None)
+        instance.primary.frozen_replicas.pop(asks, None)
     wanted = slot_name(asks)
     slot = next((s for s in await instance.server.slots.member_slots() if s.name == wanted), None)
     senders = await instance.server.queries.replication()
     streaming = {Member.parse(s.application_name) for s in senders if s.role == STREAM_ROLE and s.state == "streaming"}
-    status = instance.status
+    status = instance.postgres.status
     return {
         "slot": "missing" if slot is None else "lost" if slot.lost else "there",
         "oldest_lsn": format_lsn(await instance.server.repair.oldest_wal()),
         "flushed_lsn": format_lsn(status.position.lsn if status else 0),
         "others": sum(v in streaming for v in lease.voters if v.instance != asks),
-        "used_bytes": max(0, instance.space.total_bytes - instance.space.free_bytes - instance.space.ballast_bytes),
+        "used_bytes": max(
+            0,
+            instance.volume.space.total_bytes - instance.volume.space.free_bytes - instance.volume.space.ballast_bytes,
+        ),
         "tablespaces": await instance.server.datadir.has_tablespaces(),
     }
 
@@ -51,7 +54,7 @@ async def request_upstream_report(instance: Instance, holder: Member) -> Primary
     """On a standby, request the primary's report. Return None if that fails."""
     try:
         env = instance.env
-        body = {"instance": env.instance, "address": env.pod_ip, "frozen": instance.frozen_since > 0}
+        body = {"instance": env.instance, "address": env.pod_ip, "frozen": instance.standby.frozen_since > 0}
         told = await instance.peers.post(holder.instance, "/v1/upstream", body, timeout=2.0)
         slot = told["slot"]
         return PrimaryReport(
@@ -69,7 +72,7 @@ async def request_upstream_report(instance: Instance, holder: Member) -> Primary
 def grant_clone_permit(instance: Instance, asks: str) -> None:
     """On the primary, permit one member at a time to re-clone. Raises Refused while another member has the permit."""
     now = boottime()
-    found = permitted(instance.permits, asks, now, now + PERMIT)
+    found = permitted(instance.primary.clone_permits, asks, now, now + PERMIT)
     if isinstance(found, str):
         raise Refused(f"{found} is being re-cloned; only one re-clone runs at a time", reason="CloneRunning")
-    instance.permits = found
+    instance.primary.clone_permits = found

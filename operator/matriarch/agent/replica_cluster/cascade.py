@@ -47,9 +47,9 @@ class Cascade:
             streaming -= {i for i in streaming if i in config.delays or instance.is_frozen(i)}
             readers = [i for i in config.instances if i == own or i in streaming]
             await self._route(lease, readers)
-            instance.warnings.pop("replicas", None)
+            instance.report.warnings.pop("replicas", None)
         except MatriarchError as e:
-            instance.warnings["replicas"] = str(e)
+            instance.report.warnings["replicas"] = str(e)
 
     async def _route(self, lease: LeaseState, readers: list[str]) -> None:
         """Update the Services. `-rw` is empty, so a writing client fails when it connects, not at its first write."""

@@ -71,9 +71,9 @@ async def promote_if_requested(instance: Instance, status: ServerStatus, archive
     that.
     """
     lease, config = instance.lease, instance.config
-    instance.site.pop("promotion", None)
-    instance.site.pop("message", None)
-    if lease is None or config is None or config.replica is None or not instance.config_fresh:
+    instance.report.site.pop("promotion", None)
+    instance.report.site.pop("message", None)
+    if lease is None or config is None or config.replica is None or not instance.config_read.fresh:
         return False
     wish = config.replica.wish
     rest_of_archive = archive.unfinished(status, wanted=wish.forced and not wish.enabled)
@@ -82,13 +82,17 @@ async def promote_if_requested(instance: Instance, status: ServerStatus, archive
     found = promotion.verdict(here)
     if found.kind != "promote":
         if found.kind != "none":
-            full = f"; {disk_space.advice(instance.space, leads=False)}" if instance.space.state == "full" else ""
-            instance.site |= {"promotion": found.kind, "message": f"{found.why}{full}".rstrip(".")}
+            full = (
+                f"; {disk_space.advice(instance.volume.space, leads=False)}"
+                if instance.volume.space.state == "full"
+                else ""
+            )
+            instance.report.site |= {"promotion": found.kind, "message": f"{found.why}{full}".rstrip(".")}
         return False
     heard = await _promised(instance)
-    env, before = instance.env, instance.config_version
+    env, before = instance.env, instance.config_read.version
     told = await instance.kube.get("ConfigMap", env.namespace, f"{env.cluster}-config")
-    if told is not None and instance.config_version == before:  # otherwise the watch delivered a newer one
+    if told is not None and instance.config_read.version == before:  # otherwise the watch delivered a newer one
         config_reader.adopt_config(instance, told)
     config = instance.config
     if config is None or config.replica is None or config.replica.wish != wish:
@@ -96,7 +100,7 @@ async def promote_if_requested(instance: Instance, status: ServerStatus, archive
     async with instance.control, archive.closed():
         # No WAL arrives from the source after this, so the new timeline begins at the current end of WAL.
         await instance.server.following.cut_stream()
-        instance.following = None
+        instance.standby.following = None
         if archive.wish is not None:
             await instance.server.following.replayed_all()
         position = await instance.position()
@@ -108,14 +112,14 @@ async def promote_if_requested(instance: Instance, status: ServerStatus, archive
         found = promotion.verdict(here)
         if found.kind != "promote":
             return False
-        epoch = next_epoch(base.state, instance.promised, heard)
+        epoch = next_epoch(base.state, instance.election.promised, heard)
         wanted = following.promoted(base.state, epoch, position, new_nonce(), found.token)
         try:
             await instance.leases.swap(base, wanted)
         except LeaseChanged as e:
             raise Unavailable(str(e)) from e
         await persist_promise(instance, epoch)  # this member must not vote for an epoch below the one that it holds
-    instance.site.clear()
+    instance.report.site.clear()
     log.warning("promoted this cluster at epoch %d: %s", epoch, found.why)
     return True
 
@@ -156,14 +160,18 @@ class Demotion:
     def due(self) -> bool:
         instance, lease = self._instance, self._instance.lease
         config = instance.config
-        if lease is None or config is None or config.replica is None or not instance.config_fresh:
+        if lease is None or config is None or config.replica is None or not instance.config_read.fresh:
             return False
         if not config.replica.enabled:
-            instance.site.clear()
+            instance.report.site.clear()
             return False
         if lease.mode == "follow" or lease.promoting is not None:
             return False
-        return instance.is_holder and boottime() >= self._not_before and instance.switchover.get("state") != "running"
+        return (
+            instance.is_holder
+            and boottime() >= self._not_before
+            and instance.primary.switchover.get("state") != "running"
+        )
 
     async def carry_out(self) -> None:
         """Demote the cluster. On failure, raise MatriarchError; this instance then stays primary and retries later.
@@ -202,7 +210,7 @@ class Demotion:
                 base = await instance.leases.read(wait=2.0)
                 if base.state.epoch != lease.epoch or base.state.holder != instance.me:
                     raise Unavailable(f"epoch {base.state.epoch} is held by {base.state.holder}")
-                epoch = next_epoch(base.state, instance.promised, heard)
+                epoch = next_epoch(base.state, instance.election.promised, heard)
                 await instance.leases.swap(base, following.demoted(base.state, epoch, token, new_nonce()))
                 await instance.disarm()
         except (LeaseChanged, ValueError) as e:
@@ -225,7 +233,7 @@ class Demotion:
                 await asyncio.to_thread(instance.files.write_fenced, epoch)
         except (TimeoutError, OSError) as e:
             raise Unavailable(f"cannot write the fence to the volume, so this cluster is not demoted: {e}") from e
-        instance.fenced = epoch
+        instance.fencing.fenced_epoch = epoch
         log_transition(instance, "fence")
 
     async def _look_at_source(self, lease: LeaseState) -> None:
@@ -236,10 +244,10 @@ class Demotion:
         instance, config = self._instance, self._instance.config
         assert config is not None
         assert config.replica is not None
-        instance.site.clear()
+        instance.report.site.clear()
         archive = config.replica.archive
         if archive is not None and (why := source.other_system(archive.prefix, lease.system_identifier)):
-            instance.site |= {"promotion": "refuse", "message": why}
+            instance.report.site |= {"promotion": "refuse", "message": why}
             raise Unavailable(why)
         if not config.replica.host:
             return
@@ -254,7 +262,7 @@ class Demotion:
                 f"{config.replica.host} (database system {says.system_identifier}): correct replica.source, "
                 "or set replica.enabled: false"
             )
-            instance.site |= {"promotion": "refuse", "message": why}
+            instance.report.site |= {"promotion": "refuse", "message": why}
             raise Unavailable(why)
 
     async def _look_for_slots(self) -> None:
@@ -269,7 +277,7 @@ class Demotion:
                 f"the logical slots {', '.join(names)} cannot move to another site: stop their consumers and "
                 "drop the slots; the consumers must start over there"
             )
-            instance.site |= {"promotion": "refuse", "message": why}
+            instance.report.site |= {"promotion": "refuse", "message": why}
             raise Unavailable(why)
         passive = instance.config.nonvoting if instance.config is not None else ()
         for name in instance.others:
@@ -284,7 +292,7 @@ class Demotion:
                     f"{name} still has copies of the logical slots {', '.join(copies)}, which PostgreSQL removes "
                     "automatically"
                 )
-                instance.site |= {"promotion": "wait", "message": why}
+                instance.report.site |= {"promotion": "wait", "message": why}
                 raise Unavailable(why)
 
     async def _look_for_lag(self) -> None:
@@ -304,7 +312,7 @@ class Demotion:
                     f"the other site ({sender.address}) is {lag >> 20} MiB behind: this cluster keeps serving "
                     "clients and is demoted when that site has caught up"
                 )
-                instance.site |= {"promotion": "wait", "message": why}
+                instance.report.site |= {"promotion": "wait", "message": why}
                 raise Unavailable(why)
 
     async def _stopped_at(self) -> Token:
@@ -313,10 +321,10 @@ class Demotion:
         Raises Unavailable if the shutdown was not clean. The next start then recovers, and this instance stays primary.
         """
         instance, env = self._instance, self._instance.env
-        instance.door, instance.door_reason = "closed", "this cluster is becoming a replica cluster"
+        instance.gate.state, instance.gate.reason = "closed", "this cluster is becoming a replica cluster"
         if not await instance.server.lifecycle.stop("fast", timeout=STOP_WAIT):
             await instance.supervisor.end_others(5.0)
-        instance.server_role, instance.status, instance.following = "stopped", None, None
+        instance.server_role, instance.postgres.status, instance.standby.following = "stopped", None, None
         control = await instance.server.datadir.control_data()
         lease = instance.lease
         if control is None or control.state != "shut down" or lease is None:
@@ -347,7 +355,7 @@ class Demotion:
 
 async def check_designation_target(instance: Instance, to: str) -> Member:
     """Return the member `to` if it may become the designated primary, or raise Refused. This changes nothing."""
-    if instance.server_role != "standby" or instance.status is None:
+    if instance.server_role != "standby" or instance.postgres.status is None:
         raise Refused(f"{instance.env.instance} is not running as a standby; wait until it is", reason="NotNow")
     if to == instance.env.instance:
         raise Refused(f"{to} is already the designated primary", reason="AlreadyPrimary")
@@ -362,19 +370,21 @@ async def check_designation_target(instance: Instance, to: str) -> Member:
 
 async def designate(instance: Instance, to: Member) -> None:
     """Make `to` the designated primary. Raises Unavailable on failure, which loses no data."""
-    instance.switchover = {"to": to.instance, "state": "running", "message": ""}
+    instance.primary.switchover = {"to": to.instance, "state": "running", "message": ""}
 
     def named(s: LeaseState) -> LeaseState:
-        return following.designated(s, to, next_epoch(s, instance.promised, instance.promise_heard), new_nonce())
+        return following.designated(
+            s, to, next_epoch(s, instance.election.promised, instance.promise_heard), new_nonce()
+        )
 
     try:
         state = await change(instance, named)
     except BaseException as e:  # on any error, since a switchover left "running" would block all later ones
-        instance.switchover |= {"state": "aborted", "message": str(e) or repr(e)}
+        instance.primary.switchover |= {"state": "aborted", "message": str(e) or repr(e)}
         if isinstance(e, (LeaseChanged, ValueError, MatriarchError)):
             raise Unavailable(str(e)) from e
         raise
-    instance.switchover["state"] = "done"
+    instance.primary.switchover["state"] = "done"
     log.info("%s is the designated primary at epoch %d", to.instance, state.epoch)
 
 
@@ -388,7 +398,9 @@ async def record_new_incarnation(instance: Instance) -> None:
             return s
         if s.mode != "follow" or s.holder is None or s.holder.instance != me.instance:
             raise LeaseChanged(f"epoch {s.epoch} is in mode {s.mode} and held by {s.holder}")
-        return following.designated(s, me, next_epoch(s, instance.promised, instance.promise_heard), new_nonce())
+        return following.designated(
+            s, me, next_epoch(s, instance.election.promised, instance.promise_heard), new_nonce()
+        )
 
     try:
         await instance.leases.change(named)
@@ -428,7 +440,7 @@ async def _claim_designation(instance: Instance) -> None:
     facts = designation.DesignationFacts(me, base.state, _renewal_age(instance), standbys, dict(config.priorities))
     if not designation.should_take_over(facts):
         return
-    epoch = next_epoch(base.state, instance.promised, instance.promise_heard)
+    epoch = next_epoch(base.state, instance.election.promised, instance.promise_heard)
     await instance.leases.swap(base, following.designated(base.state, me, epoch, new_nonce()), through_renewals=False)
     instance.nudge()
     log.warning("this instance is the designated primary at epoch %d", epoch)

@@ -101,7 +101,7 @@ class SourceArchive:
 
     def source(self) -> SourceStatus | None:
         """Return the source's status according to its archive, or None if it is not known yet."""
-        told, system = self.told, self._instance.system_identifier
+        told, system = self.told, self._instance.postgres.system_identifier
         if told is None or not told.timeline or not system:
             return None
         return SourceStatus(system, told.timeline, tuple(Switch(*s) for s in told.line))
@@ -150,7 +150,12 @@ class SourceArchive:
     def _reads(self) -> bool:
         """Return whether the reader should run: only on the instance that follows the source, and once it has data."""
         instance, lease = self._instance, self._instance.lease
-        if lease is None or lease.mode != "follow" or not instance.system_identifier or instance.busy == "cloning":
+        if (
+            lease is None
+            or lease.mode != "follow"
+            or not instance.postgres.system_identifier
+            or instance.busy == "cloning"
+        ):
             return False
         return instance.is_holder or (lease.holder is None and lease.bootstrap == instance.env.instance)
 

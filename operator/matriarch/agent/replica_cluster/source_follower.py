@@ -88,7 +88,7 @@ class SourceFollower:
 
     @property
     def key(self) -> tuple[Member, str]:
-        """The value of `Instance.following` while the source is followed."""
+        """The value of `StandbyState.following` while the source is followed."""
         config = self._config()
         host = f"{config.host}:{config.port} {config.user} {config.ssl_mode}" if config.host else ""
         archive = f"{config.archive.bucket}/{config.archive.prefix}" if config.archive is not None else ""
@@ -114,17 +114,17 @@ class SourceFollower:
         self._not_consistent_since = 0
         streaming = status.receiver is not None and status.receiver.status == "streaming"
         await apply_config(instance, NOBODY, door="open")
-        instance.state, instance.reason = "running", ""
+        instance.report.state, instance.report.reason = "running", ""
         await self._cascade.keep(lease)
         if await self._restarts():  # before a promotion, which would wait for the paused replay forever
             return 0.0
         if await role_changes.promote_if_requested(instance, status, self.archive):
             return 0.0
-        self._takes_wal = should_receive_wal(self._takes_wal, instance.space)
+        self._takes_wal = should_receive_wal(self._takes_wal, instance.volume.space)
         if not self._takes_wal:
-            instance.site |= {"streaming": False, "replays": False, "problem": "the volume is full"}
+            instance.report.site |= {"streaming": False, "replays": False, "problem": "the volume is full"}
             return await suspend_streaming(instance)
-        follows = instance.following == self.key
+        follows = instance.standby.following == self.key
         replays = follows and not streaming and self._replays(status, lease)
         self._report(status, streaming=streaming and follows, replays=replays)
         if (streaming and follows) or replays:
@@ -133,7 +133,7 @@ class SourceFollower:
             if replays and self._is_stuck(status) and self._says is not None:
                 await self._attach(self._says.line)
             return 1.0
-        if instance.following == self.key and boottime() - self._streamed < SILENT_STREAM:
+        if instance.standby.following == self.key and boottime() - self._streamed < SILENT_STREAM:
             return 0.5
         return await self._decide(lease)
 
@@ -165,7 +165,7 @@ class SourceFollower:
             return False
         if self._says is not None and self._says.system_identifier != says.system_identifier:
             return False  # the source was restored and archives elsewhere now, so this archive has ended
-        return source.verdict(status.position, lease, says, self._instance.system_identifier).kind == "attach"
+        return source.verdict(status.position, lease, says, self._instance.postgres.system_identifier).kind == "attach"
 
     def _is_stuck(self, status: ServerStatus) -> bool:
         """Return True once per `STUCK_AFTER` while the archive has a newer timeline and replay makes no progress."""
@@ -181,7 +181,7 @@ class SourceFollower:
         """Poll the source in the background unless streaming is healthy. The loop must not wait for another site."""
         receiver = status.receiver if status is not None else None
         well = receiver is not None and receiver.status == "streaming" and receiver.timeline == lease.timeline
-        if (well and self._instance.following == self.key) or boottime() - self._asked_at < ASK_EVERY:
+        if (well and self._instance.standby.following == self.key) or boottime() - self._asked_at < ASK_EVERY:
             return
         if self._asking is None or self._asking.done():
             self._asked_at = boottime()
@@ -217,8 +217,12 @@ class SourceFollower:
         """Attach a clone that cannot become consistent without an upstream. Attaching destroys no data."""
         instance = self._instance
         self._not_consistent_since = self._not_consistent_since or boottime()
-        instance.state, instance.reason = "starting", self._error or "not consistent yet"
-        if boottime() - self._not_consistent_since > 5 * SECOND and instance.following != self.key and self._says:
+        instance.report.state, instance.report.reason = "starting", self._error or "not consistent yet"
+        if (
+            boottime() - self._not_consistent_since > 5 * SECOND
+            and instance.standby.following != self.key
+            and self._says
+        ):
             await self._attach(())  # its end of WAL cannot be queried yet
         return 0.5
 
@@ -227,11 +231,15 @@ class SourceFollower:
         if says is None:
             return 0.5
         assert instance.config is not None
-        found = source.verdict(await instance.position(), lease, says, instance.system_identifier)
+        found = source.verdict(await instance.position(), lease, says, instance.postgres.system_identifier)
         self._error = found.why if found.kind == "wait" else self.archive.problem if self.archive.wish else ""
         match found.kind:
             case "attach":
-                if boottime() - self._streamed > GONE_AFTER and instance.following == self.key and not self._by_archive:
+                if (
+                    boottime() - self._streamed > GONE_AFTER
+                    and instance.standby.following == self.key
+                    and not self._by_archive
+                ):
                     at = (await instance.position()).lsn
                     self._error = self._error or (
                         f"{self._config().host} responds but sends no WAL; it has probably removed the WAL "
@@ -240,9 +248,9 @@ class SourceFollower:
                     )
                     return 5.0
                 again = boottime() - self._attached < SILENT_STREAM  # however often the loop is woken in between
-                if instance.following == self.key and (self._by_archive or again):
+                if instance.standby.following == self.key and (self._by_archive or again):
                     return 1.0  # PostgreSQL keeps retrying both the server and the archive by itself
-                if instance.following != self.key:
+                if instance.standby.following != self.key:
                     self._streamed = boottime()
                 await self._attach(says.line)
                 return 1.0
@@ -274,8 +282,8 @@ class SourceFollower:
             with instance.wanted_stop():  # removing an abandoned timeline's history restarts the standby
                 await instance.server.following.attach(self.upstream(), line=line)
             self._attached = boottime()
-            if instance.following != self.key:
-                instance.following = self.key
+            if instance.standby.following != self.key:
+                instance.standby.following = self.key
                 log_transition(instance, "attach-source")
                 log.info("following %s", self.key[1])
 
@@ -311,12 +319,12 @@ class SourceFollower:
         if instance.server_role != "stopped":
             await self._stop()
         host = self.archive.name if by_archive else self._config().host
-        instance.busy, instance.state, instance.reason = "cloning", "cloning", f"from {host}"
+        instance.busy, instance.report.state, instance.report.reason = "cloning", "cloning", f"from {host}"
         try:
             if not rewinds:
                 made = instance.files.renew_incarnation(instance.env.claim_uid)
                 instance.me = Member(instance.env.instance, made.id)
-            instance.following = None
+            instance.standby.following = None
             await instance.sync_beats()
             if by_archive:
                 await self.archive.copy(lease.system_identifier, self._progress_in_place)
@@ -350,9 +358,9 @@ class SourceFollower:
         """Record the first instance's completed clone in the Lease as epoch 1. Raises Unavailable."""
         instance, me = self._instance, self._instance.me
         says = await self._identify()
-        if me is None or says.system_identifier != instance.system_identifier:
+        if me is None or says.system_identifier != instance.postgres.system_identifier:
             raise Unavailable(
-                f"the volume contains database system {instance.system_identifier}, but the source is "
+                f"the volume contains database system {instance.postgres.system_identifier}, but the source is "
                 f"{says.system_identifier}: correct spec.replica.source, or delete this cluster with its data"
             )
         try:
@@ -370,7 +378,7 @@ class SourceFollower:
             if self._rewinds.failed:  # the source will never allow a rewind
                 await self.clone()
             return
-        instance.busy, instance.state = "rewinding", "rewinding"
+        instance.busy, instance.report.state = "rewinding", "rewinding"
         try:
             await self._stop()
             result = await instance.server.cloning.rewind(self.upstream())
@@ -389,11 +397,11 @@ class SourceFollower:
                 stopped = await instance.server.lifecycle.stop("fast", timeout=30.0)
                 if not stopped and not await instance.supervisor.end_others(5.0):
                     raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
-                instance.server_role, instance.status, instance.following = "stopped", None, None
+                instance.server_role, instance.postgres.status, instance.standby.following = "stopped", None, None
 
     def _progress(self, progress: CloneProgress) -> None:
         share = min(100, 100 * progress.done_bytes // max(progress.total_bytes, 1))
-        self._instance.reason = f"{progress.step}: {progress.done_bytes >> 20} MiB, {share} %"
+        self._instance.report.reason = f"{progress.step}: {progress.done_bytes >> 20} MiB, {share} %"
 
     def _progress_in_place(self, progress: CloneProgress) -> None:
         """Report progress, and raise Unavailable once another instance has become the designated primary.
@@ -419,7 +427,7 @@ class SourceFollower:
                 "source always writes WAL: check whether the source still archives there, or has moved to "
                 "another folder after a Restore"
             )
-        self._instance.site |= {
+        self._instance.report.site |= {
             "source": self._config().name,
             "streaming": streaming,
             "replays": replays,

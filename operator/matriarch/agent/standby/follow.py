@@ -67,7 +67,7 @@ class Follower:
         if not self._takes_wal:
             return None
         self._copies_slots = self._shall_copy_slots
-        return self.upstream(self._made_from, address) if instance.promised <= lease.epoch else None
+        return self.upstream(self._made_from, address) if instance.election.promised <= lease.epoch else None
 
     async def step(self) -> float:
         """Run one iteration, and return the seconds until the next. Raises Unavailable on a timeout."""
@@ -79,7 +79,7 @@ class Follower:
         status = await instance.look()
         if (pause := await self.doctor.examine(status)) is not None:
             return pause
-        self._takes_wal = should_receive_wal(self._takes_wal, instance.space)
+        self._takes_wal = should_receive_wal(self._takes_wal, instance.volume.space)
         if not self._takes_wal:
             return await suspend_streaming(instance)
         if status is None:
@@ -88,12 +88,12 @@ class Follower:
         streams = status.receiver is not None and status.receiver.status == "streaming"
         if streams:
             self._streamed = boottime()
-            instance.follows_line = True
+            instance.standby.has_followed = True
             self.doctor.rewinds = Rewinds()
             self.doctor.waits = False
         address = instance.addresses.get(lease.holder.instance)
         if address is None:
-            instance.reason = f"the address of {lease.holder.instance} is unknown"
+            instance.report.reason = f"the address of {lease.holder.instance} is unknown"
             return 0.5
         silent_since = 0 if streams else self._streamed
         self._relay.look(lease, status, silent_since=silent_since, still_since=self.doctor.receiver_still_since)
@@ -101,11 +101,11 @@ class Follower:
         # Do not re-attach during a promotion. A history file may have arrived before any WAL of its timeline, and
         # querying the position would treat that timeline as abandoned.
         copies = self._copies_slots == self._shall_copy_slots or lease.promoting is not None
-        attached = instance.following == (lease.holder, source) and copies
+        attached = instance.standby.following == (lease.holder, source) and copies
         if attached and boottime() - self._streamed < SILENT_STREAM:
-            instance.state = "running"
-            if instance.illness is None:
-                instance.reason = self._relay.reason
+            instance.report.state = "running"
+            if instance.standby.diagnosis is None:
+                instance.report.reason = self._relay.reason
             self._made_from = None
             await apply_config(instance, NOBODY, door=standby_gate_state(instance))
             slots = [slot_name(m.instance) for m in synchronized_if_elected(lease, me)]
@@ -119,8 +119,10 @@ class Follower:
                 self._warmth = asyncio.create_task(self._keep_warm(lease))
             return 1.0
         if why := await self._stays(status):
-            instance.state, instance.reason = "running", why
-            instance.follows_line = True  # a delayed replica is never elected, so all of its WAL came from a primary
+            instance.report.state, instance.report.reason = "running", why
+            instance.standby.has_followed = (
+                True  # a delayed replica is never elected, so all of its WAL came from a primary
+            )
             await apply_config(instance, NOBODY, door=standby_gate_state(instance))
             return 2.0
         return await self._decide(lease, me, lease.holder, address)
@@ -147,12 +149,15 @@ class Follower:
         Some need the primary's WAL before they ever do, so the end of WAL is found offline (`postgres/waldump.py`).
         """
         instance = self._instance
-        instance.state, instance.reason = "starting", "not consistent yet"
+        instance.report.state, instance.report.reason = "starting", "not consistent yet"
         address = instance.addresses.get(holder.instance)
         if address is None:
             return 0.5
         _, source = self._relay.source(holder, address)
-        if instance.following in ((holder, source), (holder, address)):  # a cascading replica starts at the primary
+        if instance.standby.following in (
+            (holder, source),
+            (holder, address),
+        ):  # a cascading replica starts at the primary
             self._unready.forget()
         elif (end := await self._unready.end()) is not None:
             return await self._decide(lease, me, holder, address, end=end)
@@ -164,21 +169,23 @@ class Follower:
         """Attach, rewind, re-clone or wait. `end` is the end of WAL if PostgreSQL cannot be queried."""
         instance = self._instance
         if instance.epoch_heard > lease.epoch:
-            instance.reason = f"a peer reports epoch {instance.epoch_heard}, but the Lease is at epoch {lease.epoch}"
+            instance.report.reason = (
+                f"a peer reports epoch {instance.epoch_heard}, but the Lease is at epoch {lease.epoch}"
+            )
             return 0.1
         facts = attach.AttachFacts(
             me=me,
             position=end or await instance.position(),
             lease=lease,
-            promised=instance.promised,
+            promised=instance.election.promised,
             rewind_failed=self.doctor.rewinds.failed,
             waited=self._waiting_since > 0 and boottime() - self._waiting_since > PATIENCE,
         )
         verdict = attach.verdict(facts)
-        if verdict.kind == "wait" and instance.promised <= lease.epoch:
+        if verdict.kind == "wait" and instance.election.promised <= lease.epoch:
             confirmed, streaming = await self._confirmed(holder)
             verdict = attach.verdict(attach.with_primary_response(facts, confirmed=confirmed, streaming=streaming))
-        instance.reason = verdict.why
+        instance.report.reason = verdict.why
         self.doctor.waits = verdict.kind in ("wait", "rewind")
         self._waiting_since = (self._waiting_since or boottime()) if verdict.kind == "wait" else 0
         match verdict.kind:
@@ -186,19 +193,19 @@ class Follower:
                 await self._attach(lease, holder, address, ready=end is None)
                 return 0.5
             case "rewind" if why := instance.not_by_a_copy(lease):
-                instance.state, instance.reason = "waiting", why
+                instance.report.state, instance.report.reason = "waiting", why
                 return 0.5
             case "rewind" if (pause := self.doctor.rewinds.pause(boottime())) > 0:
-                instance.state = "waiting"
-                instance.reason = f"{verdict.why}; {self.doctor.rewinds.why}"
+                instance.report.state = "waiting"
+                instance.report.reason = f"{verdict.why}; {self.doctor.rewinds.why}"
                 return min(pause, 1.0)
             case "rewind":
                 return 0.0 if await self._rewind(holder, address) else 5.0
             case "clone":
-                instance.state = "waiting"  # replica repair starts the clone, one at a time and rate-limited
+                instance.report.state = "waiting"  # replica repair starts the clone, one at a time and rate-limited
                 return 1.0
             case "wait":
-                instance.state = "waiting"
+                instance.report.state = "waiting"
                 return 0.1
 
     @property
@@ -222,7 +229,7 @@ class Follower:
         instance = self._instance
         async with instance.control:
             newest = instance.lease
-            bound = newest is not None and newest.mode != "follow" and instance.promised > newest.epoch
+            bound = newest is not None and newest.mode != "follow" and instance.election.promised > newest.epoch
             if newest is None or newest.holder != holder or bound:
                 return  # the Lease or the promise changed while waiting for the lock
             # A standby that accepts no connections already had its abandoned timelines removed when it started.
@@ -231,7 +238,7 @@ class Follower:
             self._copies_slots = self._shall_copy_slots
             with instance.wanted_stop():  # removing an abandoned timeline's history restarts the standby
                 await instance.server.following.attach(self.upstream(source, at), line=line)
-            instance.following = (holder, at)
+            instance.standby.following = (holder, at)
             log_transition(instance, "attach")
             self._unready.forget()
             self._streamed = boottime()
@@ -240,7 +247,7 @@ class Follower:
     async def _keep_slots(self, holder: Member) -> None:
         """Keep slots for all other members on a standby too, so that an election winner has the WAL they lack."""
         instance = self._instance
-        if instance.config is None or instance.space.state == "full":
+        if instance.config is None or instance.volume.space.state == "full":
             return
         try:
             doc = await instance.peers.get(holder.instance, "/v1/status", timeout=2.0)
@@ -305,14 +312,18 @@ class Follower:
         instance = self._instance
         if not await self.doctor.rewinds.may_begin(instance.server, self.upstream(holder, address)):
             return True
-        instance.busy, instance.state, instance.reason = "rewinding", "rewinding", f"from {holder.instance}"
+        instance.busy, instance.report.state, instance.report.reason = (
+            "rewinding",
+            "rewinding",
+            f"from {holder.instance}",
+        )
         try:
             async with instance.control:
                 newest = instance.lease
-                bound = newest is not None and newest.mode != "follow" and instance.promised > newest.epoch
+                bound = newest is not None and newest.mode != "follow" and instance.election.promised > newest.epoch
                 if bound or (newest is not None and newest.holder != holder):
                     return True  # an election happened while the source was being queried
-                instance.following = None
+                instance.standby.following = None
                 await self._stop()
             try:
                 result = await instance.server.cloning.rewind(self.upstream(holder, address))
@@ -343,7 +354,9 @@ class Follower:
             # This volume's data may be needed until the other voters are known to have it (I8, S1).
             raise Unavailable(f"{holder.instance} must remove this instance from the voters first")
         # Replacing the data of a system that a Restore superseded does not count as a repair.
-        again = await instance.server.datadir.kind() != "none" and instance.system_identifier not in lease.replaced
+        again = (
+            await instance.server.datadir.kind() != "none" and instance.postgres.system_identifier not in lease.replaced
+        )
         await self._assert_no_tablespaces(holder)
         await _reachable(address)  # check before giving up this member's vote
         if again:
@@ -351,12 +364,12 @@ class Follower:
         if instance.server_role != "stopped":
             async with instance.control:
                 await self._stop()
-        instance.busy, instance.state, instance.reason = "cloning", "cloning", f"from {holder.instance}"
+        instance.busy, instance.report.state, instance.report.reason = "cloning", "cloning", f"from {holder.instance}"
         permit = asyncio.create_task(self.doctor.keep_permit()) if again else None
         try:
             made = instance.files.renew_incarnation(instance.env.claim_uid)
             instance.me = Member(instance.env.instance, made.id)
-            instance.following = None
+            instance.standby.following = None
             await instance.sync_beats()
             await instance.peers.post(
                 holder.instance, "/v1/join", {"member": [instance.me.instance, instance.me.incarnation]}, timeout=5.0
@@ -390,7 +403,7 @@ class Follower:
 
     def _both_fit(self, source: PrimaryReport | None) -> bool:
         """Return whether the clone fits beside the existing data, in which case a failed clone loses nothing."""
-        return source is None or not source.used_bytes or self._instance.space.free_bytes > source.used_bytes
+        return source is None or not source.used_bytes or self._instance.volume.space.free_bytes > source.used_bytes
 
     async def _again(self) -> None:
         """Attach again, but only if the timelines allow it. A diverged standby would acknowledge WAL that it lacks."""
@@ -414,7 +427,7 @@ class Follower:
     def _progress(self, progress: CloneProgress) -> None:
         total = max(progress.total_bytes, 1)
         share = min(100, 100 * progress.done_bytes // total)
-        self._instance.reason = f"{progress.step}: {progress.done_bytes >> 20} MiB, {share} %"
+        self._instance.report.reason = f"{progress.step}: {progress.done_bytes >> 20} MiB, {share} %"
 
     async def _stop_in_turn(self) -> None:
         async with self._instance.control:
@@ -427,7 +440,7 @@ class Follower:
                 "fast", timeout=30.0
             ) and not await instance.supervisor.end_others(5.0):
                 raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
-            instance.server_role, instance.status, instance.following = "stopped", None, None
+            instance.server_role, instance.postgres.status, instance.standby.following = "stopped", None, None
 
 
 async def _reachable(address: str) -> None:

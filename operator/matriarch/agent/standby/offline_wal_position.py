@@ -54,7 +54,7 @@ class OfflineWalPosition:
             self._tried_at = now
             async with instance.control:
                 await instance.server.following.cut_stream()
-                instance.following = None
+                instance.standby.following = None
             self._asking = asyncio.create_task(instance.server.waldump.unasked_end(over[1]))
         if not self._asking.done():
             return None

@@ -52,7 +52,7 @@ class Relay:
                 lease=lease,
                 told=told[0] if told is not None else None,
                 lsn=told[2] if told is not None else 0,
-                runs=instance.following is not None,
+                runs=instance.standby.following is not None,
                 votes=instance.me in lease.voters,
                 silent_since=silent_since,
                 still_since=still_since,
@@ -71,7 +71,7 @@ class Relay:
     def source(self, holder: Member, address: str) -> tuple[Member, str]:
         """Return the member to stream from, the relay or the primary, and its address."""
         chosen = self._way.relay
-        if chosen is None or self._way.holder != holder or self._instance.following is None:
+        if chosen is None or self._way.holder != holder or self._instance.standby.following is None:
             return holder, address
         found = self._instance.addresses.get(chosen.instance)
         return (chosen, found) if found is not None else (holder, address)

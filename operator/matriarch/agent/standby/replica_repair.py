@@ -78,13 +78,13 @@ class ReplicaRepair:
         Raises MatriarchError if a repair fails.
         """
         instance, now = self._instance, boottime()
-        if instance.is_holder or instance.terminating or instance.stopping:
+        if instance.is_holder or instance.terminating or instance.postgres.stopping:
             self._decided = None
-            instance.starved_since = None
+            instance.standby.stalled_since = None
             return None
         if instance.config is not self._config:  # earlier crashes do not predict a start with different settings
             self._config = instance.config
-            instance.ends = [e for e in instance.ends if e[1]]
+            instance.postgres.crashes = [e for e in instance.postgres.crashes if e[1]]
         if now - self._looked_at < POLL_EVERY and self._decided is None:
             return self._pause_between_starts(now)
         self._looked_at = now
@@ -96,7 +96,7 @@ class ReplicaRepair:
         found = rules.diagnose(self._signs)
         case = await self._known_case()
         if found is None:
-            instance.illness = None
+            instance.standby.diagnosis = None
             await self._see_well(case, now)
             return self._pause_between_starts(now)
         self._well_since = 0
@@ -106,7 +106,7 @@ class ReplicaRepair:
         """Return the remaining back-off of a crashing standby, so that wake-ups cannot cause a restart loop."""
         if self._instance.server_role != "stopped":
             return None
-        left = rules.start_pause([end for end, led in self._instance.ends if not led], now) / SECOND
+        left = rules.start_pause([end for end, led in self._instance.postgres.crashes if not led], now) / SECOND
         return left if left > 0 else None
 
     async def _see_well(self, case: RepairHistory, now: int) -> None:
@@ -117,7 +117,7 @@ class ReplicaRepair:
         self._well_since = self._well_since or now
         await self._note(rules.record_healthy(case, time.time()))
         if now - self._well_since >= rules.NO_LOOP:
-            self._instance.ends = [e for e in self._instance.ends if e[1]]
+            self._instance.postgres.crashes = [e for e in self._instance.postgres.crashes if e[1]]
 
     def unreadable(self, why: Corrupt) -> bool:
         """Return whether to give up on an unreadable data directory: never on the first poll or on the Lease holder."""
@@ -139,17 +139,19 @@ class ReplicaRepair:
             before,
             now=now,
             server="standby" if status is not None else "starting" if server != "stopped" else "stopped",
-            ends=tuple(end for end, led in instance.ends if not led),
-            changed=await last_good_config.changed_parameters(instance) if status is None and instance.ends else (),
+            ends=tuple(end for end, led in instance.postgres.crashes if not led),
+            changed=await last_good_config.changed_parameters(instance)
+            if status is None and instance.postgres.crashes
+            else (),
             unreadable_since=0,
-            frozen_since=instance.frozen_since,
+            frozen_since=instance.standby.frozen_since,
             waits=self.waits,
             rewind_failed=self.rewinds.failed,
             source=self._source,
             voter=lease is not None and instance.me in lease.voters,
             rest=len([v for v in lease.voters if v != instance.me]) if lease is not None else 0,
             k=lease.k if lease is not None else 0,
-            space=instance.space,
+            space=instance.volume.space,
         )
         if status is None:
             title, computed = instance.server.repair.startup()
@@ -232,9 +234,9 @@ class ReplicaRepair:
         )
         self._left_out_since = since = replication_stall.stall_start(self._left_out_since, seen)
         if not replication_stall.is_stalled(since, now):
-            instance.starved_since = None
-        elif instance.starved_since is None:
-            instance.starved_since = datetime.now(UTC) - timedelta(seconds=(now - since) / SECOND)
+            instance.standby.stalled_since = None
+        elif instance.standby.stalled_since is None:
+            instance.standby.stalled_since = datetime.now(UTC) - timedelta(seconds=(now - since) / SECOND)
             log.warning("%s is serving clients, but no WAL has arrived from it for a minute", holder.instance)
 
     def _ask(self) -> None:
@@ -293,7 +295,7 @@ class ReplicaRepair:
             case "end-readers":
                 await server.following.end_client_sessions()
             case "free-space":
-                if instance.server_role == "standby" and instance.status is not None:
+                if instance.server_role == "standby" and instance.postgres.status is not None:
                     await server.repair.free_kept_wal()
             case "restart":
                 await self._stop()
@@ -318,7 +320,7 @@ class ReplicaRepair:
             await self._clone()
         except Unavailable as e:
             self._tell_state(found, "clone", str(e))
-            self._instance.reason = str(e)
+            self._instance.report.reason = str(e)
             return 1.0
         self._decided = None
         await self._note(rules.record_repair(await self._known_case(), found, "clone", time.time()))
@@ -343,8 +345,8 @@ class ReplicaRepair:
     async def cloned(self) -> None:
         """Record that a clone which replaced existing data has completed."""
         self.rewinds = Rewinds()
-        self._instance.ends = []
-        self._signs = StandbyObservation(boottime(), "stopped", space=self._instance.space)
+        self._instance.postgres.crashes = []
+        self._signs = StandbyObservation(boottime(), "stopped", space=self._instance.volume.space)
         with contextlib.suppress(MatriarchError):
             await self._join(done=True)  # release the permit, so that another member need not wait for it to expire
         await self._note(rules.clone_finished(await self._known_case(), time.time()))
@@ -403,16 +405,16 @@ class ReplicaRepair:
 
     def _tell_state(self, found: Diagnosis, remedy: Remedy, why: str) -> None:
         instance = self._instance
-        before = instance.illness or {}
+        before = instance.standby.diagnosis or {}
         since = before.get("since") if before.get("ailment") == found.ailment else None
-        instance.illness = {
+        instance.standby.diagnosis = {
             "ailment": found.ailment,
             "why": found.why,
             "remedy": remedy,
             "note": why,
             "since": since or f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}",
         }
-        instance.reason = f"{found.why}; {why or remedy}"
+        instance.report.reason = f"{found.why}; {why or remedy}"
         if (said := f"{found.ailment} {remedy} {found.why}") != self._said and remedy == "wait":
             log.warning("%s: %s (%s)", found.ailment, found.why, why)
         self._said = said

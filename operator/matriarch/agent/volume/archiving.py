@@ -64,18 +64,18 @@ class ArchiverProcess:
                 await self.stop()
                 self._wish, heard = wish, now
             if wish is None:
-                self._instance.archive = None
+                self._instance.volume.archive = None
                 self._warn()
             elif self._process is None or self._process.returncode is not None:
                 if self._process is not None:
-                    self._instance.archive = None
+                    self._instance.volume.archive = None
                     log.warning("the archiver exited with status %s; restarting it", self._process.returncode)
                     pause = min(2 * pause, LONGEST_PAUSE)
                     await sleep_aligned(RESTART_DELAY)
                 await self._start(wish)
             else:
                 try:
-                    self._instance.archive = {**await self._speak(), "store": wish.name}
+                    self._instance.volume.archive = {**await self._speak(), "store": wish.name}
                     heard, pause = now, EVERY
                     self._warn()
                     await self._last_word()
@@ -87,12 +87,14 @@ class ArchiverProcess:
 
     def _warn(self) -> None:
         """Warn if archiving fails on a replica. Nothing else reports that, and it too retains unarchived segments."""
-        instance, said = self._instance, self._instance.archive or {}
+        instance, said = self._instance, self._instance.volume.archive or {}
         since = said.get("failing_since") if said.get("pending") else None
         if instance.is_holder or since is None or time.time() - float(since) < WARNED_AFTER:
-            instance.warnings.pop("archive", None)
+            instance.report.warnings.pop("archive", None)
         else:
-            instance.warnings["archive"] = f"cannot archive WAL, so it accumulates on the volume: {said.get('error')}"
+            instance.report.warnings["archive"] = (
+                f"cannot archive WAL, so it accumulates on the volume: {said.get('error')}"
+            )
 
     def _wake_checkpointer(self) -> None:
         """Reload PostgreSQL once per start as primary, so that `archive_timeout` takes effect.

@@ -53,15 +53,17 @@ class DiskSpaceMonitor:
                 log.warning("cannot check the volume's free space: %s", e)
                 await asyncio.sleep(DISK)
                 continue
-            await sleep_aligned(rules.poll_interval(self._instance.space))
+            await sleep_aligned(rules.poll_interval(self._instance.volume.space))
 
     async def look(self) -> None:
         """Measure the free space once and act on it. Raises Unavailable or OSError."""
-        instance, before = self._instance, self._instance.space
-        instance.read_only = instance.server.postmaster() is None and await self._disk(self._reserve.is_read_only)
+        instance, before = self._instance, self._instance.volume.space
+        instance.volume.read_only = instance.server.postmaster() is None and await self._disk(
+            self._reserve.is_read_only
+        )
         now = rules.update_space(before, *await self._disk(self._reserve.look))
         ended = instance.server.postmaster() is None and any(
-            boottime() - end < ENDED_WITHIN for end, _ in instance.ends
+            boottime() - end < ENDED_WITHIN for end, _ in instance.postgres.crashes
         )
         if rules.should_release_ballast(now, ended=ended, leads=instance.is_holder):
             await self._disk(self._reserve.release)
@@ -76,7 +78,7 @@ class DiskSpaceMonitor:
         if now.state == "ok" and not self._crumb:
             await self._disk(self._reserve.keep_crumb)
             self._crumb = True
-        instance.space = now
+        instance.volume.space = now
         self._stopped_since = (self._stopped_since or boottime()) if now.writes_stopped else 0
         await self._tell(before, now)
         if now.writes_stopped and instance.is_holder and instance.server_role == "primary":
@@ -97,9 +99,9 @@ class DiskSpaceMonitor:
         instance = self._instance
         said = rules.advice(now, leads=instance.is_holder)
         if said:
-            instance.warnings["volume"] = said
+            instance.report.warnings["volume"] = said
         else:
-            instance.warnings.pop("volume", None)
+            instance.report.warnings.pop("volume", None)
         if now.writes_stopped == before.writes_stopped and now.state == before.state:
             return
         instance.nudge()  # the main loop applies the resulting settings
@@ -115,9 +117,9 @@ class DiskSpaceMonitor:
         """Switch over to a voter with enough free space. If there is none, writes stay stopped here."""
         instance = self._instance
         lease = instance.lease
-        if lease is None or lease.mode == "alone" or instance.door != "open" or instance.busy:
+        if lease is None or lease.mode == "alone" or instance.gate.state != "open" or instance.busy:
             return
-        if instance.switchover.get("state") == "running" or boottime() - self._handed_over < HAND_OVER_EVERY:
+        if instance.primary.switchover.get("state") == "running" or boottime() - self._handed_over < HAND_OVER_EVERY:
             return
         if await self._passes():
             return
@@ -144,7 +146,7 @@ class DiskSpaceMonitor:
         second.
         """
         temporary = await self._disk(_temporary, self._instance.server.paths.pgdata)
-        now = rules.update_space(self._instance.space, *await self._disk(self._reserve.look))
+        now = rules.update_space(self._instance.volume.space, *await self._disk(self._reserve.look))
         return rules.recovers_by_itself(now, temporary, (boottime() - self._stopped_since) / SECOND)
 
     async def _room_of(self, other: str) -> Space | None:
@@ -157,12 +159,12 @@ class DiskSpaceMonitor:
 
 async def suspend_streaming(instance: Instance) -> float:
     """Stop streaming on a full volume. The standby keeps running and can vote, and resumes when there is free space."""
-    if instance.following is not None:
+    if instance.standby.following is not None:
         async with instance.control:
             await instance.server.following.cut_stream()
-            instance.following = None
+            instance.standby.following = None
         log.warning("the volume is full: stopped receiving WAL")
-    instance.state, instance.reason = "waiting", rules.advice(instance.space, leads=False)
+    instance.report.state, instance.report.reason = "waiting", rules.advice(instance.volume.space, leads=False)
     return 1.0
 
 

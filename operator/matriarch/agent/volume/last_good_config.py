@@ -17,9 +17,9 @@ _STARTED_WITH = "started_with"
 def record_good_start(instance: Instance) -> None:
     """Record the settings of the current start as working. Call this while PostgreSQL accepts connections."""
     settings = instance.server.handle.started_with
-    if settings is None or settings is instance.ran_with:
+    if settings is None or settings is instance.settings.last_good:
         return
-    instance.ran_with = settings
+    instance.settings.last_good = settings
     instance.files.keep_settings({_STARTED_WITH: settings})
 
 
@@ -30,10 +30,10 @@ async def changed_parameters(instance: Instance) -> tuple[str, ...]:
     if no working settings are known, as on a new volume.
     """
     now = instance.server.handle.started_with
-    if now is None or now is instance.ran_with:
+    if now is None or now is instance.settings.last_good:
         return ()
-    kept = await asyncio.to_thread(instance.files.settings) if instance.ran_with is None else None
-    before = instance.ran_with or str((kept or {}).get(_STARTED_WITH) or "")
+    kept = await asyncio.to_thread(instance.files.settings) if instance.settings.last_good is None else None
+    before = instance.settings.last_good or str((kept or {}).get(_STARTED_WITH) or "")
     if not before:
         return ()
     from matriarch.postgres.config.catalogue import VERSIONS  # the list of all parameters is rarely needed

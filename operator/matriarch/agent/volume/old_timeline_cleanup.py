@@ -45,7 +45,7 @@ class OldTimelineCleanup:
         switches several segments ahead. A standby follows with a restartpoint.
         """
         instance = self._instance
-        role, total = instance.server_role, instance.space.total_bytes
+        role, total = instance.server_role, instance.volume.space.total_bytes
         if role not in ("primary", "standby") or not total or instance.busy:
             return
         former = await instance.server.datadir.former_segments()
@@ -68,9 +68,9 @@ class OldTimelineCleanup:
         Slot consumers and the archiver must be nearly caught up, and there must be enough free space.
         """
         instance = self._instance
-        pending = int((instance.archive or {}).get("pending") or 0)
+        pending = int((instance.volume.archive or {}).get("pending") or 0)
         needed = await instance.server.quorum.kept_bytes()
-        if instance.door != "open" or pending > BACKLOG or instance.space.free_bytes < 3 * needed:
+        if instance.gate.state != "open" or pending > BACKLOG or instance.volume.space.free_bytes < 3 * needed:
             return
         if not await instance.server.quorum.slots_are_near():
             return

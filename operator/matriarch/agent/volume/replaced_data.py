@@ -31,9 +31,9 @@ class ReplacedData:
     async def look(self) -> None:
         """Check once. Delete only if the Lease and the configuration came from the API server, not local copies."""
         instance = self._instance
-        instance.kept_data = kept = await instance.server.restored.kept()
+        instance.volume.kept_data = kept = await instance.server.restored.kept()
         lease, config = instance.lease, instance.config
-        if lease is None or config is None or not instance.leases.fresh or not instance.config_fresh:
+        if lease is None or config is None or not instance.leases.fresh or not instance.config_read.fresh:
             return
         if lease.filling is not None or lease.epoch == 0:
             return  # the data here is, or may be, still needed
@@ -44,4 +44,4 @@ class ReplacedData:
         for uid in confirmed:
             log.warning("removing the data that Restore %s replaced, as confirmed", uid)
         await instance.server.restored.forget(confirmed, waiting)
-        instance.kept_data = await instance.server.restored.kept()
+        instance.volume.kept_data = await instance.server.restored.kept()

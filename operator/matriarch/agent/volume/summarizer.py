@@ -63,24 +63,28 @@ class Summarizer:
         instance, now = self._instance, boottime()
         if self._until:
             if now >= self._until:
-                self._until, self._on_since, instance.summarizes = 0, now, True
-                instance.warnings.pop(_DUTY, None)
+                self._until, self._on_since, instance.settings.summarizer_enabled = 0, now, True
+                instance.report.warnings.pop(_DUTY, None)
                 log.info("the WAL summarizer is enabled again")
                 instance.nudge()
             else:
-                instance.warnings[_DUTY] = (
+                instance.report.warnings[_DUTY] = (
                     _DISABLED_WARNING  # set it again, because an exit of PostgreSQL clears the warnings
                 )
             return
-        if instance.server_role not in ("primary", "standby") or instance.busy or not instance.summarizes:
+        if (
+            instance.server_role not in ("primary", "standby")
+            or instance.busy
+            or not instance.settings.summarizer_enabled
+        ):
             return  # if `summarizes` is false here, a planned stop is in progress
         before, self._failed = self._failed, await instance.server.repair.summarizer_failed()
-        if not (before and self._failed and instance.summarizes):
+        if not (before and self._failed and instance.settings.summarizer_enabled):
             return
         again = self._on_since and now - self._on_since < CALM
         self._rest = min(2 * self._rest, LONGEST_REST) if again else FIRST_REST
-        self._until, self._failed, instance.summarizes = now + self._rest, False, False
-        instance.warnings[_DUTY] = _DISABLED_WARNING
+        self._until, self._failed, instance.settings.summarizer_enabled = now + self._rest, False, False
+        instance.report.warnings[_DUTY] = _DISABLED_WARNING
         log.warning("%s (for %d s)", _DISABLED_WARNING, self._rest // SECOND)
         instance.nudge()
 
@@ -93,9 +97,11 @@ async def disable_for_promotion(instance: Instance, promoting: ExitStack) -> Non
     earlier attempt that timed out may have turned it off. Errors are only logged.
     """
     try:
-        if instance.summarizes and await instance.server.repair.summarizer_failed(timeout=0.5, or_off=True):
+        if instance.settings.summarizer_enabled and await instance.server.repair.summarizer_failed(
+            timeout=0.5, or_off=True
+        ):
             log.info("the WAL summarizer failed and would delay the promotion: disabling it until the promotion ends")
-            instance.summarizes = False
+            instance.settings.summarizer_enabled = False
             promoting.callback(_enable_again, instance)
     except (MatriarchError, OSError) as e:
         log.warning("WAL summarizer: %s", e)
@@ -108,17 +114,17 @@ async def disable_for_shutdown(instance: Instance, names: str, stopping: ExitSta
     only logged, and delay the stop by some seconds.
     """
     try:
-        if instance.summarizes:
+        if instance.settings.summarizer_enabled:
             if not await instance.server.repair.summarizer_failed():
                 return
             log.info("the WAL summarizer failed and would delay the shutdown: disabling it first")
-            instance.summarizes = False
+            instance.settings.summarizer_enabled = False
             stopping.callback(_enable_again, instance)
-            await apply_config(instance, names, door="open" if instance.door == "open" else "waits")
+            await apply_config(instance, names, door="open" if instance.gate.state == "open" else "waits")
         await instance.server.repair.summarizer_gone()
     except (MatriarchError, OSError) as e:
         log.warning("WAL summarizer: %s", e)
 
 
 def _enable_again(instance: Instance) -> None:
-    instance.summarizes = True
+    instance.settings.summarizer_enabled = True

@@ -140,7 +140,7 @@ async def test_a_lease_of_which_a_voter_knows_a_newer_one_elects_nobody(monkeypa
     herd.now += 10 * SECOND
     with pytest.raises(ElectionDeferred, match="a peer reports epoch 9"):
         await run_election(herd.b)
-    assert herd.b.promised == 0, "half an election costs a good standby"
+    assert herd.b.election.promised == 0, "half an election costs a good standby"
     assert herd.api.state.holder == A
 
 
@@ -149,7 +149,7 @@ async def test_in_mode_quorum_two_win_as_ever(monkeypatch: pytest.MonkeyPatch) -
     herd.now += 10 * SECOND
     assert await run_election(herd.b) is not None
     assert herd.api.state.holder == B
-    assert herd.c.promised == herd.b.promised == 6
+    assert herd.c.election.promised == herd.b.election.promised == 6
     assert herd.api.state.loss is None
     assert herd.api.state.revision == 1
 
@@ -227,7 +227,7 @@ async def test_who_would_promise_and_then_does_not_elects_nobody(monkeypatch: py
     monkeypatch.setattr(herd, "post", deaf)
     with pytest.raises(ElectionDeferred, match="only 0 of 1 other voters promised epoch 6"):
         await run_election(herd.b)
-    assert (herd.api.state.holder, herd.b.promised) == (A, 0)
+    assert (herd.api.state.holder, herd.b.election.promised) == (A, 0)
 
 
 async def test_a_promise_is_kept_before_it_is_spoken(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -236,7 +236,7 @@ async def test_a_promise_is_kept_before_it_is_spoken(monkeypatch: pytest.MonkeyP
     herd.now += 10 * SECOND
     server: Any = herd.c.server
     written: list[int] = []
-    herd.c.following = (A, "10.0.0.1")
+    herd.c.standby.following = (A, "10.0.0.1")
 
     async def cut_stream() -> None:
         server.lsn, server.cut = WAL + 8, True
@@ -244,7 +244,7 @@ async def test_a_promise_is_kept_before_it_is_spoken(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(herd.c.files, "write_promise", written.append)
     monkeypatch.setattr(server, "cut_stream", cut_stream)
     said = await voting.promise(herd.c, 6, to_another=True)
-    assert (server.cut, said["lsn"], written, herd.c.following) == (True, WAL + 8, [6], None)
+    assert (server.cut, said["lsn"], written, herd.c.standby.following) == (True, WAL + 8, [6], None)
 
 
 async def test_reads_wait_for_a_beat_answered_right_before_the_promise(monkeypatch: pytest.MonkeyPatch) -> None:

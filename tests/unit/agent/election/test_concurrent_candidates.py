@@ -106,7 +106,7 @@ class Field(Herd):
             answer = candidate.should_start_election(one, others_answering=1)
             wait = candidate.next_check_delay(answer, leads=False)
             if not answer.yes:
-                one.asked_to_stand, failures = None, 0
+                one.election.requested_candidate, failures = None, 0
                 continue
             pause = 0.3
             try:

@@ -18,6 +18,7 @@ from matriarch.agent.election.ballots import parse_ballot
 from matriarch.agent.election.candidate import ElectionDeferred, complete_handed_over_election, run_election
 from matriarch.agent.postgres.facts import WalSender
 from matriarch.agent.primary import demotion
+from matriarch.agent.state import PrimaryState
 from matriarch.common.errors import Refused
 from matriarch.controller.cluster.facts import agent
 from matriarch.decide.cluster.switchover import best_target
@@ -28,7 +29,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.postgres.conninfo import STREAM_ROLE
 from matriarch.postgres.timeline import WalPosition
 from tests.unit.decide.cluster.test_rollout import ready
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.herd import QUORUM, A, B, C, Herd
 
 MIB = 1 << 20
@@ -132,7 +133,7 @@ async def test_who_alone_holds_the_newest_wal_leads_when_it_has_replayed_most_of
     with pytest.raises(ElectionDeferred, match="orders-2 has 1025 MiB of WAL to replay before it can be promoted"):
         await run_election(herd.b)
     assert not herd.b.server.readers, "one of them may hold up the replay"  # type: ignore[attr-defined]
-    assert (herd.api.state.holder, herd.b.promised, herd.c.promised) == (A, 0, 0)
+    assert (herd.api.state.holder, herd.b.election.promised, herd.c.election.promised) == (A, 0, 0)
     herd.b.server.replayed += MIB  # type: ignore[attr-defined]
     assert await run_election(herd.b) is not None
     assert herd.api.state.holder == B
@@ -165,11 +166,18 @@ def primary(looks: Sequence[WalSender], lease: LeaseState = QUORUM, frozen: Sequ
     async def look() -> Any:
         return SimpleNamespace(flushed_lsn=END)
 
-    return SimpleNamespace(
-        lease=lease, me=A, is_holder=True, server_role="primary", look=look, env=SimpleNamespace(instance="orders-1"),
-        server=FakeServer(replication=replication), switchover={}, nudge=lambda: None,
+    return FakeInstance(
+        lease=lease,
+        me=A,
+        is_holder=True,
+        server_role="primary",
+        look=look,
+        env=SimpleNamespace(instance="orders-1"),
+        server=FakeServer(replication=replication),
+        primary=PrimaryState(switchover={}),
+        nudge=lambda: None,
         is_frozen=frozen.__contains__,
-    )  # fmt: skip
+    )
 
 
 async def test_an_heir_with_much_to_replay_is_refused_at_once() -> None:
@@ -198,7 +206,7 @@ async def test_an_heir_that_stays_late_by_one_record_costs_no_client_its_connect
     instance = primary([sender(END - 8)])
     with pytest.raises(Refused, match="WAL replay on orders-2 is lagging"):
         await demotion.switchover(instance, B)
-    assert instance.switchover["state"] == "aborted"
+    assert instance.primary.switchover["state"] == "aborted"
 
 
 def test_the_controller_passes_over_one_that_replays_late() -> None:

@@ -70,7 +70,7 @@ async def test_an_heir_that_no_watch_told_of_yet_is_left_to_take_over(monkeypatc
     herd.api.write(named, "t1")
     with pytest.raises(ElectionDeferred, match="Lease changed during the pre-vote"):
         await run_election(herd.b)
-    assert (herd.b.promised, herd.c.promised, herd.api.state) == (
+    assert (herd.b.election.promised, herd.c.election.promised, herd.api.state) == (
         0,
         0,
         replace(named, revision=herd.api.state.revision),
@@ -84,7 +84,7 @@ async def test_a_lease_that_is_another_by_then_is_not_swapped(monkeypatch: pytes
     herd.api.write(replace(QUORUM, leaving=("orders-3",)), "t1")  # and no watch told of it yet
     with pytest.raises(ElectionDeferred, match="Lease changed during the pre-vote"):
         await run_election(herd.b)
-    assert (herd.api.state.holder, herd.b.promised, herd.c.promised) == (A, 0, 0)
+    assert (herd.api.state.holder, herd.b.election.promised, herd.c.election.promised) == (A, 0, 0)
     assert await run_election(herd.b) is not None
 
 

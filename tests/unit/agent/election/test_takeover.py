@@ -27,7 +27,7 @@ class Lone(Herd):
         super().__init__(monkeypatch, ALONE)
         monkeypatch.setattr(takeover, "boottime", lambda: self.now)
         self.says: dict[str, Mapping[str, Any]] = {}
-        self.b.system_identifier = "7"
+        self.b.postgres.system_identifier = "7"
         self.now += SILENCE
 
     async def get(self, name: str, _: str, **__: object) -> dict[str, Any]:
@@ -49,7 +49,7 @@ async def test_it_takes_the_lease_above_all_promises_and_says_the_loss(monkeypat
     assert (state.epoch, state.holder, state.mode, state.voters) == (12, B, "alone", ())
     assert state.loss == Loss(12, A, WalPosition(1, WAL + 4096), WalPosition(1, WAL), forced=True)
     assert state.promoting is not None
-    assert (lone.b.promised, lone.b.leases.authority) == (12, 12)
+    assert (lone.b.election.promised, lone.b.leases.authority) == (12, 12)
     assert lone.b.server.cut  # type: ignore[attr-defined]
     with pytest.raises(Refused, match="for epoch 5, but the cluster is at 12"):
         await take_over(lone.b, 5)
@@ -69,7 +69,7 @@ async def test_a_refusal_changes_nothing(monkeypatch: pytest.MonkeyPatch, says: 
     lone.says = says
     with pytest.raises(Refused, match=why):
         await take_over(lone.b, 5)
-    assert (lone.api.state, lone.b.promised) == (ALONE, 0)
+    assert (lone.api.state, lone.b.election.promised) == (ALONE, 0)
     assert not lone.b.server.cut  # type: ignore[attr-defined]
 
 

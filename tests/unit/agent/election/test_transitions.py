@@ -9,13 +9,17 @@ from typing import Any, cast
 import pytest
 
 from matriarch.agent.election.transitions import log_lease_change
+from matriarch.agent.state import TransitionLogState
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.lease_changes import initial
+from tests.unit.support.agent_fakes import FakeInstance
 
 
 def said(caplog: pytest.LogCaptureFixture, known: LeaseState, now: LeaseState) -> list[str]:
     caplog.clear()
-    instance = SimpleNamespace(lease=None, me=None, noted="none", server_role="standby")
+    instance = FakeInstance(
+        lease=None, me=None, transitions=TransitionLogState(last_role="none"), server_role="standby"
+    )
     log_lease_change(cast(Any, instance), known, cast(Any, SimpleNamespace(state=now)))
     return caplog.messages
 

@@ -13,13 +13,14 @@ import pytest
 from matriarch.agent.loop import Loop
 from matriarch.agent.postgres import files
 from matriarch.agent.postgres.server import Identity, Paths, Server
+from matriarch.agent.state import ConfigRead, PostgresState, VolumeState
 from matriarch.agent.volume.replaced_data import ReplacedData
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.lease_changes import initial, mark_restored, suspended
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.restore_marker import MARK
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 LED = LeaseState(epoch=3, holder=Member("orders-1", "a"), bootstrap="orders-1", system_identifier="7")
 
@@ -128,13 +129,13 @@ def test_data_that_is_kept_is_never_written_over(volume: Path) -> None:
 
 
 def instance(volume: Path, lease: LeaseState | None, *, fresh: bool = True, forget: tuple[str, ...] = ()) -> Any:
-    return SimpleNamespace(
+    return FakeInstance(
         server=server(volume),
         lease=lease,
         leases=SimpleNamespace(fresh=fresh),
         config=SimpleNamespace(forget=forget),
-        config_fresh=fresh,
-        kept_data=(),
+        config_read=ConfigRead(fresh=fresh),
+        volume=VolumeState(kept_data=()),
     )
 
 
@@ -143,14 +144,14 @@ def test_replaced_data_goes_when_it_is_confirmed_and_not_before(volume: Path) ->
     (volume / "pgdata.restored-r1").rename(volume / "elsewhere")
     one = instance(volume, LED)
     asyncio.run(ReplacedData(one).look())
-    assert one.kept_data == ("r0",)
+    assert one.volume.kept_data == ("r0",)
     asyncio.run(ReplacedData(instance(volume, LED, forget=("r1", "r"))).look())
     asyncio.run(ReplacedData(instance(volume, LED, forget=("r0",), fresh=False)).look())
     assert "pgdata.before-r0" in contents(volume)
     one = instance(volume, LED, forget=("r0",))
     asyncio.run(ReplacedData(one).look())
     assert contents(volume) == {"pgdata": "old"}
-    assert one.kept_data == ()
+    assert one.volume.kept_data == ()
 
 
 @pytest.mark.parametrize(
@@ -184,7 +185,9 @@ def test_data_that_cannot_be_read_does_not_stand_in_the_way_of_what_replaces_it(
         raise Corrupt("no control file")
 
     def looking(lease: LeaseState) -> Loop:
-        one = SimpleNamespace(server=FakeServer(control_data=damaged), lease=lease, system_identifier="")
+        one = FakeInstance(
+            server=FakeServer(control_data=damaged), lease=lease, postgres=PostgresState(system_identifier="")
+        )
         loop = Loop.__new__(Loop)
         loop._instance, loop._timeline = cast(Any, one), 0
         loop._follower = cast(Any, SimpleNamespace(doctor=SimpleNamespace(unreadable=lambda _: False)))

@@ -13,6 +13,15 @@ from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.election import voters
 from matriarch.agent.primary import leadership as primary_leadership
 from matriarch.agent.primary.leadership import Leadership
+from matriarch.agent.state import (
+    ConfigRead,
+    FencingState,
+    GateState,
+    PostgresState,
+    PrimaryState,
+    StatusReport,
+    VolumeState,
+)
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.guard import Guard
 from matriarch.decide.ha.lease import LeaseState, Promotion
@@ -20,7 +29,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space, State
 from matriarch.postgres.standby_names import render_names
 from tests.unit.project.test_mutants import mutated
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 CLAIM = 7
@@ -54,8 +63,8 @@ class World:
             self.did.append("segment")
 
         async def look() -> Any:
-            self.made.status = SimpleNamespace(timeline=self.runs)
-            return self.made.status
+            self.made.postgres.status = SimpleNamespace(timeline=self.runs)
+            return self.made.postgres.status
 
         async def arm() -> None:
             self.did.append("arm")
@@ -73,18 +82,31 @@ class World:
         async def standby_names() -> str:
             return self.running
 
-        self.made: Any = SimpleNamespace(
-            lease=LEASE, config=SimpleNamespace(number=2, required=False, wish=None), is_holder=True, confirmed=(),
-            door="closed", door_reason="", clock_jumped=False, status=SimpleNamespace(timeline=self.seen), guarded=True,
+        self.made: Any = FakeInstance(
+            lease=LEASE,
+            config=SimpleNamespace(number=2, required=False, wish=None),
+            is_holder=True,
+            primary=PrimaryState(confirmed=()),
+            gate=GateState(state="closed", reason=""),
+            fencing=FencingState(clock_jumped=False, enforced=True, guard_override=None),
+            postgres=PostgresState(status=SimpleNamespace(timeline=self.seen)),
             server=FakeServer(
-                flushed_by=flushed_by, replication=replication, pass_segment=pass_segment,
-                narrow_standby_names=narrow_standby_names, standby_names=standby_names,
+                flushed_by=flushed_by,
+                replication=replication,
+                pass_segment=pass_segment,
+                narrow_standby_names=narrow_standby_names,
+                standby_names=standby_names,
             ),
-            space=self.space, look=look, arm=arm, warnings={},
+            volume=VolumeState(space=self.space),
+            look=look,
+            arm=arm,
+            report=StatusReport(warnings={}, state="", reason=""),
             leases=SimpleNamespace(settled=self.settled),
-            routing=SimpleNamespace(lead_here=lead_here, leads_to=lambda *_: True), vouching=None, state="", reason="",
-            env=SimpleNamespace(instance="orders-1", pod_ip="10.0.0.1"), addresses={}, config_asked=None,
-        )  # fmt: skip
+            routing=SimpleNamespace(lead_here=lead_here, leads_to=lambda *_: True),
+            env=SimpleNamespace(instance="orders-1", pod_ip="10.0.0.1"),
+            addresses={},
+            config_read=ConfigRead(task=None),
+        )
         return self.made
 
 
@@ -100,7 +122,7 @@ def _configuration(monkeypatch: pytest.MonkeyPatch) -> None:
 async def test_what_was_seen_before_the_promotion_does_not_keep_the_door_shut() -> None:
     world = World(runs=CLAIM, seen=CLAIM - 1)
     await world.leadership().door()
-    assert world.made.door == "open"
+    assert world.made.gate.state == "open"
 
 
 async def test_commits_wait_for_those_alone_who_have_the_timeline_from_its_beginning() -> None:
@@ -114,7 +136,7 @@ async def test_commits_wait_for_those_alone_who_have_the_timeline_from_its_begin
     leadership = both.leadership()
     leadership.voters.names = everybody
     await leadership.door()
-    assert (both.made.door, both.rules) == ("open", []), "it runs with that already"
+    assert (both.made.gate.state, both.rules) == ("open", []), "it runs with that already"
 
 
 @pytest.mark.parametrize(
@@ -134,9 +156,9 @@ async def test_a_voter_whose_removal_may_still_land_acknowledges_nothing(
     leadership = world.leadership()
     await leadership.voters.adopt()
     guard = None if settled or not running else Guard((B, C), 2) if "ANY 2" in running else Guard((B,), 1)
-    assert world.made.vouching == guard
+    assert world.made.fencing.guard_override == guard
     await leadership.door()
-    assert world.made.door == "open"
+    assert world.made.gate.state == "open"
     assert world.rules == [rule]
 
 
@@ -144,19 +166,19 @@ async def test_a_winner_lets_nobody_in_before_it_knows_the_configuration_of_now(
     """A Restore in place may have had clients sent away while this member was silent."""
     world = World(runs=CLAIM, seen=CLAIM)
     leadership, answer = world.leadership(), asyncio.Event()
-    world.made.config_asked = asyncio.create_task(answer.wait())
+    world.made.config_read.task = asyncio.create_task(answer.wait())
     await leadership.door()
-    assert (world.made.door, world.did) == ("closed", [])
+    assert (world.made.gate.state, world.did) == ("closed", [])
     answer.set()
-    await world.made.config_asked
+    await world.made.config_read.task
     await leadership.door()
-    assert world.made.door == "open"
+    assert world.made.gate.state == "open"
 
 
 async def test_it_stays_shut_on_another_timeline_than_was_claimed() -> None:
     world = World(runs=CLAIM + 1, seen=CLAIM - 1)
     await world.leadership().door()
-    assert (world.made.door, world.made.door_reason) == (
+    assert (world.made.gate.state, world.made.gate.reason) == (
         "closed",
         "PostgreSQL is on timeline 8, but timeline 7 was claimed",
     )
@@ -184,7 +206,7 @@ async def test_it_opens_before_anything_that_waits_for_the_api_server(monkeypatc
     monkeypatch.setattr(leadership.voters, "keep", hangs)
     async with asyncio.timeout(1):
         await leadership.tick()
-    assert world.made.door == "open"
+    assert world.made.gate.state == "open"
 
 
 async def test_a_bootstrap_that_fails_waits_for_the_clients_and_then_between_its_tries(
@@ -209,13 +231,13 @@ async def test_a_bootstrap_that_fails_waits_for_the_clients_and_then_between_its
     monkeypatch.setattr(leadership, "_bootstrap", fails)
     world.made.server.bootstrap.admit, world.made.routing.forget_labels = nothing, lambda: None
     await leadership.tick()
-    assert (world.made.door, tries) == ("closed", [])
+    assert (world.made.gate.state, tries) == ("closed", [])
     world.confirms = 1
     await leadership.door()
     for _ in range(60):
         now += SECOND // 5
         await leadership.tick()
-        assert not tries or world.made.warnings["bootstrap"] == "permission denied"
+        assert not tries or world.made.report.warnings["bootstrap"] == "permission denied"
     assert 2 <= len(tries) <= 3
 
 
@@ -255,7 +277,10 @@ async def test_it_waits_until_its_predecessor_can_serve_no_reads() -> None:
     leadership = world.leadership()
     leadership.door_not_before = boottime() + 60 * SECOND
     await leadership.door()
-    assert (world.made.door, world.made.door_reason) == ("closed", "the previous primary's lease has not expired yet")
+    assert (world.made.gate.state, world.made.gate.reason) == (
+        "closed",
+        "the previous primary's lease has not expired yet",
+    )
     leadership.door_not_before = 0
     await leadership.door()
-    assert world.made.door == "open"
+    assert world.made.gate.state == "open"

@@ -15,6 +15,7 @@ from matriarch.agent.primary.routing import EPOCH, LED_BEFORE, Routing, Supersed
 from matriarch.common.errors import Unavailable
 from matriarch.decide.instance.routing import REST
 from matriarch.postgres.conninfo import STREAM_ROLE
+from tests.unit.support.agent_fakes import FakeInstance
 
 ADDRESSES = {"orders-1": "192.0.2.1", "orders-2": "192.0.2.2", "orders-3": "192.0.2.3"}
 
@@ -51,7 +52,7 @@ def peers() -> _Peers:
 
 def _readers(peers: _Peers) -> ReadableReplicas:
     config = SimpleNamespace(instances=("orders-1", "orders-2", "orders-3", "orders-4"), delays={"orders-3": 60})
-    instance = SimpleNamespace(config=config, addresses=ADDRESSES, peers=peers, is_frozen=lambda _: False)
+    instance = FakeInstance(config=config, addresses=ADDRESSES, peers=peers, is_frozen=lambda _: False)
     return ReadableReplicas(instance)  # type: ignore[arg-type]
 
 

@@ -93,7 +93,7 @@ async def test_the_heir_knows_it_of_the_epoch_that_it_inherits(
     lease = set_switchover_target(replace(TWO, promoting=None), B, CleanStop(1, 100))
     cluster = Cluster(monkeypatch, lease, "stopped")
     heir = cluster.members["2"]
-    heir.holder_ends = told
+    heir.standby.terminating_epoch = told
 
     async def done(*_: object, **__: object) -> Any:
         return True

@@ -25,6 +25,7 @@ from matriarch.agent.heartbeat.messages import HeartbeatState, HeartbeatView
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import WalSender
 from matriarch.agent.primary.leadership import Leadership
+from matriarch.agent.state import GateState
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.decide.ha import lease_codec
 from matriarch.decide.ha.lease import LeaseState
@@ -175,9 +176,9 @@ class Stage:
             config=config,
             me=A,
             server_role="primary",
-            door="open",
+            gate=GateState(state="open"),
         )
-        self.instance.status = SimpleNamespace(flushed_lsn=100, position=WalPosition(1, 100))  # type: ignore[assignment]
+        self.instance.postgres.status = SimpleNamespace(flushed_lsn=100, position=WalPosition(1, 100))  # type: ignore[assignment]
 
     async def begin(self) -> None:
         leases = self.instance.leases
@@ -228,7 +229,7 @@ class Stage:
         raise AssertionError(f"still {self.api.state.mode}")
 
     def settled(self) -> bool:
-        return self.instance.vouching is None
+        return self.instance.fencing.guard_override is None
 
 
 @pytest.fixture(autouse=True)
@@ -412,7 +413,7 @@ async def test_a_voter_whose_removal_may_have_landed_keeps_no_fence_away() -> No
     assert stage.instance.lease.voters == (B,)
     stage.leadership.voters._away = {}
     await stage.leadership.voters._settle()
-    assert stage.instance.vouching is None
+    assert stage.instance.fencing.guard_override is None
     assert stage.beats.last.voters == (B,)
 
 
@@ -435,7 +436,7 @@ async def test_without_the_api_server_no_change_of_the_voters_is_begun(
     for _ in range(3):
         await stage.tick()
     assert stage.instance.leases.settled
-    assert stage.instance.vouching is None
+    assert stage.instance.fencing.guard_override is None
     assert stage.postgres.names[-1] == both
 
 

@@ -23,6 +23,7 @@ from matriarch.agent.instance import Instance, ServerRole
 from matriarch.agent.loop import Loop
 from matriarch.agent.primary import demotion, promotion
 from matriarch.agent.primary.promotion import Holder
+from matriarch.agent.state import PostgresState
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha.guard import RESTART
 from matriarch.decide.ha.lease import LeaseState, Promotion
@@ -74,11 +75,11 @@ class Cluster:
             me=me,
             server_role=role,
             addresses={f"orders-{i}": str(i) for i in (1, 2, 3)},
-            served=self.now,
+            postgres=PostgresState(last_served=self.now),
         )
         made.server.queries.status = hangs  # type: ignore[method-assign]
         made.leases.seen(self.api.object)
-        made.status = SimpleNamespace(position=WalPosition(1, 1))  # type: ignore[assignment]
+        made.postgres.status = SimpleNamespace(position=WalPosition(1, 1))  # type: ignore[assignment]
         return made
 
     async def live(self, seconds: float) -> None:
@@ -159,7 +160,7 @@ async def test_an_agent_that_restarted_beside_a_server_that_hangs_does_not_beat_
     """Its heartbeat goes on with what the former agent said, until this one knows better."""
     cluster = Cluster(monkeypatch, QUORUM, "primary")
     await cluster.live(1)
-    cluster.a.server_role, cluster.a.status, cluster.a._sent = "starting", None, None
+    cluster.a.server_role, cluster.a.postgres.status, cluster.a._sent = "starting", None, None
     await cluster.live(RESTART / SECOND - 1)
     assert not should_start_election(cluster.members["2"]).yes
     await cluster.live(4)
@@ -187,7 +188,7 @@ async def test_a_primary_that_crashes_while_the_api_server_is_away_starts_again(
     """Nobody can be elected, so "fenced" would end all writes until the API server is back."""
     cluster = Cluster(monkeypatch, QUORUM, "primary")
     a, done = cluster.a, []
-    a.starts_primary, a.promised, a.server = True, 5, Crashed(100)  # type: ignore[assignment]
+    a.postgres.started_as_primary, a.election.promised, a.server = True, 5, Crashed(100)  # type: ignore[assignment]
 
     async def end_others(_: float) -> bool:
         return True
@@ -198,7 +199,7 @@ async def test_a_primary_that_crashes_while_the_api_server_is_away_starts_again(
     await cluster.live(12)
     cluster.api.down = True
     await demotion.handle_postgres_exit(a, 9)
-    assert (a.server_role, a.fenced) == ("stopped", 0)
+    assert (a.server_role, a.fencing.fenced_epoch) == ("stopped", 0)
     await cluster.live(1)
     agent = Loop(a)
 
@@ -230,7 +231,7 @@ async def test_a_holder_that_fell_silent_is_heard_again_once_postgresql_leads_an
     lease = replace(QUORUM, promoting=Promotion(2, 1, 100))
     cluster = Cluster(monkeypatch, lease, "stopped" if way == "start" else "standby")
     a, holder = cluster.a, Holder(cluster.a)
-    a.mute = True
+    a.fencing.heartbeats_stopped = True
 
     async def done(*_: object, **__: object) -> Any:
         return SimpleNamespace(timeline=2, switch_lsn=100)
@@ -285,7 +286,7 @@ async def test_on_a_disk_that_hangs_it_falls_silent_before_its_processes_end(mon
         ended.set()
     with pytest.raises(MatriarchError, match="cannot write the fence"):
         await fencing
-    assert a.fenced == 0
+    assert a.fencing.fenced_epoch == 0
 
 
 async def test_a_primary_that_ends_beside_a_new_agent_is_a_primary_that_ended(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -322,4 +323,4 @@ async def test_while_processes_are_left_nobody_hears_that_it_is_fenced(monkeypat
     a.files = SimpleNamespace(write_fenced=lambda _: None)  # type: ignore[assignment]
     with pytest.raises(MatriarchError, match="PostgreSQL cannot be killed"):
         await demotion.fence(a, "it hangs")
-    assert (a.fenced, a._beat_role()) == (0, "none")
+    assert (a.fencing.fenced_epoch, a._beat_role()) == (0, "none")

@@ -13,10 +13,11 @@ import pytest
 
 from matriarch.agent.primary import demotion, last_segment, poolers, switchover_routing
 from matriarch.agent.replica_cluster import role_changes
+from matriarch.agent.state import ElectionState, PrimaryState
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha.lease import CleanStop
 from matriarch.resources.pod import GRACE
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.herd import QUORUM, B
 
 
@@ -45,14 +46,17 @@ async def test_it_is_called_off_whatever_went_wrong(
     async def resume(_: object) -> None: ...
 
     monkeypatch.setattr(poolers, "resume", resume)
-    instance: Any = SimpleNamespace(
-        lease=QUORUM, switchover={}, server=FakeServer(checkpoint=checkpoint), server_role="primary",
+    instance: Any = FakeInstance(
+        lease=QUORUM,
+        primary=PrimaryState(switchover={}),
+        server=FakeServer(checkpoint=checkpoint),
+        server_role="primary",
         nudge=lambda: None,
-    )  # fmt: skip
+    )
     with pytest.raises(raised):
         await demotion.switchover(instance, B)
-    assert instance.switchover["state"] == "aborted"
-    assert str(what) in instance.switchover["message"]
+    assert instance.primary.switchover["state"] == "aborted"
+    assert str(what) in instance.primary.switchover["message"]
 
 
 @pytest.mark.parametrize("pod_ends", [True, False])
@@ -72,10 +76,14 @@ async def test_a_checkpoint_that_takes_long_ends_it_only_where_there_is_time(
     async def resume(_: object) -> None: ...
 
     monkeypatch.setattr(poolers, "resume", resume)
-    instance: Any = SimpleNamespace(
-        lease=QUORUM, switchover={}, server=FakeServer(checkpoint=checkpoint), server_role="primary",
-        nudge=lambda: None, routing=SimpleNamespace(rest=rest),
-    )  # fmt: skip
+    instance: Any = FakeInstance(
+        lease=QUORUM,
+        primary=PrimaryState(switchover={}),
+        server=FakeServer(checkpoint=checkpoint),
+        server_role="primary",
+        nudge=lambda: None,
+        routing=SimpleNamespace(rest=rest),
+    )
     with pytest.raises(Unavailable):
         await demotion.switchover(instance, B, pod_ends=pod_ends)
     assert bool(went_on) is pod_ends
@@ -104,14 +112,21 @@ async def test_nothing_is_stopped_when_the_api_server_went_away_meanwhile(monkey
         monkeypatch.setattr(module, name, done)
     monkeypatch.setattr(demotion, "_names", lambda *_: "")
     monkeypatch.setattr(demotion, "_fast_stop", stop)
-    instance: Any = SimpleNamespace(
-        lease=QUORUM, switchover={}, server=FakeServer(checkpoint=done), server_role="primary",
-        nudge=lambda: None, routing=SimpleNamespace(rest=done), leases=SimpleNamespace(read=read),
-        control=asyncio.Lock(), is_holder=True, terminating=False,
-    )  # fmt: skip
+    instance: Any = FakeInstance(
+        lease=QUORUM,
+        primary=PrimaryState(switchover={}),
+        server=FakeServer(checkpoint=done),
+        server_role="primary",
+        nudge=lambda: None,
+        routing=SimpleNamespace(rest=done),
+        leases=SimpleNamespace(read=read),
+        control=asyncio.Lock(),
+        is_holder=True,
+        terminating=False,
+    )
     with pytest.raises(Unavailable, match="API server"):
         await demotion.switchover(instance, B)
-    assert instance.switchover["state"] == "aborted"
+    assert instance.primary.switchover["state"] == "aborted"
 
 
 async def test_poolers_are_not_paused_by_one_that_leads_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -129,10 +144,15 @@ async def test_poolers_are_not_paused_by_one_that_leads_no_more(monkeypatch: pyt
         monkeypatch.setattr(module, name, done)
     monkeypatch.setattr(demotion, "_names", lambda *_: "")
     monkeypatch.setattr(poolers, "pause", pause)
-    instance: Any = SimpleNamespace(
-        lease=QUORUM, switchover={}, server=FakeServer(checkpoint=checkpoint), server_role="primary",
-        nudge=lambda: None, routing=SimpleNamespace(rest=done), is_holder=True,
-    )  # fmt: skip
+    instance: Any = FakeInstance(
+        lease=QUORUM,
+        primary=PrimaryState(switchover={}),
+        server=FakeServer(checkpoint=checkpoint),
+        server_role="primary",
+        nudge=lambda: None,
+        routing=SimpleNamespace(rest=done),
+        is_holder=True,
+    )
     with pytest.raises(Unavailable, match="no longer the primary"):
         await demotion.switchover(instance, B, pod_ends=True)
 
@@ -142,10 +162,10 @@ async def test_nor_is_that_of_a_replica_cluster_left_running(monkeypatch: pytest
         raise KeyError("a bug")
 
     monkeypatch.setattr(role_changes, "change", change)
-    instance: Any = SimpleNamespace(switchover={})
+    instance: Any = FakeInstance(primary=PrimaryState(switchover={}))
     with pytest.raises(KeyError):
         await role_changes.designate(instance, B)
-    assert instance.switchover["state"] == "aborted"
+    assert instance.primary.switchover["state"] == "aborted"
 
 
 @pytest.mark.parametrize("named", [True, False])
@@ -196,13 +216,21 @@ async def test_postgresql_exits_by_itself_once_the_heir_is_named_and_no_deadline
     ):
         monkeypatch.setattr(module, name, fake)
     monkeypatch.setattr(demotion, "_names", lambda *_: "")
-    instance: Any = SimpleNamespace(
+    instance: Any = FakeInstance(
         lease=replace(QUORUM, voters=(B,)) if needed else QUORUM,
-        switchover={}, server=FakeServer(checkpoint=step(""), ended=ended),
-        server_role="primary", nudge=lambda: None, routing=SimpleNamespace(rest=step("")), disarm=step("disarm"),
-        leases=SimpleNamespace(read=step(""), change=change), control=asyncio.Lock(), is_holder=True,
-        wanted_stop=wanted_stop, quiet_since=0, terminating=False,
-    )  # fmt: skip
+        primary=PrimaryState(switchover={}),
+        server=FakeServer(checkpoint=step(""), ended=ended),
+        server_role="primary",
+        nudge=lambda: None,
+        routing=SimpleNamespace(rest=step("")),
+        disarm=step("disarm"),
+        leases=SimpleNamespace(read=step(""), change=change),
+        control=asyncio.Lock(),
+        is_holder=True,
+        wanted_stop=wanted_stop,
+        election=ElectionState(quiet_since=0),
+        terminating=False,
+    )
     if named:
         await demotion.switchover(instance, B)
     else:

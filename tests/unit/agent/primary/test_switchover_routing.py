@@ -9,6 +9,7 @@ import pytest
 
 from matriarch.agent.clock import boottime
 from matriarch.agent.primary import switchover_routing
+from matriarch.agent.state import GateState, SettingsState, StandbyState
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
@@ -26,7 +27,8 @@ class _Side:
         self.lease, self.is_holder, self.server_role = LEASE, role == "primary", role
         self.addresses = {B.instance: "192.0.2.2"}
         self.env = SimpleNamespace(instance=B.instance)
-        self.clients_expected_until, self.applied, self.follows_line = 0, (1,), True
+        self.gate, self.standby = GateState(), StandbyState(has_followed=True)
+        self.settings = SettingsState(applied=(1,))
         self.kube = SimpleNamespace(away_at=0)
         self.server = FakeServer(clients_wait=lambda: waits)
         self.written: list[dict[str, Any]] = []

@@ -15,11 +15,12 @@ from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.postgres.facts import WalSender
 from matriarch.agent.primary import demotion, shutdown
 from matriarch.agent.primary.canary import Canary
+from matriarch.agent.state import GateState, PostgresState, PrimaryState
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha.election import REPLAYED_ALIKE
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.conninfo import STREAM_ROLE
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.herd import QUORUM, B, C
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
@@ -71,10 +72,14 @@ async def test_a_pod_that_ends_hands_over_to_the_best(
     monkeypatch.setattr(demotion, "check_switchover_target", check_heir)
     monkeypatch.setattr(demotion, "switchover", switchover)
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
-    instance: Any = SimpleNamespace(
-        lease=QUORUM, server_role="primary", is_holder=True, config=SimpleNamespace(priorities=priorities),
-        server=FakeServer(replication=replication), switchover={},
-    )  # fmt: skip
+    instance: Any = FakeInstance(
+        lease=QUORUM,
+        server_role="primary",
+        is_holder=True,
+        config=SimpleNamespace(priorities=priorities),
+        server=FakeServer(replication=replication),
+        primary=PrimaryState(switchover={}),
+    )
     await shutdown.step_down(instance)
     assert chosen == [heir]
 
@@ -114,10 +119,16 @@ async def test_an_async_primary_says_nothing_before_its_replicas_have_all(
     monkeypatch.setattr(demotion, "fence", fence)
     monkeypatch.setattr(demotion, "switchover_candidates", heirs)
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
-    instance: Any = SimpleNamespace(
-        lease=replace(QUORUM, mode="async", k=0), server_role="primary", is_holder=True, wanted_stop=nullcontext,
-        server=FakeServer(stop=stop, replication=replication), door="open", stopping=0, switchover={},
-    )  # fmt: skip
+    instance: Any = FakeInstance(
+        lease=replace(QUORUM, mode="async", k=0),
+        server_role="primary",
+        is_holder=True,
+        wanted_stop=nullcontext,
+        server=FakeServer(stop=stop, replication=replication),
+        gate=GateState(state="open"),
+        postgres=PostgresState(stopping=0),
+        primary=PrimaryState(switchover={}),
+    )
     await shutdown.step_down(instance)
     watched.append(Canary(instance)._is_watched(boottime() + 60 * SECOND))  # while clients are seen off
     assert len(said) == int(short and stopped and streams == "streaming")
@@ -155,10 +166,17 @@ async def test_a_hand_over_that_fails_still_ends_postgresql_in_order(
     monkeypatch.setattr(demotion, "check_switchover_target", check_heir)
     monkeypatch.setattr(demotion, "fence", fence)
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
-    instance: Any = SimpleNamespace(
-        lease=replace(QUORUM, mode=mode), server_role="primary", is_holder=True, wanted_stop=nullcontext, config=None,
-        server=FakeServer(stop=stop, replication=replication), door="open", stopping=0, switchover={},
-    )  # fmt: skip
+    instance: Any = FakeInstance(
+        lease=replace(QUORUM, mode=mode),
+        server_role="primary",
+        is_holder=True,
+        wanted_stop=nullcontext,
+        config=None,
+        server=FakeServer(stop=stop, replication=replication),
+        gate=GateState(state="open"),
+        postgres=PostgresState(stopping=0),
+        primary=PrimaryState(switchover={}),
+    )
     await shutdown.step_down(instance)
     assert done == ["switchover", "stop", *(["fence"] if mode == "quorum" else [])]
 
@@ -177,13 +195,13 @@ def ending(done: list[str], **state: object) -> Any:
         done.append("disarm")
 
     server = FakeServer(stop=stop, replication=replication)
-    usual = {"lease": QUORUM, "is_holder": True, "switchover": {}, "stopping": 0, "mute": False, "config": None}
-    return SimpleNamespace(**{**usual, **state}, server=server, disarm=disarm)
+    usual = {"lease": QUORUM, "is_holder": True, "config": None}
+    return FakeInstance(**{**usual, **state}, server=server, disarm=disarm)
 
 
 async def test_a_switchover_that_runs_is_not_begun_a_second_time(monkeypatch: pytest.MonkeyPatch) -> None:
     done: list[str] = []
-    instance = ending(done, server_role="primary", switchover={"state": "running"})
+    instance = ending(done, server_role="primary", primary=PrimaryState(switchover={"state": "running"}))
 
     async def short_grace(_: object) -> bool:
         return False
@@ -192,13 +210,13 @@ async def test_a_switchover_that_runs_is_not_begun_a_second_time(monkeypatch: py
         raise AssertionError("another heir is looked for")
 
     def over() -> None:
-        instance.server_role, instance.is_holder, instance.switchover["state"] = "stopped", False, "done"
+        instance.server_role, instance.is_holder, instance.primary.switchover["state"] = "stopped", False, "done"
 
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
     monkeypatch.setattr(demotion, "switchover_candidates", heirs)
     asyncio.get_running_loop().call_later(0.05, over)
     await shutdown.step_down(instance)
-    assert instance.switchover["state"] == "done"
+    assert instance.primary.switchover["state"] == "done"
 
 
 @pytest.mark.parametrize(
@@ -215,4 +233,4 @@ async def test_a_holder_that_has_nothing_to_hand_over_falls_silent(state: dict[s
     done: list[str] = []
     instance = ending(done, **state)
     await shutdown.step_down(instance)
-    assert (instance.mute, done) == (silent, ["stop", "disarm"] if silent else ["stop"])
+    assert (instance.fencing.heartbeats_stopped, done) == (silent, ["stop", "disarm"] if silent else ["stop"])

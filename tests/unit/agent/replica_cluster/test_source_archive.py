@@ -19,6 +19,7 @@ from matriarch.agent.config import ArchiveSettings, ClusterConfig, Environment
 from matriarch.agent.postgres.facts import CloneProgress, ServerStatus
 from matriarch.agent.replica_cluster.source_archive import SourceArchive
 from matriarch.agent.replica_cluster.source_follower import GONE_AFTER, SourceFollower
+from matriarch.agent.state import PostgresState, StandbyState, StatusReport
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.errors import Unavailable
@@ -41,7 +42,7 @@ from matriarch.resources.pod import pod, pod_hash
 from tests.api_manifests import REPLICA, S3, SOURCE_ARCHIVE, manifest
 from tests.unit.decide.replica_cluster.test_rules import FOLLOWS, HERE
 from tests.unit.decide.replica_cluster.test_status import NOW, facts
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 ENVIRONMENT = Environment("dr", "n", "dr-1", "10.0.0.1", "pod", "node", "claim")
 ALONE = {"enabled": True, "source": {"archive": SOURCE_ARCHIVE}}
@@ -136,11 +137,11 @@ def test_what_a_standby_is_started_with() -> None:
 def test_a_copy_is_given_up_once_another_instance_has_the_place(place: str) -> None:
     """It can be copied from there, with the WAL that it would need."""
     lease = replace(FOLLOWS, holder=Member(place, "new"))
-    instance: Any = SimpleNamespace(env=ENVIRONMENT, lease=lease, reason="")
+    instance: Any = FakeInstance(env=ENVIRONMENT, lease=lease, report=StatusReport(reason=""))
     follower = SourceFollower(instance)
     with nullcontext() if place == "dr-1" else pytest.raises(Unavailable, match="dr-2 is now the designated primary"):
         follower._progress_in_place(CloneProgress("copy", 1 << 20, 4 << 20))
-    assert instance.reason == ("copy: 1 MiB, 25 %" if place == "dr-1" else "")
+    assert instance.report.reason == ("copy: 1 MiB, 25 %" if place == "dr-1" else "")
 
 
 AT = datetime(2026, 3, 1, 14, 5, 59, tzinfo=UTC)
@@ -188,7 +189,9 @@ def server(position: WalPosition) -> ServerStatus:
 
 def reader(report: FollowerReport) -> SourceArchive:
     """Whose reader says this, 30 s after a forced promotion was asked for."""
-    instance: Any = SimpleNamespace(config=told(blueprint(replica=BOTH)), lease=FOLLOWS, system_identifier="7")
+    instance: Any = FakeInstance(
+        config=told(blueprint(replica=BOTH)), lease=FOLLOWS, postgres=PostgresState(system_identifier="7")
+    )
     archive = SourceArchive(instance)
     archive._told, archive._told_at = report, time.monotonic()
     archive._asked = archive._told_at - 30
@@ -244,7 +247,7 @@ async def test_a_copy_that_the_source_left_is_made_anew_where_no_host_will_come(
 
 async def test_a_key_is_asked_for_before_a_new_copy(monkeypatch: pytest.MonkeyPatch) -> None:
     follower, _ = follows(monkeypatch, replica=BOTH)
-    follower._instance.following = follower.key
+    follower._instance.standby.following = follower.key
     follower._says, follower._streamed = source.SourceStatus("7", 2, (Switch(2, 1, 100),)), boottime() - 2 * GONE_AFTER
     follower.archive._told, follower.archive._told_at = FollowerReport(error="The key is wrong."), time.monotonic()
     await follower._decide(FOLLOWS)
@@ -256,10 +259,14 @@ async def test_a_key_is_asked_for_before_a_new_copy(monkeypatch: pytest.MonkeyPa
 
 def follows(monkeypatch: pytest.MonkeyPatch, **change: Any) -> tuple[SourceFollower, AsyncMock]:
     """A designated primary at HERE, and what copies it."""
-    instance: Any = SimpleNamespace(
-        config=told(blueprint(**change)), lease=FOLLOWS, system_identifier="7", position=AsyncMock(return_value=HERE),
-        not_by_a_copy=lambda _: "", following=None,
-    )  # fmt: skip
+    instance: Any = FakeInstance(
+        config=told(blueprint(**change)),
+        lease=FOLLOWS,
+        postgres=PostgresState(system_identifier="7"),
+        position=AsyncMock(return_value=HERE),
+        not_by_a_copy=lambda _: "",
+        standby=StandbyState(following=None),
+    )
     follower, clone = SourceFollower(instance), AsyncMock()
     monkeypatch.setattr(follower, "clone", clone)
     return follower, clone
@@ -270,8 +277,12 @@ async def test_what_was_read_ahead_is_removed_after_a_promotion(tmp_path: Path) 
     spool.mkdir()
     (spool / "000000010000000000000005").touch()
     server = FakeServer(paths=SimpleNamespace(volume=tmp_path))
-    instance: Any = SimpleNamespace(
-        config=None, lease=replace(FOLLOWS, mode="follow"), system_identifier="", busy="", server=server
+    instance: Any = FakeInstance(
+        config=None,
+        lease=replace(FOLLOWS, mode="follow"),
+        postgres=PostgresState(system_identifier=""),
+        busy="",
+        server=server,
     )
     archive = SourceArchive(instance)
     await archive._look()

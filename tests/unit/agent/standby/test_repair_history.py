@@ -18,6 +18,7 @@ from matriarch.agent.postgres import processes, wal_files
 from matriarch.agent.standby.replica_repair import ReplicaRepair, _parse
 from matriarch.decide.instance.replica_repair import LADDERS, RepairHistory
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name, segment_start
+from tests.unit.support.agent_fakes import FakeInstance
 
 CASES = st.builds(
     RepairHistory,
@@ -55,7 +56,7 @@ def test_a_damaged_file_holds_up_no_repair(tmp_path: Path) -> None:
 async def test_what_a_clock_that_was_ahead_has_written_is_of_now(tmp_path: Path) -> None:
     files = MemberFiles(tmp_path / "member")
     files.write_doctor(asdict(RepairHistory("NoStream", ("attach",), tried_at=time.time() + 1e6)))
-    instance: Any = SimpleNamespace(files=files, kube=None, env=SimpleNamespace(node="n", instance="orders-2"))
+    instance: Any = FakeInstance(files=files, kube=None, env=SimpleNamespace(node="n", instance="orders-2"))
     nothing: Any = None
     case = await ReplicaRepair(instance, again=nothing, stop=nothing, clone=nothing)._known_case()
     assert case.tried == ("attach",)

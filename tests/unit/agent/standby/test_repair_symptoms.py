@@ -11,12 +11,13 @@ from matriarch.agent.clock import SECOND
 from matriarch.agent.postgres.standby_repair import ReplayStatus
 from matriarch.agent.standby import replica_repair as module
 from matriarch.agent.standby.replica_repair import ReplicaRepair
+from matriarch.agent.state import PostgresState, StandbyState, VolumeState
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space
 from matriarch.decide.instance.replica_repair import PrimaryReport, RepairHistory, choose_repair, diagnose
 from matriarch.postgres.timeline import WalPosition
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1, opened=True)
@@ -39,11 +40,18 @@ class Standby:
         self.works = self.paused = self.at_end = False
         self.lacks: tuple[str, ...] = ()
         self.receiver = SimpleNamespace(status="streaming") if streams else None
-        instance: Any = SimpleNamespace(
-            lease=LEASE, me=B, server_role="standby", ends=[], space=Space(), delay=delay, frozen_since=0,
-            server=FakeServer(replay=replay, lacking=lacking), kube=None,
+        instance: Any = FakeInstance(
+            lease=LEASE,
+            me=B,
+            server_role="standby",
+            postgres=PostgresState(crashes=[]),
+            volume=VolumeState(space=Space()),
+            delay=delay,
+            standby=StandbyState(frozen_since=0),
+            server=FakeServer(replay=replay, lacking=lacking),
+            kube=None,
             env=SimpleNamespace(node="n", instance="orders-2"),
-        )  # fmt: skip
+        )
         self.doctor = ReplicaRepair(instance, again=replay, stop=replay, clone=replay)
         self.doctor._source = PrimaryReport("there", oldest_lsn=900 * MIB, flushed_lsn=1000 * MIB, others=1)
 

@@ -17,10 +17,10 @@ from matriarch.agent.replica_cluster.source_follower import SourceFollower
 from matriarch.agent.standby import follow, rewinds
 from matriarch.agent.standby.follow import Follower
 from matriarch.agent.standby.rewinds import PAUSE, REFUSALS, SOON, Rewinds
+from matriarch.agent.state import ElectionState
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.member import Member
-from matriarch.decide.instance.disk_space import Space
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 HOLDER = Member("orders-1", "a")
 REFUSED = RewindResult(done=False, refused=True, reason="too many clients already")
@@ -36,10 +36,16 @@ def follower(monkeypatch: pytest.MonkeyPatch) -> Follower:
         rewind=AsyncMock(return_value=REFUSED),
         awaits_checkpoint=AsyncMock(return_value=""),
     )
-    instance: Any = SimpleNamespace(
-        server=server, control=asyncio.Lock(), wanted_stop=nullcontext, lease=None, me=Member("orders-2", "b"),
-        kube=None, copies_slots=True, env=SimpleNamespace(instance="orders-2", node="n", hostname=str),
-    )  # fmt: skip
+    instance: Any = FakeInstance(
+        server=server,
+        control=asyncio.Lock(),
+        wanted_stop=nullcontext,
+        lease=None,
+        me=Member("orders-2", "b"),
+        kube=None,
+        copies_slots=True,
+        env=SimpleNamespace(instance="orders-2", node="n", hostname=str),
+    )
     return Follower(instance)
 
 
@@ -58,14 +64,14 @@ async def test_a_source_that_takes_no_connection_fails_no_rewind(follower: Follo
 
 async def test_the_next_waits_with_the_server_up(follower: Follower, monkeypatch: pytest.MonkeyPatch) -> None:
     instance: Any = follower._instance
-    instance.epoch_heard = instance.promised = 0
+    instance.epoch_heard = instance.election.promised = 0
     instance.position, instance.not_by_a_copy = AsyncMock(), lambda _: ""
     lease: Any = SimpleNamespace(epoch=5)
     monkeypatch.setattr(follow.attach, "verdict", lambda _: SimpleNamespace(kind="rewind", why="past the fork"))
     assert await follower._decide(lease, instance.me, HOLDER, "10.0.0.1") == 0
     assert await follower._decide(lease, instance.me, HOLDER, "10.0.0.1") == 1
     assert instance.server.cloning.rewind.await_count == instance.server.lifecycle.stop.await_count == 1
-    assert instance.reason == "past the fork; too many clients already"
+    assert instance.report.reason == "past the fork; too many clients already"
 
 
 async def test_a_delayed_replica_that_somebody_paused_is_not_rewound(
@@ -74,7 +80,7 @@ async def test_a_delayed_replica_that_somebody_paused_is_not_rewound(
     """After a failover: what it is kept for would be gone."""
     instance: Any = follower._instance
     instance.__dict__.update(
-        delay=3600, space=Space(), following=None, addresses={"orders-1": "10.0.0.1"}, config=None,
+        delay=3600, addresses={"orders-1": "10.0.0.1"}, config=None,
         lease=SimpleNamespace(holder=HOLDER, mode="quorum", promoting=None),
         look=AsyncMock(return_value=SimpleNamespace(receiver=None)),
     )  # fmt: skip
@@ -87,7 +93,7 @@ async def test_a_delayed_replica_that_somebody_paused_is_not_rewound(
     follower.doctor._signs = replace(follower.doctor._signs, held=True)
     await follower.step()
     assert not decide.await_count
-    assert instance.reason == "replay was paused manually, so the replica is left unchanged"
+    assert instance.report.reason == "replay was paused manually, so the replica is left unchanged"
 
 
 @pytest.mark.parametrize(("unusable", "tries"), [(False, 2), (True, 1)])
@@ -107,13 +113,13 @@ async def test_a_promise_made_meanwhile_keeps_it_from_the_old_holder(
 ) -> None:
     instance: Any = follower._instance
     lease: Any = SimpleNamespace(epoch=5, holder=HOLDER, mode="quorum", promoting=None, lineage=())
-    instance.__dict__.update(lease=lease, promised=5, following=None, addresses={"orders-1": "10.0.0.1"})
+    instance.__dict__.update(lease=lease, election=ElectionState(promised=5), addresses={"orders-1": "10.0.0.1"})
     instance.server.following.attach = AsyncMock()
     monkeypatch.setattr(follow, "log_transition", lambda *_: None)
     async with instance.control:  # as an election has it
         attaching = asyncio.create_task(follower._attach(lease, HOLDER, "10.0.0.1", ready=True))
         await asyncio.sleep(0)
-        instance.promised = promised
+        instance.election.promised = promised
     await attaching
     assert instance.server.following.attach.await_count == attached
     follower._made_from = HOLDER
@@ -145,7 +151,10 @@ async def test_nor_does_it_stop_for_a_source_that_is_gone(follower: Follower) ->
 @pytest.mark.parametrize(("holder", "promised"), [("orders-1", 6), ("orders-3", 5)])
 async def test_an_election_meanwhile_ends_it(follower: Follower, holder: str, promised: int) -> None:
     instance: Any = follower._instance
-    instance.lease, instance.promised = SimpleNamespace(holder=Member(holder, "a"), epoch=5, mode="quorum"), promised
+    instance.lease, instance.election.promised = (
+        SimpleNamespace(holder=Member(holder, "a"), epoch=5, mode="quorum"),
+        promised,
+    )
     assert await follower._rewind(HOLDER, "10.0.0.1")
     assert instance.server.lifecycle.stop.await_count == instance.server.cloning.rewind.await_count == 0
     assert instance.busy == ""
@@ -153,7 +162,7 @@ async def test_an_election_meanwhile_ends_it(follower: Follower, holder: str, pr
 
 async def test_a_promise_from_before_it_followed_another_cluster_holds_up_nothing(follower: Follower) -> None:
     instance: Any = follower._instance
-    instance.lease, instance.promised = SimpleNamespace(holder=HOLDER, epoch=5, mode="follow"), 6
+    instance.lease, instance.election.promised = SimpleNamespace(holder=HOLDER, epoch=5, mode="follow"), 6
     await follower._rewind(HOLDER, "10.0.0.1")
     assert instance.server.cloning.rewind.await_count == 1
 
@@ -163,7 +172,7 @@ async def test_a_designated_primary_copies_a_source_that_never_lets_it_rewind() 
     server = FakeServer(awaits_checkpoint=AsyncMock(side_effect=Unavailable("no connection")), rewind=AsyncMock())
     follower = SourceFollower.__new__(SourceFollower)
     parts: Any = {
-        "_instance": SimpleNamespace(server=server), "_rewinds": Rewinds(refusals=REFUSALS),
+        "_instance": FakeInstance(server=server), "_rewinds": Rewinds(refusals=REFUSALS),
         "upstream": lambda: None, "clone": AsyncMock(),
     }  # fmt: skip
     follower.__dict__.update(parts)

@@ -11,22 +11,31 @@ import pytest
 from matriarch.agent.primary import upstream
 from matriarch.agent.standby import follow
 from matriarch.agent.standby.follow import Follower
+from matriarch.agent.state import PostgresState, PrimaryState, StandbyState, VolumeState
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 A, B = Member("orders-1", "a"), Member("orders-2", "b")
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(), k=1, opened=True)
 
 
 def _instance(member: Member, **server: Any) -> Any:
-    return SimpleNamespace(
-        me=member, lease=LEASE, feeds=True, status=None, space=Space(), kube=None, server=FakeServer(**server),
-        env=SimpleNamespace(pod_ip="10.0.0.9", instance=member.instance, node="n"), addresses={A.instance: "10.0.0.1"},
-        system_identifier="7", frozen={}, frozen_since=0,
-    )  # fmt: skip
+    return FakeInstance(
+        me=member,
+        lease=LEASE,
+        feeds=True,
+        postgres=PostgresState(status=None, system_identifier="7"),
+        volume=VolumeState(space=Space()),
+        kube=None,
+        server=FakeServer(**server),
+        env=SimpleNamespace(pod_ip="10.0.0.9", instance=member.instance, node="n"),
+        addresses={A.instance: "10.0.0.1"},
+        primary=PrimaryState(frozen_replicas={}),
+        standby=StandbyState(frozen_since=0),
+    )
 
 
 @pytest.mark.parametrize("has", [False, True])

@@ -8,9 +8,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from matriarch.agent.state import PostgresState, StatusReport, VolumeState
 from matriarch.agent.volume.disk_space import DiskSpaceMonitor
 from matriarch.decide.instance.disk_space import Space
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 MB = 1 << 20
 
@@ -25,17 +26,24 @@ async def test_it_is_told_once(left: int) -> None:
     reserve: Any = SimpleNamespace(
         look=lambda: (236 * MB, disk.free * MB, disk.ballast * MB), release=release, keep_crumb=lambda: None
     )
-    instance: Any = SimpleNamespace(
-        space=Space(), is_holder=True, server_role="primary", lease=None, ends=[], warnings={}, nudge=lambda: None,
-        env=SimpleNamespace(instance="orders-1"), server=FakeServer(postmaster=lambda: 1),
-    )  # fmt: skip
+    instance: Any = FakeInstance(
+        volume=VolumeState(space=Space()),
+        is_holder=True,
+        server_role="primary",
+        lease=None,
+        postgres=PostgresState(crashes=[]),
+        report=StatusReport(warnings={}),
+        nudge=lambda: None,
+        env=SimpleNamespace(instance="orders-1"),
+        server=FakeServer(postmaster=lambda: 1),
+    )
     notices = AsyncMock()
     volume = DiskSpaceMonitor(instance, reserve, notices)
     await volume.look()
     disk.free = left
     await volume.look()
     await volume.look()
-    assert instance.space.writes_stopped
+    assert instance.volume.space.writes_stopped
     ((reason, message),) = (call.args for call in notices.warn.await_args_list)
     assert reason == "VolumeFull"
     assert "writes are stopped" in message

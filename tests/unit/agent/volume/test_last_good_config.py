@@ -13,13 +13,14 @@ from matriarch.agent.clock import SECOND
 from matriarch.agent.member_files import MemberFiles
 from matriarch.agent.standby import replica_repair as module
 from matriarch.agent.standby.replica_repair import ReplicaRepair
+from matriarch.agent.state import PostgresState, SettingsState, StandbyState, StatusReport, VolumeState
 from matriarch.agent.volume import last_good_config
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space
 from matriarch.decide.instance.replica_repair import PrimaryReport
 from matriarch.postgres.config.settings import ServerSettings, render_main
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1, opened=True)
@@ -45,7 +46,9 @@ async def test_what_a_failed_start_is_put_down_to(
     files = MemberFiles(tmp_path / "member")
     if before is not None:
         files.write_settings({"started_with": main(**before)})
-    instance: Any = SimpleNamespace(server=FakeServer(started_with=main(**now)), files=files, ran_with=None)
+    instance: Any = FakeInstance(
+        server=FakeServer(started_with=main(**now)), files=files, settings=SettingsState(last_good=None)
+    )
     assert await last_good_config.changed_parameters(instance) == names
     last_good_config.record_good_start(instance)  # it took connections after all
     assert await last_good_config.changed_parameters(instance) == ()
@@ -59,14 +62,28 @@ class Standby:
         monkeypatch.setattr(module, "boottime", lambda: self.now)
         source = PrimaryReport("there", oldest_lsn=0, flushed_lsn=0, others=1)
         monkeypatch.setattr(module.upstream, "request_upstream_report", AsyncMock(return_value=source))
-        self.instance: Any = SimpleNamespace(
-            lease=LEASE, me=B, server_role="stopped", is_holder=False, terminating=False, stopping=0, busy="", ends=[],
-            config=object(), ran_with=before, illness=None, reason="", starved_since=None, frozen_since=0, delay=0,
-            leases=SimpleNamespace(renewal_seen=0), routing=SimpleNamespace(leads_to=lambda *_: True), space=Space(),
+        self.instance: Any = FakeInstance(
+            lease=LEASE,
+            me=B,
+            server_role="stopped",
+            is_holder=False,
+            terminating=False,
+            postgres=PostgresState(stopping=0, crashes=[]),
+            busy="",
+            config=object(),
+            settings=SettingsState(last_good=before),
+            standby=StandbyState(diagnosis=None, stalled_since=None, frozen_since=0),
+            report=StatusReport(reason=""),
+            delay=0,
+            leases=SimpleNamespace(renewal_seen=0),
+            routing=SimpleNamespace(leads_to=lambda *_: True),
+            volume=VolumeState(space=Space()),
             server=FakeServer(started_with=main(huge_pages="on"), startup=lambda: ("", 0.0)),
-            files=MemberFiles(folder / "member"), env=SimpleNamespace(instance="orders-2", node="n"), kube=None,
+            files=MemberFiles(folder / "member"),
+            env=SimpleNamespace(instance="orders-2", node="n"),
+            kube=None,
             peers=SimpleNamespace(post=AsyncMock()),
-        )  # fmt: skip
+        )
         self.doctor = ReplicaRepair(self.instance, again=AsyncMock(), stop=AsyncMock(), clone=self.clone)
         monkeypatch.setattr(self.doctor._notices, "warn", AsyncMock())
 
@@ -78,7 +95,7 @@ class Standby:
             self.now += int((pause or 0.1) * SECOND)
             if pause is None:
                 tried += 1
-                self.instance.ends = [*self.instance.ends[-9:], (self.now, False)]
+                self.instance.postgres.crashes = [*self.instance.postgres.crashes[-9:], (self.now, False)]
         return tried
 
 
@@ -88,9 +105,9 @@ async def test_a_replica_that_new_settings_keep_down_keeps_its_data(
     standby = Standby(monkeypatch, tmp_path, main())
     assert 100 < await standby.starts(600) < 200, "about every five seconds"
     assert not standby.clone.called
-    assert standby.instance.illness["ailment"] == "SettingsFail"
-    assert standby.instance.illness["why"] == "PostgreSQL has failed to start since huge_pages changed"
-    standby.instance.ends.append((standby.now, False))
+    assert standby.instance.standby.diagnosis["ailment"] == "SettingsFail"
+    assert standby.instance.standby.diagnosis["why"] == "PostgreSQL has failed to start since huge_pages changed"
+    standby.instance.postgres.crashes.append((standby.now, False))
     assert await standby.doctor.examine(None) == 5
     standby.instance.config = object()
     assert await standby.doctor.examine(None) is None, "they were corrected: it starts at once"

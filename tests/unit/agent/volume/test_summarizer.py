@@ -3,26 +3,30 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from matriarch.agent.clock import SECOND
+from matriarch.agent.state import GateState, SettingsState, StatusReport
 from matriarch.agent.volume import summarizer
 from matriarch.agent.volume.summarizer import CALM, FIRST_REST, LONGEST_REST, Summarizer
 from matriarch.common.errors import Unavailable
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 
 class World:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now, self.fails, self.asked = 1000 * SECOND, False, 0
         monkeypatch.setattr(summarizer, "boottime", lambda: self.now)
-        self.instance: Any = SimpleNamespace(
-            server_role="standby", busy="", summarizes=True, nudge=lambda: None, warnings={},
+        self.instance: Any = FakeInstance(
+            server_role="standby",
+            busy="",
+            settings=SettingsState(summarizer_enabled=True),
+            nudge=lambda: None,
+            report=StatusReport(warnings={}),
             server=FakeServer(summarizer_failed=self._failed),
-        )  # fmt: skip
+        )
         self.summarizer = Summarizer(self.instance)
 
     async def _failed(self) -> bool:
@@ -32,7 +36,7 @@ class World:
     async def look(self, after: int = 30 * SECOND) -> bool:
         self.now += after
         await self.summarizer.look()
-        on: bool = self.instance.summarizes
+        on: bool = self.instance.settings.summarizer_enabled
         return on
 
     async def until_off(self) -> None:
@@ -58,11 +62,11 @@ async def test_one_error_is_no_reason(world: World) -> None:
 
 async def test_two_looks_in_a_row_switch_it_off_and_it_comes_back(world: World) -> None:
     await world.until_off()
-    world.instance.warnings.clear()  # as when PostgreSQL ends
+    world.instance.report.warnings.clear()  # as when PostgreSQL ends
     assert not await world.look(FIRST_REST - 60 * SECOND)
-    assert "is temporarily disabled" in world.instance.warnings["summaries"]
+    assert "is temporarily disabled" in world.instance.report.warnings["summaries"]
     assert await world.look(60 * SECOND)
-    assert world.instance.warnings == {}
+    assert world.instance.report.warnings == {}
 
 
 async def test_each_rest_is_longer_until_it_stays_well(world: World) -> None:
@@ -92,10 +96,11 @@ class Stop:
         self.gone: Exception | None = None
         self.doors: list[str] = []
         self.stopping = ExitStack()
-        self.instance: Any = SimpleNamespace(
-            server=FakeServer(summarizer_failed=self._failed, summarizer_gone=self._gone), summarizes=True,
-            door=door,
-        )  # fmt: skip
+        self.instance: Any = FakeInstance(
+            server=FakeServer(summarizer_failed=self._failed, summarizer_gone=self._gone),
+            settings=SettingsState(summarizer_enabled=True),
+            gate=GateState(state=door),
+        )
         monkeypatch.setattr(summarizer, "apply_config", self._apply)
 
     async def _failed(self) -> bool:
@@ -109,7 +114,7 @@ class Stop:
             raise self.gone
 
     async def _apply(self, instance: Any, names: str, *, door: str) -> None:
-        assert not instance.summarizes
+        assert not instance.settings.summarizer_enabled
         self.doors.append(door)
 
     async def quiet(self) -> None:
@@ -119,9 +124,9 @@ class Stop:
 async def test_it_is_off_until_the_stop_is_over(monkeypatch: pytest.MonkeyPatch) -> None:
     stop = Stop(monkeypatch)
     await stop.quiet()
-    assert (stop.doors, stop.instance.summarizes) == (["open", "gone"], False)
+    assert (stop.doors, stop.instance.settings.summarizer_enabled) == (["open", "gone"], False)
     stop.stopping.close()
-    assert stop.instance.summarizes
+    assert stop.instance.settings.summarizer_enabled
 
 
 async def test_a_door_that_is_closed_stays_so(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -132,10 +137,10 @@ async def test_a_door_that_is_closed_stays_so(monkeypatch: pytest.MonkeyPatch) -
 
 async def test_one_that_rests_already_is_only_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     stop = Stop(monkeypatch)
-    stop.instance.summarizes = False
+    stop.instance.settings.summarizer_enabled = False
     await stop.quiet()
     stop.stopping.close()
-    assert (stop.doors, stop.instance.summarizes) == (["gone"], False)
+    assert (stop.doors, stop.instance.settings.summarizer_enabled) == (["gone"], False)
 
 
 @pytest.mark.parametrize("error", [Unavailable("no answer"), OSError(5, "Input/output error")])
@@ -143,17 +148,17 @@ async def test_what_fails_does_not_keep_the_stop_from_coming(monkeypatch: pytest
     stop = Stop(monkeypatch)
     stop.failed = error
     await stop.quiet()
-    assert stop.instance.summarizes
+    assert stop.instance.settings.summarizer_enabled
     stop.failed, stop.gone = True, error
     await stop.quiet()
     stop.stopping.close()
-    assert stop.instance.summarizes
+    assert stop.instance.settings.summarizer_enabled
 
 
 async def test_during_a_planned_stop_nobody_else_switches_it(world: World) -> None:
     world.fails = True
     await world.look()
-    world.instance.summarizes = False
+    world.instance.settings.summarizer_enabled = False
     await world.look()
     assert world.asked == 1
-    assert world.instance.warnings == {}
+    assert world.instance.report.warnings == {}

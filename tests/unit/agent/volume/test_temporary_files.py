@@ -10,12 +10,13 @@ from unittest.mock import AsyncMock
 import pytest
 
 from matriarch.agent.clock import SECOND
+from matriarch.agent.state import GateState, PostgresState, PrimaryState, StatusReport, VolumeState
 from matriarch.agent.volume import disk_space as module
 from matriarch.agent.volume.disk_space import DiskSpaceMonitor
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import GB, Space
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 A, B = Member("orders-1", "a"), Member("orders-2", "b")
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B,), k=1, opened=True)
@@ -34,11 +35,21 @@ class Primary:
         self.query.parent.mkdir(parents=True)
         disk = {"total_bytes": 100 * GB, "free_bytes": 90 * GB}
         server = FakeServer(postmaster=lambda: 1, paths=SimpleNamespace(pgdata=pgdata))
-        instance: Any = SimpleNamespace(
-            space=Space(), is_holder=True, server_role="primary", lease=LEASE, door="open", busy="", switchover={},
-            ends=[], warnings={}, nudge=lambda: None, env=SimpleNamespace(instance="orders-1"), server=server,
+        instance: Any = FakeInstance(
+            volume=VolumeState(space=Space()),
+            is_holder=True,
+            server_role="primary",
+            lease=LEASE,
+            gate=GateState(state="open"),
+            busy="",
+            primary=PrimaryState(switchover={}),
+            postgres=PostgresState(crashes=[]),
+            report=StatusReport(warnings={}),
+            nudge=lambda: None,
+            env=SimpleNamespace(instance="orders-1"),
+            server=server,
             peers=SimpleNamespace(get=AsyncMock(return_value={"disk": disk})),
-        )  # fmt: skip
+        )
         reserve: Any = SimpleNamespace(
             look=lambda: (100 * GB, self.free * GB, 0), make=lambda _: None, keep_crumb=lambda: None
         )
@@ -66,11 +77,11 @@ async def test_a_full_volume_moves_it_at_once(primary: Primary) -> None:
 async def test_files_that_go_with_their_query_do_not(primary: Primary) -> None:
     primary.sorts(40)
     assert not await primary.moved()
-    assert primary.volume._instance.space.writes_stopped
+    assert primary.volume._instance.volume.space.writes_stopped
     primary.query.unlink()  # it found no room and failed
     primary.free = 41
     assert not await primary.moved()
-    assert not primary.volume._instance.space.writes_stopped
+    assert not primary.volume._instance.volume.space.writes_stopped
 
 
 async def test_a_query_that_keeps_them_does_after_a_while(primary: Primary) -> None:

@@ -12,8 +12,10 @@ from hypothesis import strategies as st
 
 from matriarch.agent.primary import demotion
 from matriarch.agent.primary.canary import Canary
+from matriarch.agent.state import GateState, PostgresState, PrimaryState, StatusReport
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.canary import AT_THE_DOOR, DEADLINE, EVERY, CanaryFacts, verdict
+from tests.unit.support.agent_fakes import FakeInstance
 
 S = 1_000_000_000
 NOW = 100 * S
@@ -44,15 +46,17 @@ def test_verdict(seen: CanaryFacts, expected: str) -> None:
     ("instance", "watched"),
     [
         ({}, "from the start"),
-        ({"door": "closed"}, "later"),
-        ({"door": "closed", "stopping": 1}, "never"),
+        ({"gate": GateState("closed")}, "later"),
+        ({"gate": GateState("closed"), "postgres": PostgresState(stopping=1)}, "never"),
         ({"server_role": "standby"}, "never"),
         ({"is_holder": False}, "never"),
     ],
 )
 def test_who_is_tried_and_from_when_on(instance: dict[str, Any], watched: str) -> None:
     """A winner that hangs before its door opens would keep the lead for ever, and nobody would get in."""
-    made = SimpleNamespace(server_role="standby", is_holder=True, door="open", stopping=0)
+    made = FakeInstance(
+        server_role="standby", is_holder=True, gate=GateState(state="open"), postgres=PostgresState(stopping=0)
+    )
     canary = Canary(made)  # type: ignore[arg-type]
     assert not canary._is_watched(NOW)
     vars(made).update({"server_role": "primary"} | instance)
@@ -62,19 +66,19 @@ def test_who_is_tried_and_from_when_on(instance: dict[str, Any], watched: str) -
 
 async def test_a_hang_that_nobody_can_take_over_from_is_told_until_it_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(demotion, "enough_voters", lambda _: False)
-    instance = SimpleNamespace(warnings={}, stuck="")
+    instance = FakeInstance(report=StatusReport(warnings={}), primary=PrimaryState(stuck_reason=""))
     canary = Canary(instance)  # type: ignore[arg-type]
     now = canary._succeeded + 3 * S
     canary._failed = 2
     await canary._act(now)
-    assert "does not complete commits" in instance.stuck
-    assert list(instance.warnings) == ["canary"]
+    assert "does not complete commits" in instance.primary.stuck_reason
+    assert list(instance.report.warnings) == ["canary"]
 
     for out_of_ids, told in ((True, "PostgreSQL is out of transaction IDs"), (False, "")):
         canary._attempts = {Mock(outcome=lambda: True, out_of_ids=out_of_ids): now}
         canary._collect(now)
         await canary._act(now)
-        assert (instance.stuck, instance.warnings) == (told, {})
+        assert (instance.primary.stuck_reason, instance.report.warnings) == (told, {})
 
 
 @pytest.mark.parametrize(("mode", "does"), [("quorum", "fence"), ("async", "restart")])
@@ -91,7 +95,11 @@ async def test_who_hangs_in_mode_async_is_started_again(monkeypatch: pytest.Monk
     monkeypatch.setattr(demotion, "enough_voters", lambda _: True)
     monkeypatch.setattr(demotion, "fence", fence)
     monkeypatch.setattr(demotion, "handle_postgres_exit", postgres_ended)
-    canary = Canary(SimpleNamespace(warnings={}, stuck="", lease=SimpleNamespace(mode=mode)))  # type: ignore[arg-type]
+    canary = Canary(
+        FakeInstance(
+            report=StatusReport(warnings={}), primary=PrimaryState(stuck_reason=""), lease=SimpleNamespace(mode=mode)
+        )
+    )  # type: ignore[arg-type]
     for _ in range(2):
         canary._failed = 2
         await canary._act(canary._succeeded + 3 * S)
@@ -110,7 +118,11 @@ async def test_a_disk_that_hangs_lets_the_lease_run_out(monkeypatch: pytest.Monk
     monkeypatch.setattr(demotion, "enough_voters", lambda _: True)
     monkeypatch.setattr(demotion, "stop_heartbeats", fall_silent)
     monkeypatch.setattr(demotion, "handle_postgres_exit", postgres_ended)
-    canary = Canary(SimpleNamespace(warnings={}, stuck="", lease=SimpleNamespace(mode="async")))  # type: ignore[arg-type]
+    canary = Canary(
+        FakeInstance(
+            report=StatusReport(warnings={}), primary=PrimaryState(stuck_reason=""), lease=SimpleNamespace(mode="async")
+        )
+    )  # type: ignore[arg-type]
     canary._failed = 2
     await canary._act(canary._succeeded + 3 * S)
     assert done == ["silent"]

@@ -14,11 +14,12 @@ from matriarch.agent.election.candidate import ElectionDeferred, run_election
 from matriarch.agent.primary import demotion, upstream
 from matriarch.agent.primary.destinations import ReadableReplicas
 from matriarch.agent.standby.connection_probe import ConnectionProbe
+from matriarch.agent.state import PostgresState, PrimaryState, VolumeState
 from matriarch.common.errors import Refused
 from matriarch.decide.instance.frozen import BELIEVED_FOR, KNOCK_EVERY, SECOND
 from tests.unit.agent.election.test_late_replay import END, herd_of, primary, sender
 from tests.unit.agent.primary.test_destinations import ADDRESSES, _Peers, _sender, _told
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.herd import A, B, C
 
 Turns = tuple[int, int] | None
@@ -39,7 +40,7 @@ class Postmaster(FakeServer):
 
     def looks(self, seconds: int, *, every: float = 0.5, role: str = "standby") -> list[int]:
         """Each answer that is another than the one before."""
-        said, knocks = [0], ConnectionProbe(SimpleNamespace(server=self, server_role=role))  # type: ignore[arg-type]
+        said, knocks = [0], ConnectionProbe(FakeInstance(server=self, server_role=role))  # type: ignore[arg-type]
         while self.now < seconds * SECOND:
             self.now += int(every * SECOND)
             if bool(since := knocks.look(self.now)) != bool(said[-1]):
@@ -84,7 +85,7 @@ def test_nor_one_that_sleeps_since_nobody_knocks() -> None:
 def test_a_machine_that_stood_still_says_nothing() -> None:
     """Between two looks of an agent that was paused as well."""
     paused = Postmaster(lambda now: (7, 1 if now < 1000 * SECOND else now))
-    knocks = ConnectionProbe(SimpleNamespace(server=paused, server_role="standby"))  # type: ignore[arg-type]
+    knocks = ConnectionProbe(FakeInstance(server=paused, server_role="standby"))  # type: ignore[arg-type]
     for at in (10, 10.5, 999.9, 1000.4):
         paused.now = int(at * SECOND)
         assert knocks.look(paused.now) == 0
@@ -105,11 +106,18 @@ async def test_readers_are_led_elsewhere_until_it_says_otherwise(monkeypatch: py
     server = FakeServer(
         member_slots=nothing, replication=nothing, oldest_wal=AsyncMock(return_value=0), has_tablespaces=nothing
     )
-    holder: Any = SimpleNamespace(
-        config=SimpleNamespace(instances=tuple(ADDRESSES), delays={}), addresses=ADDRESSES, peers=peers, frozen={},
-        lease=SimpleNamespace(voters=(B, C)), feeds=True, server=server, status=None,
-        leases=SimpleNamespace(away=False), space=SimpleNamespace(total_bytes=0, free_bytes=0, ballast_bytes=0),
-    )  # fmt: skip
+    holder: Any = FakeInstance(
+        config=SimpleNamespace(instances=tuple(ADDRESSES), delays={}),
+        addresses=ADDRESSES,
+        peers=peers,
+        primary=PrimaryState(frozen_replicas={}),
+        lease=SimpleNamespace(voters=(B, C)),
+        feeds=True,
+        server=server,
+        postgres=PostgresState(status=None),
+        leases=SimpleNamespace(away=False),
+        volume=VolumeState(space=SimpleNamespace(total_bytes=0, free_bytes=0, ballast_bytes=0)),
+    )
     holder.is_frozen = lambda name: instance.Instance.is_frozen(holder, name)
     readers, streams = ReadableReplicas(holder), (_sender("orders-2"), _sender("orders-3"))
     await _told(readers, *streams)
@@ -134,14 +142,14 @@ async def test_it_is_elected_neither(monkeypatch: pytest.MonkeyPatch, more: int)
     """It votes, for its WAL is whole. Where it alone has the newest, the Lease stays with the old holder until
     PostgreSQL was started again: that one may be back before."""
     herd = herd_of(monkeypatch, b=0, more=more)
-    herd.b.frozen_since = 1
+    herd.b.standby.frozen_since = 1
     if more:
         with pytest.raises(ElectionDeferred, match="orders-2 was asked to run for election"):
             await run_election(herd.c)
         with pytest.raises(ElectionDeferred, match="PostgreSQL on orders-2 does not accept connections"):
             await run_election(herd.b)
-        assert (herd.api.state.holder, herd.b.promised) == (A, 0)
-        herd.b.frozen_since = 0
+        assert (herd.api.state.holder, herd.b.election.promised) == (A, 0)
+        herd.b.standby.frozen_since = 0
         assert await run_election(herd.b) is not None
     else:
         with pytest.raises(ElectionDeferred, match="orders-3 was asked to run for election"):
@@ -154,12 +162,17 @@ async def test_it_is_elected_neither(monkeypatch: pytest.MonkeyPatch, more: int)
 async def test_while_the_api_server_refuses_the_holder_a_new_pod_says_itself_where_it_is(away: bool) -> None:
     """Else the holder would end its stream, and hear of no commit."""
     nothing = AsyncMock(return_value=[])
-    holder: Any = SimpleNamespace(
-        addresses={"orders-2": "10.0.0.2"}, frozen={}, lease=SimpleNamespace(voters=()), feeds=True, status=None,
-        leases=SimpleNamespace(away=away), space=SimpleNamespace(total_bytes=0, free_bytes=0, ballast_bytes=0),
+    holder: Any = FakeInstance(
+        addresses={"orders-2": "10.0.0.2"},
+        primary=PrimaryState(frozen_replicas={}),
+        lease=SimpleNamespace(voters=()),
+        feeds=True,
+        postgres=PostgresState(status=None),
+        leases=SimpleNamespace(away=away),
+        volume=VolumeState(space=SimpleNamespace(total_bytes=0, free_bytes=0, ballast_bytes=0)),
         server=FakeServer(
             member_slots=nothing, replication=nothing, oldest_wal=AsyncMock(return_value=0), has_tablespaces=nothing
         ),
-    )  # fmt: skip
+    )
     await upstream.report_upstream(holder, "orders-2", address="10.0.0.22")
     assert holder.addresses == {"orders-2": "10.0.0.22" if away else "10.0.0.2"}

@@ -11,6 +11,7 @@ import pytest
 
 from matriarch.agent.standby import replica_repair as module
 from matriarch.agent.standby.replica_repair import ReplicaRepair
+from matriarch.agent.state import PostgresState, StandbyState, VolumeState
 from matriarch.agent.status import is_ready
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.lease import LeaseState
@@ -25,7 +26,7 @@ from matriarch.decide.instance.replication_stall import (
     stall_start,
 )
 from matriarch.postgres.timeline import WalPosition
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 NOW = 1000 * SECOND
 LEFT_OUT = StallFacts(NOW, waits=True, renewed=NOW - SECOND, holder_serves=True, has_readers=False)
@@ -65,14 +66,27 @@ class _Standby:
         async def away(*_: object, **__: object) -> Any:
             raise Unavailable("no answer")
 
-        instance: Any = SimpleNamespace(
-            lease=LEASE, me=C, server_role="standby", following=(A, "192.0.2.1"), starved_since=None, busy="", delay=0,
-            config=None, frozen_since=0,
-            feeds=False, is_holder=False, terminating=False, stopping=0, status=object(), ends=[], space=Space(),
-            leases=SimpleNamespace(renewal_seen=NOW), routing=SimpleNamespace(leads_to=lambda *to: to in self.routes),
-            server=FakeServer(replay=away), peers=SimpleNamespace(post=away), kube=None, illness=None,
-            files=SimpleNamespace(doctor=lambda: None), env=SimpleNamespace(instance="orders-3", node="n"),
-        )  # fmt: skip
+        instance: Any = FakeInstance(
+            lease=LEASE,
+            me=C,
+            server_role="standby",
+            standby=StandbyState(following=(A, "192.0.2.1"), stalled_since=None, frozen_since=0, diagnosis=None),
+            busy="",
+            delay=0,
+            config=None,
+            feeds=False,
+            is_holder=False,
+            terminating=False,
+            postgres=PostgresState(stopping=0, status=object(), crashes=[]),
+            volume=VolumeState(space=Space()),
+            leases=SimpleNamespace(renewal_seen=NOW),
+            routing=SimpleNamespace(leads_to=lambda *to: to in self.routes),
+            server=FakeServer(replay=away),
+            peers=SimpleNamespace(post=away),
+            kube=None,
+            files=SimpleNamespace(doctor=lambda: None),
+            env=SimpleNamespace(instance="orders-3", node="n"),
+        )
         instance.__dict__.update(more)
         self.instance = instance
         self.doctor = ReplicaRepair(instance, again=away, stop=away, clone=away)
@@ -94,11 +108,11 @@ async def test_its_pod_is_not_ready_until_it_streams_again(monkeypatch: pytest.M
     standby = _Standby(monkeypatch)
     assert await standby.ready_after(60)
     assert not await standby.ready_after(3)
-    assert standby.instance.illness is None, "there is nothing that it could mend"
-    said = standby.instance.starved_since
+    assert standby.instance.standby.diagnosis is None, "there is nothing that it could mend"
+    said = standby.instance.standby.stalled_since
     assert timedelta(seconds=59) < datetime.now(UTC) - said < timedelta(seconds=65)
     assert not await standby.ready_after(600)
-    assert standby.instance.starved_since == said, "the status is not written anew each second"
+    assert standby.instance.standby.stalled_since == said, "the status is not written anew each second"
     assert await standby.ready_after(1, streams=True)
 
 
@@ -115,7 +129,7 @@ async def test_while_the_primary_starts_again_it_stays_ready(monkeypatch: pytest
 async def test_one_that_is_late_on_purpose_stays_ready(monkeypatch: pytest.MonkeyPatch) -> None:
     standby = _Standby(monkeypatch, delay=60)
     assert await standby.ready_after(600)
-    assert standby.instance.starved_since is not None, "and says it all the same"
+    assert standby.instance.standby.stalled_since is not None, "and says it all the same"
 
 
 async def test_in_a_replica_cluster_the_write_service_says_nothing(monkeypatch: pytest.MonkeyPatch) -> None:

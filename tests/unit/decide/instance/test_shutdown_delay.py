@@ -16,7 +16,7 @@ from matriarch.agent.main import Agent
 from matriarch.agent.primary import shutdown
 from matriarch.decide.instance import routing
 from matriarch.decide.instance.routing import AFTER_MOVE, LONGEST, SECOND, ShutdownFacts, should_delay_exit
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 T = 1000 * SECOND
 
@@ -49,7 +49,7 @@ def test_staying_has_an_end(since: int, led: int, others: int) -> None:
 
 
 def _instance(led_here: Any) -> Any:
-    return SimpleNamespace(routing=SimpleNamespace(led_here=led_here))
+    return FakeInstance(routing=SimpleNamespace(led_here=led_here))
 
 
 async def test_the_pod_of_a_former_primary_ends_after_the_service_left_it(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -131,7 +131,7 @@ async def test_clients_are_seen_off_after_the_handover_and_while_the_watches_run
     async def kept() -> tuple[str, ...]:
         return ()
 
-    made.instance = SimpleNamespace(  # type: ignore[assignment]
+    made.instance = FakeInstance(  # type: ignore[assignment]
         terminating=False, peers=part, kube=part, lease=lease, server=FakeServer(kept=kept)
     )
     made.loop = made.api = part  # type: ignore[assignment]

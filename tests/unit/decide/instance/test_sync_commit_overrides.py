@@ -52,5 +52,5 @@ async def test_the_primary_says_it_where_commits_wait_and_its_rounds_stay_calm()
         stage.postgres.lowered, stage.postgres.admit = lowered, admit  # type: ignore[attr-defined]
         await stage.begin()
         await stage.leadership._lowered()
-        assert len(stage.instance.lowered) == said
-        assert stage.instance.warnings == {}, "with one of these the rounds would come twice as often for ever"
+        assert len(stage.instance.primary.sync_commit_warnings) == said
+        assert stage.instance.report.warnings == {}, "with one of these the rounds would come twice as often for ever"

@@ -13,6 +13,7 @@ from aiohttp import web
 
 from matriarch.agent.api import Api
 from matriarch.agent.instance import Instance
+from matriarch.agent.state import VolumeState
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.jsonclass import decode, encode
 from matriarch.decide.jobs import JobState
@@ -27,7 +28,7 @@ from matriarch.engines.postgresql.recovery.volume import _replay_to_target_or_en
 from matriarch.jobs.spec import RecoverTask, RecoveryTarget, VerifyTask, WalPoint
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository.stores.base import Store
-from tests.unit.support.agent_fakes import FakeServer
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.archive_world import MemoryStore
 from tests.unit.support.restore_world import NOW, WRONG_KEY, facts, work
 
@@ -168,9 +169,9 @@ async def test_what_an_agent_vouches_for(given: dict[str, Any], outcome: str | N
     async def end_segment() -> int:
         return 5 * SEGMENT_SIZE
 
-    instance = SimpleNamespace(
+    instance = FakeInstance(
         is_holder=given.get("is_holder", True),
-        archive=given.get("archive", {"error": ""}),
+        volume=VolumeState(archive=given.get("archive", {"error": ""})),
         env=SimpleNamespace(instance="orders-1"),
         look=look,
         server=FakeServer(end_segment=end_segment),
