@@ -82,7 +82,7 @@ class Cluster:
             found = self.get()
             if not found or not holds(found, "Ready"):
                 return None
-            wanted = found["spec"]["instances"]
+            wanted = found["spec"].get("instances", 1)
             return found if found["status"].get("readyInstances") == wanted else None
 
         what = f"DatabaseCluster {self.name} with all instances ready"

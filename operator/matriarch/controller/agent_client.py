@@ -123,7 +123,7 @@ class AgentClient:
                     allow_redirects=False,
                 ) as answer,
             ):
-                parsed = json.loads(await _read(answer))
+                parsed = json.loads(await read_body(answer))
                 if answer.status >= 500:
                     raise Unavailable(f"{instance}: {path} returned {answer.status}: {_message(parsed)}")
                 if answer.status >= 400:
@@ -160,7 +160,7 @@ def _make_context(door: AgentCredentials) -> ssl.SSLContext:
     return context
 
 
-async def _read(answer: aiohttp.ClientResponse) -> bytes:
+async def read_body(answer: aiohttp.ClientResponse) -> bytes:
     """Read a response body. Raises ValueError if it exceeds the size limit.
 
     A Pod is controlled by the users of its namespace, whereas the controller's memory is shared by all namespaces.

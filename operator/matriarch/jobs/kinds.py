@@ -42,6 +42,10 @@ class JobKind:
     starts_suspended: bool = False
     """The Job is resumed once its owner's status names it, and is kept as long as its owner: a missing Job must never
     be mistaken for one that did not run."""
+    sqlite: bool = False
+    """For a SQLite cluster, this kind replaces the other kind with the same payload."""
+    sqlite_volume: bool = False
+    """The Job mounts the volume of the SQLite cluster."""
 
     @property
     def command(self) -> tuple[str, ...]:
@@ -49,6 +53,35 @@ class JobKind:
 
 
 KINDS = (
+    JobKind(
+        task="backup",
+        payload=BackupTask,
+        handler="matriarch.engines.sqlite.job_handlers:run_backup",
+        entry_point="matriarch.backup.job",
+        label="backup",
+        reports_progress=True,
+        sqlite=True,
+        sqlite_volume=True,
+    ),
+    JobKind(
+        task="restore",
+        payload=RestoreTask,
+        handler="matriarch.engines.sqlite.job_handlers:run_restore",
+        entry_point="matriarch.backup.job",
+        label="restore",
+        reports_progress=True,
+        starts_suspended=True,
+        sqlite=True,
+        sqlite_volume=True,
+    ),
+    JobKind(
+        task="drill",
+        payload=DrillTask,
+        handler="matriarch.engines.sqlite.job_handlers:run_drill",
+        entry_point="matriarch.drill.job",
+        label="drill",
+        sqlite=True,
+    ),
     JobKind(
         task="backup",
         payload=BackupTask,
@@ -136,6 +169,7 @@ KINDS = (
 )
 
 
-def kind_of(payload: object) -> JobKind:
-    """Return the kind of Job that runs this payload."""
-    return next(kind for kind in KINDS if isinstance(payload, kind.payload) and kind.matches(payload))
+def kind_of(payload: object, *, sqlite: bool = False) -> JobKind:
+    """Return the kind of Job that runs this payload, for a SQLite cluster if `sqlite` is set."""
+    fitting = (kind for kind in KINDS if isinstance(payload, kind.payload) and kind.matches(payload))
+    return next(kind for kind in fitting if sqlite or not kind.sqlite)

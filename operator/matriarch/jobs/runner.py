@@ -97,7 +97,7 @@ class Job:
 
     async def _work(self) -> Result:
         payload = self.spec.payload
-        handler = pkgutil.resolve_name(kind_of(payload).handler)
+        handler = pkgutil.resolve_name(kind_of(payload, sqlite=self.spec.sqlite_file is not None).handler)
         self.keys = await asyncio.to_thread(Kek.read_all, Path(self.folder), self.spec.keys)
         is_async = inspect.iscoroutinefunction(handler)
         result: Result = await (handler(self, payload) if is_async else asyncio.to_thread(handler, self, payload))

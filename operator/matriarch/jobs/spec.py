@@ -16,6 +16,7 @@ The Job expects these mounts:
     store.local.path            The volume of a local store.
     backup.pgdata               For a physical backup, a path in the source instance's volume, mounted read-only.
     recover.volume              The volume of the instance that will start on the recovered data.
+    sqlite_file                 For a backup or restore of a SQLite cluster, a path in its volume.
 """
 
 from __future__ import annotations
@@ -187,6 +188,7 @@ class JobSpec:
     keys: tuple[str, ...] = ()  # files in KEY_FOLDER; the first one encrypts, all can decrypt
     max_rate: int | None = field(default=None, metadata=LEFT_OUT)  # bytes per second, before compression
     server: ServerSpec | None = None  # required for backup and restore
+    sqlite_file: str | None = field(default=None, metadata=LEFT_OUT)  # replaces `server`, and selects the engine
     report: ProgressTarget | None = None
     backup: BackupTask | None = None
     restore: RestoreTask | None = None
@@ -202,7 +204,7 @@ class JobSpec:
     def __post_init__(self) -> None:
         if self.payload is None:
             raise ValueError(f"task {self.task} needs the field {self.task}")
-        if self.task in ("backup", "restore") and self.server is None:
+        if self.task in ("backup", "restore") and self.server is None and self.sqlite_file is None:
             raise ValueError(f"task {self.task} needs a server")
         if self.backup is not None and (self.backup.method == "physical") != (self.backup.pgdata is not None):
             raise ValueError("pgdata must be set for a physical backup, and for no other")

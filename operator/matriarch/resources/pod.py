@@ -54,7 +54,7 @@ def pod_hash(b: Blueprint, instance: str) -> str:
 
 
 def _spec(b: Blueprint, instance: str) -> Object:
-    spec: Object = {
+    return {
         "serviceAccountName": b.name,
         "hostname": instance,
         "subdomain": names.members_service(b.name),
@@ -71,7 +71,13 @@ def _spec(b: Blueprint, instance: str) -> Object:
         "containers": [_container(b, instance)],
         "volumes": _volumes(b, instance),
         "affinity": _affinity(b),
+        **placement(b),
     }
+
+
+def placement(b: Blueprint) -> Object:
+    """Return the Pod spec fields that come from `spec.scheduling` and `spec.imagePullSecrets`, except the affinity."""
+    spec: Object = {}
     if pull := b.cluster.spec.image_pull_secrets:
         spec["imagePullSecrets"] = [{"name": s.name} for s in pull]
     scheduling = b.cluster.spec.scheduling
@@ -121,7 +127,7 @@ def _container(b: Blueprint, instance: str) -> Object:
             "timeoutSeconds": 5,
             "failureThreshold": 3,
         },
-        "resources": _resources(b),
+        "resources": container_resources(b, _DEFAULT_REQUESTS),
         "securityContext": {
             "allowPrivilegeEscalation": False,
             "readOnlyRootFilesystem": True,
@@ -149,11 +155,11 @@ def _from_pod(name: str, path: str) -> Object:
     return {"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}}
 
 
-def _resources(b: Blueprint) -> Object:
+def container_resources(b: Blueprint, default_requests: dict[str, str]) -> Object:
     wanted = b.cluster.spec.resources
     limits = dict(wanted.limits or {}) if wanted else {}
     # Kubernetes uses a limit as the request if none is set. A default request could exceed the user's limit.
-    requests = {k: v for k, v in _DEFAULT_REQUESTS.items() if k not in limits}
+    requests = {k: v for k, v in default_requests.items() if k not in limits}
     requests |= (wanted.requests if wanted else None) or {}
     return {"requests": requests, **({"limits": limits} if limits else {})}
 

@@ -13,7 +13,12 @@ from matriarch.resources.services import SERVICE_SUFFIXES
 
 def access(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:
     """Build the ServiceAccounts, Roles and RoleBindings. `instances` includes both existing and desired ones."""
-    return [*_granted(b, b.name, _agent_rules(b, instances)), *_granted(b, names.backup_account(b.name), _JOB_RULES)]
+    return [*_granted(b, b.name, _agent_rules(b, instances)), *job_access(b)]
+
+
+def job_access(b: Blueprint) -> list[Object]:
+    """Build the ServiceAccount, Role and RoleBinding of the cluster's Jobs."""
+    return _granted(b, names.backup_account(b.name), _JOB_RULES)
 
 
 def _agent_rules(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:

@@ -36,11 +36,19 @@ def test_a_sample_is_explained_and_right(path: Path) -> None:
         if obj["kind"] == "Secret":
             assert all("fill-in" in value for value in obj["stringData"].values()), "no sample holds a secret"
             continue
-        if obj["kind"] in {"ServiceAccount", "Role", "RoleBinding", "NetworkPolicy", "Service", "ConfigMap"}:
+        if obj["kind"] in {
+            "ServiceAccount",
+            "Role",
+            "RoleBinding",
+            "NetworkPolicy",
+            "Service",
+            "ConfigMap",
+            "Deployment",
+        }:
             continue
         read = MODELS[obj["kind"]].model_validate(obj)
         assert refusals(read) == []
-        if isinstance(read, DatabaseCluster):
+        if isinstance(read, DatabaseCluster) and read.spec.version is not None:
             assert validate(read.spec.parameters or {}, read.spec.version) == []
 
 

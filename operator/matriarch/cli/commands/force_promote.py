@@ -32,7 +32,7 @@ class TakeoverChoice:
 
 def promote(name: str, instance: str, namespace: str | None, *, yes: bool) -> None:
     async def look(kube: Kube, here: str) -> TakeoverChoice:
-        obj = await cluster.get_cluster(kube, here, name)
+        obj = await cluster.get_replicated_cluster(kube, here, name)
         return plan_takeover(obj, instance, await _lease(kube, here, name))
 
     found = cluster.call(look, namespace)

@@ -26,7 +26,7 @@ def switchover(name: str, to: str | None, namespace: str | None) -> None:
     """Request a switchover to `to`, or to the best replica, and wait for the result."""
 
     async def work(kube: Kube, here: str) -> str:
-        obj = await cluster.get_cluster(kube, here, name)
+        obj = await cluster.get_replicated_cluster(kube, here, name)
         target = to or best_replica(obj)
         if (problem := check_target(obj, target)) is not None:
             raise problem

@@ -83,6 +83,14 @@ async def get_cluster(kube: Kube, namespace: str, name: str) -> Object:
     return found
 
 
+async def get_replicated_cluster(kube: Kube, namespace: str, name: str) -> Object:
+    """Like `get_cluster`, but refuse a SQLite cluster."""
+    found = await get_cluster(kube, namespace, name)
+    if found.get("spec", {}).get("engine") == "sqlite":
+        raise Refused(f"{name} has engine sqlite, which has no replicas to promote.", reason="UnsupportedByEngine")
+    return found
+
+
 def _readiness_label(obj: Object) -> str:
     """Return READY, or STALLED or NOT READY with the reason."""
     ready = condition(obj, "Ready")
@@ -110,7 +118,7 @@ def list_clusters(namespace: str | None, *, all_namespaces: bool, as_json: bool)
                 obj["metadata"]["name"],
                 _readiness_label(obj),
                 str(status.get("primary") or "-"),
-                f"{status.get('readyInstances', 0)}/{obj['spec'].get('instances', '?')}",
+                f"{status.get('readyInstances', 0)}/{obj['spec'].get('instances', 1)}",
                 ago(status.get("backup", {}).get("lastSuccessAt") or "-"),
             )
         )
@@ -134,16 +142,22 @@ def render_status(obj: Object, now: datetime) -> str:
     """Format the output of `matriarch status`: health, instances, the last backup and warnings."""
     meta, spec, state = obj["metadata"], obj["spec"], obj.get("status", {})
     seen, generation = state.get("observedGeneration", -1), meta.get("generation")
+    file = state.get("sqlite") or {}
+    engine = f"PostgreSQL {state.get('postgresVersion') or spec.get('version')}"
+    if spec.get("engine") == "sqlite":
+        engine = f"SQLite {file.get('version', '')}".rstrip()
     lines = [
-        f"{meta['name']} ({meta['namespace']})   PostgreSQL {state.get('postgresVersion') or spec.get('version')}   "
-        f"{_readiness_label(obj)}   {state.get('readyInstances', 0)}/{spec.get('instances')}   "
+        f"{meta['name']} ({meta['namespace']})   {engine}   "
+        f"{_readiness_label(obj)}   {state.get('readyInstances', 0)}/{spec.get('instances', 1)}   "
         + (f"gen {generation} seen" if seen == generation else f"gen {generation}, seen {seen}")
     ]
     leader = state.get("primary") or (state.get("replica") or {}).get("designatedPrimary")
     for each in state.get("instanceStatuses") or ():
         role, ready = each.get("role") or "none", "ready" if each.get("ready") else "not ready"
         parts = [f"{role:<9}", each["name"], each.get("node") or "-", ready, each.get("state") or ""]
-        if role == "primary":
+        if "sizeBytes" in file:
+            parts.append(f"{size(file['sizeBytes'])}, {size(file['freeBytes'])} free")
+        elif role == "primary" and not file:
             parts.append(f"timeline {each.get('timeline')}")
         elif each.get("lagBytes") is not None:
             lag = f"lag {size(each['lagBytes'])}"

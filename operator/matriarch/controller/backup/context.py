@@ -55,6 +55,10 @@ class BackupContext:
     """The name of a Restore that has not yet determined which backup it reads."""
 
     @property
+    def is_sqlite(self) -> bool:
+        return self.cluster is not None and self.cluster.is_sqlite
+
+    @property
     def open(self) -> tuple[Object, ...]:
         """The unfinished Backups, oldest first."""
         return tuple(b for b in self.backups if not is_finished(b) and not b["metadata"].get("deletionTimestamp"))

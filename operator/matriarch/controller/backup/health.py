@@ -142,7 +142,7 @@ def _healthy(around: BackupContext) -> Condition:
 
 def _archives(around: BackupContext) -> bool | None:
     place = cluster_store_location(around, None)
-    if around.defaults is None or place is None or place.store.local is not None:
+    if around.defaults is None or around.is_sqlite or place is None or place.store.local is not None:
         return None
     settings = around.cluster.spec.backup if around.cluster is not None else None
     if settings is not None and settings.wal_archive is not None and settings.wal_archive.enabled is False:

@@ -32,6 +32,7 @@ from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.decide.backup.plan import BackupFacts, BackupPlan, ClusterFacts, OtherBackup, plan_backup, refused
 from matriarch.decide.jobs import JobDependency, Phase
+from matriarch.decide.sqlite.backup import unsupported_option
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, WebhookUnavailable
@@ -85,7 +86,7 @@ async def _reconcile_one(backup: Object, around: BackupContext, env: Env) -> flo
     if made:
         looked = await read_job(env, around.namespace, name, metadata["uid"], around.now)
     member: str | Verdict | None = None
-    if backup["spec"].get("method") == "physical" and looked.job is None:
+    if backup["spec"].get("method") == "physical" and looked.job is None and not around.is_sqlite:
         member = await source_members.choose_for(backup, around, env)
     facts = _facts(backup, around, place, needs, await _why_it_waits(looked, place, env, around.namespace), member)
     plan = plan_backup(facts)
@@ -167,13 +168,14 @@ def _cluster_facts(
     if around.cluster is None:
         return None
     status = around.cluster.status
-    restoring = around.next_restore
+    restoring, spec = around.next_restore, backup["spec"]
+    unsupported = unsupported_option(spec.get("method"), spec.get("format")) if around.is_sqlite else None
     return ClusterFacts(
         uid=around.cluster.metadata.uid,
         deleting=around.cluster.metadata.deletion_timestamp is not None,
         # The backup's folder is named after the system identifier, so a backup cannot start without one.
         ready_instances=(status.ready_instances or 0) if status.system_identifier else 0,
-        refusal=None if place is not None else _missing_store(backup, around),
+        refusal=unsupported if place is not None else _missing_store(backup, around),
         restoring=restoring["metadata"]["name"] if restoring else None,
         safety_backup=(restoring.get("status") or {}).get("safetyBackup") if restoring else None,
         no_member=member if isinstance(member, Verdict) else None,
@@ -231,9 +233,10 @@ def _begin(backup: Object, around: BackupContext, place: StoreLocation) -> Mappi
     physical = backup["spec"].get("method") == "physical"
     folder = physical or backup["spec"].get("format") == "directory"
     compressed = around.defaults is None or around.defaults.compression == "gzip"
+    file = name.file(compressed=compressed, encrypted=place.key is not None, sqlite=around.is_sqlite)
     chosen: dict[str, Any] = {
         "id": name.id,
-        "backupName": str(name) if folder else name.file(compressed=compressed, encrypted=place.key is not None),
+        "backupName": str(name) if folder else file,
         "startedAt": rfc3339(around.now),
         # The key is recorded below as `keySecret`, whether it is the store's own or the cluster's.
         "store": place.store.model_dump(by_alias=True, exclude_none=True, exclude={"encryption"}),

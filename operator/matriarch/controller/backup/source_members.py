@@ -39,7 +39,7 @@ async def _store_claim(backup: Object, around: BackupContext, env: Env) -> Objec
     return await env.kube.get("PersistentVolumeClaim", around.namespace, name) if name is not None else None
 
 
-def _node(claim: Object | None) -> str | None:
+def node_of(claim: Object | None) -> str | None:
     node: str | None = ((claim or {}).get("metadata", {}).get("annotations") or {}).get(_NODE)
     return node
 
@@ -59,5 +59,5 @@ def candidate(
         lag_seconds=status.lag_seconds,
         claim=claim is not None and "deletionTimestamp" not in claim["metadata"],
         shared=list(modes) != ["ReadWriteOncePod"],
-        near=None in (_node(store), _node(claim)) or _node(store) == _node(claim),
+        near=None in (node_of(store), node_of(claim)) or node_of(store) == node_of(claim),
     )

@@ -10,6 +10,7 @@ from matriarch.api.backup.spec import WARNING_LENGTH, WARNINGS, BackupStatus
 from matriarch.decide.backup.plan import BackupPlan
 from matriarch.decide.conditions import Condition, conditions, readiness_conditions
 from matriarch.decide.jobs import Phase
+from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.decide.verdict import Verdict
 from matriarch.jobs import result
 from matriarch.kube.client import Object
@@ -123,6 +124,8 @@ def result_fields(backup: result.BackupResult) -> dict[str, Any]:
         "rows": backup.rows if backup.physical is None else None,
         "physical": _physical(backup.physical) if backup.physical is not None else None,
     }
+    if is_sqlite_backup(backup.name):
+        found |= dict.fromkeys(("lsn", "timeline", "postgresVersion"))
     return {key: value for key, value in found.items() if value is not None}
 
 

@@ -6,6 +6,7 @@ minutes. A user who deletes and recreates a cluster would have to wait for that.
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 
 from matriarch.common.errors import MatriarchError
@@ -25,9 +26,20 @@ async def delete_claim(namespace: str, cluster: str, name: str, uid: str, env: E
     await env.kube.delete("PersistentVolumeClaim", namespace, name, uid=uid)
     with suppress(MatriarchError):  # on failure, the claim stays until the Jobs expire as usual
         for job in await env.kube.list("Job", namespace, {names.BACKUP_OF_LABEL: cluster}):
-            if _mounts(job, name) and (job["spec"].get("ttlSecondsAfterFinished") or 0) > _READ_WITHIN:
+            if _mounts(job, name) and job["spec"].get("ttlSecondsAfterFinished", math.inf) > _READ_WITHIN:
                 shorter = {"spec": {"ttlSecondsAfterFinished": _READ_WITHIN}}
                 await env.kube.patch("Job", namespace, job["metadata"]["name"], shorter)
+
+
+def never_provisioned(claim: Object) -> bool:
+    """Return whether no volume was ever provisioned for the claim, for lack of a storage class or of capacity.
+
+    Such a claim is deleted so that the next resource of this name can request different storage.
+    """
+    spec = claim["spec"]
+    brings = spec.get("volumeName") or spec.get("dataSource") or spec.get("dataSourceRef")
+    pending = (claim.get("status") or {}).get("phase") == "Pending"
+    return pending and not brings and "deletionTimestamp" not in claim["metadata"]
 
 
 def _mounts(job: Object, claim: str) -> bool:

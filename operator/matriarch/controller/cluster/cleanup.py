@@ -12,10 +12,12 @@ import logging
 from collections.abc import Mapping
 
 from matriarch.controller.cluster.actions import delete_kept_secrets
-from matriarch.controller.cluster.claims import delete_claim
+from matriarch.controller.cluster.claims import delete_claim, never_provisioned
+from matriarch.controller.cluster.facts import is_sqlite_claim
 from matriarch.controller.cluster.view import ERASING
 from matriarch.controller.env import Env
 from matriarch.controller.queue import Key
+from matriarch.controller.sqlite.cleanup import sweep_volume
 from matriarch.decide.ha import lease_codec
 from matriarch.kube.client import Object
 from matriarch.resources import names
@@ -43,8 +45,11 @@ async def sweep(key: Key, env: Env) -> float | None:
         if "deletionTimestamp" not in pod["metadata"]:
             log.info("%s was deleted: stopping Pod %s", key, pod["metadata"]["name"])
             await env.kube.delete("Pod", key.namespace, pod["metadata"]["name"], uid=pod["metadata"]["uid"])
+    if claims and is_sqlite_claim(claims[0]):
+        await sweep_volume(key, claims[0], env)
+        return _AGAIN if pods else None
     for claim in claims if not erase and _never_began(lease) else ():
-        if _never_was(claim):
+        if never_provisioned(claim):
             await env.kube.delete(
                 "PersistentVolumeClaim", key.namespace, claim["metadata"]["name"], uid=claim["metadata"]["uid"]
             )
@@ -80,17 +85,6 @@ def _never_began(lease: Object | None) -> bool:
     except ValueError:
         return False
     return state.epoch == 0 and state.filling is None
-
-
-def _never_was(claim: Object) -> bool:
-    """Return whether no volume was ever provisioned for the claim, for lack of a storage class or of capacity.
-
-    Such a claim is deleted so that the next resource of this name can request different storage.
-    """
-    spec = claim["spec"]
-    brings = spec.get("volumeName") or spec.get("dataSource") or spec.get("dataSourceRef")
-    pending = (claim.get("status") or {}).get("phase") == "Pending"
-    return pending and not brings and "deletionTimestamp" not in claim["metadata"]
 
 
 def _policies(witnesses: list[Object]) -> set[str | None]:

@@ -40,7 +40,7 @@ _PROMOTIONS: dict[str, Literal["wait", "refuse"]] = {"wait": "wait", "refuse": "
 _STATES: dict[str, Literal["running", "done", "aborted"]] = {"running": "running", "done": "done"}
 
 
-def pod(obj: Object, agent: Agent | None = None) -> Pod:
+def pod(obj: Object, agent: Agent | None = None, *, container: str = CONTAINER) -> Pod:
     """Return the facts of a Pod. `agent` is the status of its agent, if that was queried.
 
     To hold back node drains, the readiness probe also fails while a replica serves queries but is still catching up
@@ -50,11 +50,11 @@ def pod(obj: Object, agent: Agent | None = None) -> Pod:
     metadata, status = obj["metadata"], obj.get("status") or {}
     annotations = metadata.get("annotations") or {}
     conditions = {c["type"]: c for c in status.get("conditions") or ()}
-    own = own_container(status)
+    own = own_container(status, container)
     state = own.get("state") or {}
     serves = agent is not None and agent.ready and own.get("ready") is False
-    others_unready = any(c["name"] != CONTAINER and not c.get("ready") for c in status.get("containerStatuses") or ())
-    container: Object = next((c for c in obj["spec"].get("containers") or () if c["name"] == CONTAINER), {})
+    others_unready = any(c["name"] != container and not c.get("ready") for c in status.get("containerStatuses") or ())
+    own_spec: Object = next((c for c in obj["spec"].get("containers") or () if c["name"] == container), {})
     return Pod(
         uid=metadata["uid"],
         hash=annotations.get(names.POD_HASH, ""),
@@ -62,7 +62,7 @@ def pod(obj: Object, agent: Agent | None = None) -> Pod:
         terminating="deletionTimestamp" in metadata,
         finished=status.get("phase") in {"Failed", "Succeeded"},
         running="running" in state,
-        ready=is_ready(status) or serves,
+        ready=is_ready(status, container) or serves,
         # The transition time describes the whole Pod and its probe. It is meaningless if another container is not
         # ready, or if only the agent reports readiness.
         ready_changed=None
@@ -73,7 +73,7 @@ def pod(obj: Object, agent: Agent | None = None) -> Pod:
         ip=status.get("podIP") or "",
         waiting=_waiting(state, conditions.get("PodScheduled") or {}),
         killed=_waits_after_a_kill(own),
-        cpu_limit=str(((container.get("resources") or {}).get("limits") or {}).get("cpu") or ""),
+        cpu_limit=str(((own_spec.get("resources") or {}).get("limits") or {}).get("cpu") or ""),
     )
 
 
@@ -90,12 +90,12 @@ def locked_out(pod: Object, account: Object | None, answer: Object | None, now: 
     return made is not None and began is not None and began < made and now - made < TOKEN_RENEWED
 
 
-def own_container(status: Object) -> Object:
-    """Return the status of the PostgreSQL container. It is found by name, because sidecars may be injected."""
-    return next((c for c in status.get("containerStatuses") or () if c["name"] == CONTAINER), {})
+def own_container(status: Object, container: str = CONTAINER) -> Object:
+    """Return the status of the database container. It is found by name, because sidecars may be injected."""
+    return next((c for c in status.get("containerStatuses") or () if c["name"] == container), {})
 
 
-def is_ready(status: Object) -> bool:
+def is_ready(status: Object, container: str = CONTAINER) -> bool:
     """Return whether the Pod is ready, ignoring injected sidecars.
 
     The Pod's conditions are checked first, because on a lost node each container keeps the last status that the kubelet
@@ -103,7 +103,7 @@ def is_ready(status: Object) -> bool:
     """
     conditions = {c["type"]: c.get("status") for c in status.get("conditions") or ()}
     if conditions.get("ContainersReady") == "False":
-        return bool(own_container(status).get("ready"))
+        return bool(own_container(status, container).get("ready"))
     return conditions.get("Ready") == "True"
 
 
@@ -136,6 +136,7 @@ def claim(obj: Object) -> Claim:
         uid=metadata["uid"],
         requested=int(quantity(obj["spec"]["resources"]["requests"]["storage"])),
         version=(metadata.get("annotations") or {}).get(VERSION, ""),
+        sqlite=is_sqlite_claim(obj),
         bound=status.get("phase") == "Bound",
         terminating="deletionTimestamp" in metadata,
         capacity=int(quantity(capacity)) if capacity else None,
@@ -145,6 +146,10 @@ def claim(obj: Object) -> Claim:
             if c.get("status") == "True"
         ),
     )
+
+
+def is_sqlite_claim(obj: Object) -> bool:
+    return bool((obj["metadata"].get("annotations") or {}).get(names.ENGINE) == "sqlite")
 
 
 def pooler(obj: Object) -> Pooler:

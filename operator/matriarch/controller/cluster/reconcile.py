@@ -17,6 +17,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.restore import client_access
+from matriarch.controller.sqlite.reconcile import reconcile_sqlite
 from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.cluster.plan import decide
@@ -40,8 +41,10 @@ async def reconcile_cluster(key: Key, env: Env) -> float | None:
         env.enqueue(OF_CLUSTER, key.namespace, key.name)  # removes the cluster's backup metrics
         env.upgrades.seen(key, None)
         return await sweep(key, env)
-    closed_by = await client_access.update_client_access(key.namespace, key.name, env)
     try:
+        if resource["spec"].get("engine") == "sqlite":
+            return await reconcile_sqlite(resource, env)
+        closed_by = await client_access.update_client_access(key.namespace, key.name, env)
         view = await gather(resource, env, closed_by=closed_by)
     except Unreadable as e:
         await refuse(resource, Verdict(Readiness.STALLED, "InvalidSpec", str(e)), env)

@@ -177,7 +177,11 @@ def volume_conflicts(b: Blueprint, instances: tuple[Instance, ...]) -> list[str]
 
     The CRD schema only validates updates of one resource, so it misses a resource that is recreated over old volumes.
     """
-    found = []
+    found = [
+        f"spec.engine: PVC {i.name} holds a SQLite database; set engine: sqlite, or give the cluster another name"
+        for i in instances
+        if i.claim is not None and i.claim.sqlite
+    ]
     other = {i.claim.version for i in instances if i.claim is not None and i.claim.version} - {b.defaults.version}
     if other:
         found.append(

@@ -54,7 +54,7 @@ OWN_CONDITIONS = frozenset(
 async def report(view: ClusterView, plan: Plan, memory: SavedState, env: Env, *, failed: Verdict | None = None) -> bool:
     """Write the status if it changed, and return whether it was written. `failed` overrides the plan's verdict."""
     resource = view.resource
-    before = _mine(resource.get("status") or {})
+    before = own_fields(resource.get("status") or {})
     wanted = status_of(view, failed or plan.verdict, memory)
     interval = timedelta(milliseconds=view.blueprint.defaults.sync_interval_milliseconds)
     reported = cluster_facts.parse_timestamp(before.get("reportedAt"))
@@ -68,7 +68,7 @@ async def report(view: ClusterView, plan: Plan, memory: SavedState, env: Env, *,
 async def refuse(resource: Object, verdict: Verdict, env: Env) -> None:
     """Report in the status why a resource cannot be reconciled, when no view of it could be built."""
     before = resource.get("status") or {}
-    wanted = _mine(before)
+    wanted = own_fields(before)
     wanted.pop("observedGeneration", None)
     stands = [Condition("Ready", "False", verdict.reason, verdict.message)]
     kind = "Stalled" if verdict.standing is Readiness.STALLED else "Reconciling"
@@ -76,7 +76,7 @@ async def refuse(resource: Object, verdict: Verdict, env: Env) -> None:
     generation, now = resource["metadata"]["generation"], cluster_facts.timestamp(env.now()) or ""
     wanted["conditions"] = conditions(before.get("conditions") or (), stands, generation, now)
     wanted |= {"observedGeneration": generation, "phase": verdict.reason}
-    if wanted != _mine(before):
+    if wanted != own_fields(before):
         await write(resource, wanted, env)
 
 
@@ -127,7 +127,7 @@ def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object
         "pendingRestart": sorted({p for i in mine if i.agent is not None for p in i.agent.pending}) or None,
     }
     if lease is not None:
-        status["leadership"] = _present(
+        status["leadership"] = without_none(
             {
                 "epoch": lease.epoch,
                 "holder": memory.holder or facts.holder,
@@ -136,7 +136,7 @@ def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object
                 "number": lease.k,
             }
         )
-    return _present(status)
+    return without_none(status)
 
 
 def _conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) -> list[Condition]:
@@ -161,7 +161,7 @@ def _replica(facts: ClusterSnapshot) -> Object | None:
         "message": said or None,
         "forcedAt": (lease.site.forced if lease.site is not None else "") or None,
     }
-    return _present(found) or None
+    return without_none(found) or None
 
 
 def _wal_archive(facts: ClusterSnapshot) -> Object | None:
@@ -170,7 +170,7 @@ def _wal_archive(facts: ClusterSnapshot) -> Object | None:
     if told is None:
         return None
     stored = datetime.fromtimestamp(told.last_stored, UTC) if told.last_stored is not None else None
-    return _present(
+    return without_none(
         {
             "store": told.store or None,
             "lastSegment": told.last_segment or None,
@@ -186,7 +186,7 @@ def _wal_archive(facts: ClusterSnapshot) -> Object | None:
 def _endpoints(view: ClusterView) -> Object:
     b = view.blueprint
     doors = b.defaults.pooler.doors if b.defaults.pooler is not None else ()
-    return _present(
+    return without_none(
         {
             "write": names.write_host(b.name, b.namespace),
             "read": f"{b.name}-ro.{b.namespace}.svc",
@@ -226,7 +226,7 @@ def _instance(i: Instance, view: ClusterView) -> Object:
         "pendingRestart": bool(i.agent is not None and i.agent.pending),
         "message": _message(i) or None,
     }
-    return _present(found)
+    return without_none(found)
 
 
 def _message(i: Instance) -> str:
@@ -237,7 +237,7 @@ def _message(i: Instance) -> str:
 
 def _effective(view: ClusterView) -> Object:
     d = view.blueprint.defaults
-    return _present(
+    return without_none(
         {
             "engine": d.engine,
             "version": d.version,
@@ -284,7 +284,7 @@ def _handled(memory: SavedState) -> Object | None:
         "switchover": memory.request_handled,
         "forcedTakeover": memory.takeover_handled,
     }
-    return _present(found) or None
+    return without_none(found) or None
 
 
 def _rollout(facts: ClusterSnapshot, memory: SavedState) -> Object | None:
@@ -293,14 +293,14 @@ def _rollout(facts: ClusterSnapshot, memory: SavedState) -> Object | None:
         "beganAt": cluster_facts.timestamp(memory.updating_since),
         "outdated": upgrade.unfinished(facts) or None,
     }
-    return _present(found) or None
+    return without_none(found) or None
 
 
 def _switchover(memory: SavedState) -> Object | None:
     s = memory.switchover
     if s is None:
         return None
-    return _present(
+    return without_none(
         {
             "to": s.to,
             "state": s.state,
@@ -312,11 +312,11 @@ def _switchover(memory: SavedState) -> Object | None:
     )
 
 
-def _present(values: Object) -> Object:
+def without_none(values: Object) -> Object:
     return {k: v for k, v in values.items() if v is not None}
 
 
-def _mine(status: Object) -> Object:
+def own_fields(status: Object) -> Object:
     """Return the fields and conditions of a status that this reconciler owns."""
     found: Object = copy.deepcopy({k: v for k, v in status.items() if k not in _OTHERS})
     if "conditions" in found:

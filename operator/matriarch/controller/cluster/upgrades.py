@@ -51,6 +51,8 @@ class ImageCanary:
 
         def able(cluster: Object) -> Object | None:
             spec, status = cluster["spec"], cluster.get("status") or {}
+            if spec.get("engine") == "sqlite":
+                return None
             wanted = spec.get("image") or settings.postgres_images.get(str(spec["version"]))
             fits = wanted == image and spec["instances"] > 1 and status.get("phase") == "Ready"
             return {"metadata": cluster["metadata"]} if fits else None

@@ -17,7 +17,7 @@ from matriarch.jobs import spec as job_spec
 from matriarch.jobs.kinds import JobKind, kind_of
 from matriarch.kube.client import Object
 from matriarch.repository import spec as repository_spec
-from matriarch.resources import names
+from matriarch.resources import names, sqlite
 from matriarch.resources.job import JobTemplate, deadline
 from matriarch.resources.store_secrets import key_files
 
@@ -42,7 +42,7 @@ def job_template(
     quantity of bytes per second. `version` (PostgreSQL's major version) and `account` apply while the cluster does
     not exist yet. Raises Refused if the operator has no image for the version.
     """
-    kind, cluster = kind_of(payload), around.cluster
+    kind, cluster = kind_of(payload, sqlite=around.is_sqlite), around.cluster
     assert (place is None) == (kind.store is None), "the store does not fit the kind of Job"
     member: dict[str, Any] = {kind.task: payload}
     spec = job_spec.JobSpec(
@@ -51,7 +51,8 @@ def job_template(
         store=store.spec(place) if place else None,
         keys=store.key_names(place) if place else (),
         max_rate=int(quantity(max_rate)) if max_rate is not None else None,
-        server=server,
+        server=None if kind.sqlite else server,
+        sqlite_file=sqlite.DATABASE_PATH if kind.sqlite else None,
         report=_report_target(owner) if kind.reports_progress else None,
         **member,
     )
@@ -79,6 +80,7 @@ def job_template(
             for t in (scheduling.tolerations if scheduling else None) or ()
         ),
         priority_class=scheduling.priority_class_name if scheduling else None,
+        sqlite_volume=kind.sqlite_volume,
         suspended=kind.starts_suspended,
         keep=kind.starts_suspended,
         memory=memory_limit(kind.memory, cluster.spec.backup if cluster else None),

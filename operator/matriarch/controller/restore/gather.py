@@ -15,6 +15,7 @@ from matriarch.controller.restore import in_place, physical
 from matriarch.controller.restore import source as restore_source
 from matriarch.controller.restore.new_cluster import RESTORED_BY
 from matriarch.controller.restore.source import RestoreSourceState
+from matriarch.controller.sqlite.restore import read_sqlite_facts
 from matriarch.decide.jobs import JobDependency, Phase
 from matriarch.decide.restore.facts import (
     NO_JOB,
@@ -120,6 +121,7 @@ async def facts(
         refused=seen.refused,
         left=_left(around, seen.hold),
         size=max((status.checked.size_bytes or 0) if status.checked is not None else 0, source.size),
+        sqlite=await read_sqlite_facts(env, restore, around, source, step),
     )
 
 

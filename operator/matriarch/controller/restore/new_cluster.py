@@ -12,6 +12,7 @@ from matriarch.api.quantities import quantity
 from matriarch.api.restore import CheckedBackup, Overrides, Restore
 from matriarch.common.errors import Refused
 from matriarch.controller.restore.source import major
+from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.kube.client import Object
 from matriarch.resources import names
 
@@ -36,14 +37,18 @@ def new_cluster_manifest(
     Raises:
         Refused: The backup's PostgreSQL version is unknown, or its files would not fit on the volume.
     """
-    spec = _base(source, checked)
+    sqlite = is_sqlite_backup(restore.status.backup_name)
+    if source is not None and source.is_sqlite != sqlite:
+        source = None  # another cluster has taken the name of the backup's cluster
+    spec = _base(source, checked, sqlite=sqlite)
     if physical:
         spec["version"] = major(checked.postgres_version) or spec["version"]
     if restore.spec.target.overrides is not None:
         _override(spec, restore.spec.target.overrides)
     if born := _acceptable(spec.pop("bootstrap", {})):
         spec["bootstrap"] = born
-    _fit(spec, restore.spec.target.cluster)
+    if not sqlite:
+        _fit(spec, restore.spec.target.cluster)
     notes = {RESTORED_BY: restore.metadata.uid, RESTORED_FROM: restore.status.backup_name or ""}
     if physical:
         _check_volume_size(spec, checked)
@@ -70,18 +75,17 @@ def _check_volume_size(spec: dict[str, Any], checked: CheckedBackup) -> None:
         )
 
 
-def _base(source: DatabaseCluster | None, checked: CheckedBackup) -> dict[str, Any]:
+def _base(source: DatabaseCluster | None, checked: CheckedBackup, *, sqlite: bool) -> dict[str, Any]:
     if source is not None:
         spec: dict[str, Any] = source.spec.model_dump(by_alias=True, exclude_none=True)
         return {key: value for key, value in spec.items() if key not in _OWN}
+    storage = {"size": f"{1 + -(-3 * (checked.size_bytes or 0) // _GIB)}Gi"}
+    if sqlite:
+        return {"engine": "sqlite", "storage": storage}
     version = major(checked.postgres_version)
     if version is None:
         raise Refused("The backup does not record its PostgreSQL version.", reason="UnknownVersion")
-    spec = {
-        "version": version,
-        "instances": 1,
-        "storage": {"size": f"{1 + -(-3 * (checked.size_bytes or 0) // _GIB)}Gi"},
-    }
+    spec = {"version": version, "instances": 1, "storage": storage}
     spec["bootstrap"] = {"database": checked.database, "owner": checked.owner}
     return spec
 

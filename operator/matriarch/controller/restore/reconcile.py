@@ -22,6 +22,7 @@ from matriarch.controller.restore import physical as restore_physical
 from matriarch.controller.restore.new_cluster import new_cluster_manifest
 from matriarch.controller.restore.source import RestoreSourceState, begun_physical, source_of
 from matriarch.controller.restore.status import restore_status
+from matriarch.controller.sqlite.restore import release_volume
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.facts import Mode, RestorePlan, Step
 from matriarch.decide.restore.plan import plan_restore
@@ -85,6 +86,8 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
         status = restore_status(found, plan, mode, now=around.now, job=name, safety=facts.safety_name, report=None)
         await _write(env, found, status)
         await _record_events(env, found, plan, step)
+    if looked.manifest is not None and (plan.step is not step or plan.finished):
+        await release_volume(env, looked.manifest)
     await clean_up(env, looked, delete=plan.finished and plan.phase is Phase.FAILED and looked.active)
     if plan.finished:
         await credentials.revoke(env, found, target)
@@ -148,7 +151,8 @@ async def _act(
         elif plan.make_job is Step.VERIFY:
             wish = _verify_job(env, found, restore, around, source, name)
         else:
-            await credentials.grant(env, found, around.name, around.now)
+            if not around.is_sqlite:
+                await credentials.grant(env, found, around.name, around.now)
             wish = _restore_job(env, found, restore, mode, around, source, name)
         await create_job(env, wish)
     elif plan.resume_job:

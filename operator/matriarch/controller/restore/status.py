@@ -14,6 +14,7 @@ from matriarch.controller.restore.new_cluster import bootstrap_warning
 from matriarch.controller.restore.physical import recovery_fields
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.facts import STEPS, Mode, RestorePlan, Step, StepState
+from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.decide.verdict import Verdict
 from matriarch.jobs import result
 from matriarch.kube.client import Object
@@ -121,6 +122,8 @@ def _with_warning(plan: RestorePlan, steps: list[dict[str, Any]]) -> Verdict:
 
 
 def _unnamed(restore: Object, status: Mapping[str, Any]) -> str:
+    if is_sqlite_backup(status.get("backupName")):
+        return ""
     return bootstrap_warning(Restore.model_validate(restore), CheckedBackup.model_validate(status.get("checked") or {}))
 
 
@@ -151,6 +154,8 @@ def _reported(restore: Object, report: result.Result) -> Mapping[str, Any]:
             "owner": likely.owner if likely else None,
             "folder": backup.folder,
         }
+        if is_sqlite_backup(backup.name):
+            checked |= dict.fromkeys(("postgresVersion", "database", "owner"))
         return {
             "backupName": backup.name,
             "location": backup.location,

@@ -36,6 +36,7 @@ from matriarch.decide.backup.schedule import Run, RunPhase, ScheduleFacts, Sched
 from matriarch.decide.conditions import Condition, conditions, readiness_conditions
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.retention_hold import DRILL_FAILED
+from matriarch.decide.sqlite.backup import unsupported_option
 from matriarch.decide.verdict import Readiness
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Conflict
@@ -88,6 +89,8 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
 def _facts(found: Object, schedule: BackupSchedule, around: BackupContext, retention: RetentionState) -> ScheduleFacts:
     spec, status = schedule.spec, schedule.status
     fires, refusal = cron.read(spec.cron, spec.time_zone, around.now)
+    if around.is_sqlite and (unsupported := unsupported_option(spec.method, spec.format)) is not None:
+        refusal = refusal or unsupported.message
     made = parse_time(schedule.metadata.creation_timestamp)
     assert made is not None
     of_it = [b for b in around.backups if _is_of(b, schedule.metadata.name)]

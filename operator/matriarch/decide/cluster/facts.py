@@ -86,6 +86,7 @@ class Claim:
     terminating: bool = False
     capacity: int | None = None  # the volume's actual size, or None if not reported
     resizing: str = ""  # what the PVC reports about a resize
+    sqlite: bool = False  # it belongs to a SQLite cluster
 
 
 @dataclass(frozen=True, slots=True)

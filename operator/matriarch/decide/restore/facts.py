@@ -189,6 +189,19 @@ NO_JOB = StepJob(made=0, noted=False, job=None, suspended=False, result=None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class SqliteRestoreFacts:
+    """The additional facts if the backup or the target is SQLite. See `decide/sqlite/restore.py`."""
+
+    wrong_engine: bool = False
+    """Whether the other one is PostgreSQL."""
+    unsupported: str = ""
+    """A field of the Restore that SQLite refuses."""
+    free_bytes: int | None = None
+    users: tuple[str, ...] = ()
+    """The Pods that mount the volume, other than the cluster's own."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class RestoreFacts:
     """A snapshot of everything that the decision about one Restore depends on."""
 
@@ -251,6 +264,7 @@ class RestoreFacts:
     """A sentence that explains why the API server rejects the object that this step would create."""
     left: str = ""
     """The folder that the replaced database system leaves behind in the target's backup stores."""
+    sqlite: SqliteRestoreFacts | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

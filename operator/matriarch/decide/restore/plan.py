@@ -38,6 +38,7 @@ from matriarch.decide.restore.steps import (
     target_lost,
     wait,
 )
+from matriarch.decide.sqlite import restore as sqlite_restore
 from matriarch.decide.verdict import Readiness, Verdict
 
 
@@ -48,6 +49,8 @@ def plan_restore(facts: RestoreFacts) -> RestorePlan:
     step = next((s for s in STEPS[facts.mode] if facts.steps.get(s) is not StepState.DONE), None)
     if step is not None and facts.refused is not None:
         return failed(facts, step, "Refused", f"Step {step} was refused: {facts.refused}")
+    if step is not None and facts.sqlite is not None and (plan := sqlite_restore.plan_step(facts, facts.sqlite, step)):
+        return plan
     match step:
         case None:
             return complete(facts)
@@ -145,7 +148,8 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
         return facts.source
     if facts.rival is not None:
         return wait("AnotherRestore", f"Waiting for Restore {facts.rival} to give way, because its backup is missing.")
-    if facts.skip_safety and facts.mode is Mode.IN_PLACE:  # an incomplete Backup has no method yet
+    # An incomplete Backup has no method yet. A SQLite restore keeps the replaced file.
+    if facts.skip_safety and facts.mode is Mode.IN_PLACE and facts.sqlite is None:
         return stalled_verdict(
             "SafetyBackupNeeded",
             "A logical restore replaces databases only after a safety backup. Nothing was changed; create a "
@@ -338,7 +342,7 @@ def _restore(facts: RestoreFacts) -> RestorePlan:
     else:
         after = (
             f"Data is replaced only after all of it is verified, so {facts.target_name} still serves its "
-            f"existing data; Backup {facts.safety_name} holds it too."
+            f"existing data{'' if facts.skip_safety else f'; Backup {facts.safety_name} holds it too'}."
         )
         if (plan := in_place.check_job_start(facts)) is not None:
             return plan

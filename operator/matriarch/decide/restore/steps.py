@@ -97,9 +97,8 @@ def suspect(facts: RestoreFacts) -> str:
 
 
 def complete(facts: RestoreFacts) -> RestorePlan:
-    message = (
-        f"Restored into {facts.target_name} and verified: the row counts and hashes of all tables match the backup."
-    )
+    compared = "row counts and hashes" if facts.sqlite is None else "row counts"
+    message = f"Restored into {facts.target_name} and verified: the {compared} of all tables match the backup."
     if facts.mode is Mode.RECOVER:
         message = (
             f"Restored into {facts.target_name}, which accepts writes; status.recovered shows the point that "

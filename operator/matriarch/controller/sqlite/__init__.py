@@ -1,0 +1,1 @@
+"""The parts of the controller that are specific to `engine: sqlite`."""

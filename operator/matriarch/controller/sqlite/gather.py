@@ -1,0 +1,122 @@
+"""Read the objects of a SQLite cluster and its Pod's report."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import logging
+from dataclasses import dataclass
+
+import aiohttp
+
+from matriarch.api.cluster.defaults import fill
+from matriarch.api.model import refusals
+from matriarch.api.quantities import quantity
+from matriarch.common.jsonclass import decode
+from matriarch.controller.agent_client import read_body
+from matriarch.controller.backup.context import is_finished
+from matriarch.controller.cluster import facts as cluster_facts
+from matriarch.controller.cluster.ownership import belongs
+from matriarch.controller.cluster.spec import parse
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.template import image
+from matriarch.controller.restore.new_cluster import RESTORED_BY
+from matriarch.decide.cluster.facts import Pod, Ref
+from matriarch.decide.sqlite.cluster import SqliteFacts
+from matriarch.decide.sqlite.report import PORT, STATUS_PATH, Report
+from matriarch.kube.client import Object
+from matriarch.resources import names, sqlite, sqlite_objects
+from matriarch.resources.blueprint import Blueprint
+from matriarch.resources.rbac import job_access
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SqliteView:
+    resource: Object
+    blueprint: Blueprint
+    facts: SqliteFacts
+    existing: dict[Ref, Object]
+    identifier: str
+    """The number that takes the place of PostgreSQL's system identifier."""
+    restore: Object | None
+    """The Restore that created the cluster, while it runs."""
+
+
+async def gather(resource: Object, env: Env) -> SqliteView:
+    """Return the view of one cluster. Raises Unreadable if the resource cannot be parsed, or Unavailable."""
+    cluster = parse(resource)
+    b = Blueprint(cluster, fill(cluster.name, cluster.spec), image(env, cluster))
+    instance = sqlite.claim_name(b.name)
+    existing, taken = await _read_objects(b, env)
+    claim_object, pod_object = existing.get(Ref("PersistentVolumeClaim", instance)), existing.get(Ref("Pod", instance))
+    claim = cluster_facts.claim(claim_object) if claim_object is not None else None
+    pod = cluster_facts.pod(pod_object, container=sqlite_objects.CONTAINER) if pod_object is not None else None
+    refused, restore = refusals(cluster), await _creating_restore(b, env)
+    if claim is not None and claim.version and not claim.terminating:
+        refused.append(f"spec.engine: PVC {instance} holds PostgreSQL's data; give the SQLite cluster another name")
+    facts = SqliteFacts(
+        instance=instance,
+        storage_bytes=int(quantity(cluster.spec.storage.size)),
+        pod_hash=sqlite_objects.pod_hash(b),
+        established=cluster.status.system_identifier is not None,
+        claim=claim,
+        pod=pod,
+        report=await _read_report(pod, b, env),
+        refusals=tuple(refused),
+        taken=taken,
+        awaits_restore=restore is not None,
+        ignored_annotations=tuple(a for a in (names.SWITCHOVER, names.TAKEOVER) if a in cluster.metadata.annotations),
+    )
+    annotations = (claim_object["metadata"].get("annotations") or {}) if claim_object is not None else {}
+    recorded = annotations.get(sqlite_objects.IDENTIFIER, "")
+    identifier = recorded if recorded.isdecimal() else cluster.status.system_identifier or _identifier(b)
+    return SqliteView(
+        resource=resource, blueprint=b, facts=facts, existing=existing, identifier=identifier, restore=restore
+    )
+
+
+def _identifier(b: Blueprint) -> str:
+    """Derive a number of 19 digits, like a system identifier, from the cluster's UID."""
+    return str(10**18 + int.from_bytes(hashlib.sha256(b.cluster.metadata.uid.encode()).digest()[:7]))
+
+
+async def _read_objects(b: Blueprint, env: Env) -> tuple[dict[Ref, Object], tuple[str, ...]]:
+    """Return the cluster's objects, and the foreign objects that have one of their names."""
+    instance = sqlite.claim_name(b.name)
+    refs = [
+        Ref("PersistentVolumeClaim", instance),
+        Ref("Pod", instance),
+        Ref("Secret", names.app_secret(b.name)),
+        *(Ref(obj["kind"], obj["metadata"]["name"]) for obj in job_access(b)),
+    ]
+    objects = await asyncio.gather(*(env.kube.get(kind, b.namespace, name) for kind, name in refs))
+    found = {ref: obj for ref, obj in zip(refs, objects, strict=True) if obj is not None}
+    own = {ref: obj for ref, obj in found.items() if belongs(obj, b.name, b.cluster.metadata.uid)}
+    return own, tuple(f"{ref.kind} {ref.name}" for ref in found if ref not in own)
+
+
+async def _creating_restore(b: Blueprint, env: Env) -> Object | None:
+    if (uid := b.cluster.metadata.annotations.get(RESTORED_BY)) is None:
+        return None
+    restores = await env.kube.list("Restore", b.namespace)
+    return next((r for r in restores if r["metadata"]["uid"] == uid and not is_finished(r)), None)
+
+
+async def _read_report(pod: Pod | None, b: Blueprint, env: Env) -> Report | None:
+    if pod is None or not pod.running or not pod.ip:
+        return None
+    url = f"http://{f'[{pod.ip}]' if ':' in pod.ip else pod.ip}:{PORT}{STATUS_PATH}"
+    try:
+        with env.places.waiting():
+            async with (
+                asyncio.timeout(b.defaults.health_timeout_milliseconds / 1000),
+                aiohttp.ClientSession(auto_decompress=False, raise_for_status=True) as session,
+                session.get(url, allow_redirects=False) as response,
+            ):
+                return decode(Report, json.loads(await read_body(response)))
+    except (TimeoutError, aiohttp.ClientError, OSError, ValueError) as error:
+        log.debug("%s/%s: no report from the Pod: %r", b.namespace, b.name, error)
+        return None

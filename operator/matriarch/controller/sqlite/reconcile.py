@@ -1,0 +1,77 @@
+"""Reconcile a SQLite cluster: gather the facts, compute a plan, execute it, and report the status."""
+
+from __future__ import annotations
+
+from matriarch.controller.backup import health
+from matriarch.controller.cluster.drift import has_stale_annotations, is_there
+from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.sqlite.gather import SqliteView, gather
+from matriarch.controller.sqlite.restore import node_of_source
+from matriarch.controller.sqlite.status import report
+from matriarch.decide.cluster.facts import Ref
+from matriarch.decide.sqlite.cluster import SqlitePlan, not_grown, plan_cluster
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.kube.client import Object
+from matriarch.kube.errors import Forbidden, Invalid, WebhookUnavailable
+from matriarch.resources import sqlite_objects
+from matriarch.resources.rbac import job_access
+
+WHILE_WORKING = 2.0  # seconds between reconciles
+
+
+async def reconcile_sqlite(resource: Object, env: Env) -> float:
+    """Reconcile one cluster, and return the seconds until its next reconcile. Raises Unreadable."""
+    view = await gather(resource, env)
+    health.wake(env, resource)
+    plan = plan_cluster(view.facts)
+    verdict, interval = plan.verdict, view.blueprint.defaults.health_interval_milliseconds / 1000
+    try:
+        if plan.manage:
+            verdict = await _execute(plan, view, env)
+    except (Forbidden, Invalid, WebhookUnavailable) as error:
+        reason = "Forbidden" if isinstance(error, Forbidden) else "ObjectRefused"
+        message = f"{error}. The operator will retry; fix the cause if the error persists."
+        await report(view, Verdict(Readiness.WORKING, reason, message), env)
+        return interval
+    await report(view, verdict, env)
+    return min(WHILE_WORKING, interval) if verdict.standing is Readiness.WORKING else interval
+
+
+async def _execute(plan: SqlitePlan, view: SqliteView, env: Env) -> Verdict:
+    """Execute the plan. Return its verdict, or another one if the volume cannot grow."""
+    b, facts = view.blueprint, view.facts
+    if plan.create_claim:
+        claim = await env.kube.create(sqlite_objects.new_claim(b, view.identifier))
+    else:
+        claim = view.existing[Ref("PersistentVolumeClaim", facts.instance)]
+    uid = claim["metadata"]["uid"]
+    metadata = {"uid": uid, "annotations": sqlite_objects.claim_annotations(b, view.identifier, uid)}
+    if not is_there(metadata, claim["metadata"]):
+        await env.kube.patch("PersistentVolumeClaim", b.namespace, facts.instance, {"metadata": metadata})
+    for wanted in (*job_access(b), *([sqlite_objects.app_secret(b)] if plan.publish_secret else [])):
+        await _apply(wanted, view, env)
+    if plan.create_pod:
+        node = await node_of_source(env, view.restore) if view.restore is not None else None
+        await env.kube.create(sqlite_objects.pod(b, create_database=not facts.established, prefer_node=node))
+    if plan.delete_pod and facts.pod is not None:
+        await env.kube.delete("Pod", b.namespace, facts.instance, uid=facts.pod.uid)
+        message = f"Pod {facts.instance}: it {'has terminated' if facts.pod.finished else 'is outdated'}."
+        await env.recorder.record(view.resource, "PodDeleted", message, kind="Normal")
+    if plan.grow_claim:
+        larger = {"spec": {"resources": {"requests": {"storage": b.cluster.spec.storage.size}}}}
+        try:
+            await env.kube.patch("PersistentVolumeClaim", b.namespace, facts.instance, larger)
+        except (Forbidden, Invalid) as error:
+            return not_grown(facts, error.said)
+    return plan.verdict
+
+
+async def _apply(wanted: Object, view: SqliteView, env: Env) -> None:
+    """Apply an object that is missing or differs. A foreign object that has appeared meanwhile is not overwritten."""
+    found, now = view.existing.get(Ref(wanted["kind"], wanted["metadata"]["name"])), env.now()
+    if (is_there(wanted, found) or env.rewritten.expected(wanted, found, now)) and not has_stale_annotations(
+        wanted, found
+    ):
+        return
+    write = env.kube.apply_new if found is None else env.kube.apply
+    env.rewritten.applied(wanted, await write(wanted, manager=MANAGER), now)

@@ -1,0 +1,82 @@
+"""Gather the extra facts of a Restore whose backup or target is SQLite, and release the volume afterwards."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from matriarch.api.restore import Restore
+from matriarch.controller.backup import store
+from matriarch.controller.backup.context import BackupContext
+from matriarch.controller.backup.source_members import node_of
+from matriarch.controller.env import Env
+from matriarch.controller.restore.source import RestoreSourceState, source_of
+from matriarch.decide.restore.facts import SqliteRestoreFacts, Step
+from matriarch.decide.sqlite.backup import is_sqlite_backup
+from matriarch.kube.client import Object
+from matriarch.kube.errors import NotFound
+from matriarch.resources import sqlite
+from matriarch.resources.job import VOLUME_KEPT
+
+
+async def read_sqlite_facts(
+    env: Env, restore: Restore, around: BackupContext, source: RestoreSourceState, step: Step | None
+) -> SqliteRestoreFacts | None:
+    """Return the facts, or None if neither the backup nor the target is known to be SQLite."""
+    # A backup that is named by its store is known only after the verify step.
+    file_name = restore.status.backup_name or (source.backup if source.manifest_sha256 else None)
+    target = around.cluster if restore.spec.in_place is not None else None
+    from_sqlite, into_sqlite = is_sqlite_backup(file_name or source.backup), target is not None and target.is_sqlite
+    if not from_sqlite and not into_sqlite:
+        return None
+    status = target.status.sqlite if target is not None else None
+    return SqliteRestoreFacts(
+        wrong_engine=file_name is not None and target is not None and from_sqlite != into_sqlite,
+        unsupported=_unsupported_field(restore),
+        free_bytes=status.free_bytes if status is not None else None,
+        users=await pods_using_volume(env, around.namespace, around.name) if step is Step.CLOSE else (),
+    )
+
+
+def _unsupported_field(restore: Restore) -> str:
+    spec, overrides = restore.spec, restore.spec.target.overrides
+    given = {
+        "recoveryTarget": spec.recovery_target is not None,
+        "source.store.method: physical": spec.source.store is not None and spec.source.store.method == "physical",
+        **{
+            f"target.overrides.{field}": getattr(overrides, field, None) is not None
+            for field in ("instances", "parameters", "bootstrap")
+        },
+    }
+    return next((field for field, is_set in given.items() if is_set), "")
+
+
+async def pods_using_volume(env: Env, namespace: str, cluster: str) -> tuple[str, ...]:
+    """Return the names of the unfinished Pods that mount the cluster's volume, other than the cluster's own."""
+    claim = sqlite.claim_name(cluster)
+
+    def name_if_user(pod: Object) -> Object | None:
+        mounts = any(
+            v.get("persistentVolumeClaim", {}).get("claimName") == claim for v in pod["spec"].get("volumes", ())
+        )
+        finished = (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")
+        name = pod["metadata"]["name"]
+        return {"metadata": {"name": name}} if mounts and not finished and name != claim else None
+
+    return tuple(sorted(pod["metadata"]["name"] for pod in await env.kube.list("Pod", namespace, keep=name_if_user)))
+
+
+async def node_of_source(env: Env, restore: Object) -> str | None:
+    """Return the node of the local store that a Restore reads. Its Job must mount both that volume and the new one."""
+    place = (await source_of(Restore.model_validate(restore), env)).place
+    if place is None or (claim := store.claim(place)) is None:
+        return None
+    return node_of(await env.kube.get("PersistentVolumeClaim", restore["metadata"]["namespace"], claim))
+
+
+async def release_volume(env: Env, job: Object) -> None:
+    """Give a restore Job a TTL once its outcome is in the status. Even a finished Pod keeps a PVC from deletion."""
+    metadata, spec = job["metadata"], job["spec"]
+    if sqlite.VOLUME_LABEL in spec["template"]["metadata"]["labels"] and "ttlSecondsAfterFinished" not in spec:
+        ttl = {"spec": {"ttlSecondsAfterFinished": VOLUME_KEPT}}
+        with suppress(NotFound):
+            await env.kube.patch("Job", metadata["namespace"], metadata["name"], ttl)

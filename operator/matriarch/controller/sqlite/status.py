@@ -1,0 +1,96 @@
+"""Write the status of a SQLite cluster. A change of sizes alone is written every `syncIntervalMilliseconds`."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+from matriarch.controller.backup.context import OF_CLUSTER
+from matriarch.controller.backup.status import parse_time, rfc3339
+from matriarch.controller.cluster.status import own_fields, without_none, write
+from matriarch.controller.env import Env
+from matriarch.controller.sqlite.gather import SqliteView
+from matriarch.decide.cluster.volume_growth import size_text
+from matriarch.decide.conditions import conditions
+from matriarch.decide.sqlite.cluster import cluster_conditions, is_pod_ready
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.kube.client import Object
+from matriarch.resources import names, sqlite
+
+
+async def report(view: SqliteView, verdict: Verdict, env: Env) -> None:
+    """Write the status if it changed."""
+    b, now = view.blueprint, env.now()
+    before, wanted = own_fields(view.resource.get("status") or {}), _status(view, verdict, rfc3339(now))
+    reported = parse_time(before.get("reportedAt"))
+    fresh = reported is not None and now - reported < timedelta(milliseconds=b.defaults.sync_interval_milliseconds)
+    changed = _without_sizes(before) != _without_sizes(wanted)
+    if changed or (not fresh and before.get("sqlite") != wanted["sqlite"]):
+        await write(view.resource, wanted, env)
+    if changed:
+        env.enqueue(OF_CLUSTER, b.namespace, b.name)  # Backups may be waiting for the cluster
+
+
+def _without_sizes(status: Object) -> Object:
+    found = {key: value for key, value in status.items() if key != "reportedAt"}
+    found["sqlite"] = {key: value for key, value in status.get("sqlite", {}).items() if not key.endswith("Bytes")}
+    found["conditions"] = sorted(status.get("conditions") or (), key=lambda c: str(c["type"]))
+    return found
+
+
+def _status(view: SqliteView, verdict: Verdict, now: str) -> Object:
+    b, facts, ready = view.blueprint, view.facts, is_pod_ready(view.facts)
+    generation, previous = b.cluster.metadata.generation, (view.resource.get("status") or {}).get("conditions") or ()
+    instance = {
+        "name": facts.instance,
+        "role": "primary",
+        "state": "running" if ready else "waiting",
+        "ready": ready,
+        "node": (facts.pod.node if facts.pod is not None else "") or None,
+    }
+    status = {
+        "observedGeneration": generation,
+        "phase": "Ready" if verdict.standing is Readiness.READY else verdict.reason,
+        "conditions": conditions(previous, cluster_conditions(facts, verdict), generation, now),
+        "instances": int(facts.pod is not None),
+        "readyInstances": int(ready),
+        "primary": facts.instance if ready else None,
+        "instanceStatuses": [without_none(instance)],
+        "volumeSize": size_text(facts.claim.requested) if facts.claim is not None else None,
+        "selector": names.selector_text(b.name),
+        "systemIdentifier": view.identifier if facts.established or ready else None,
+        "effective": _effective(view),
+        "endpoints": {"secret": names.app_secret(b.name)},
+        "sqlite": _file(view),
+        "reportedAt": now,
+    }
+    return without_none(status)
+
+
+def _file(view: SqliteView) -> Object:
+    found: Object = {"claimName": view.facts.instance, "mountPath": sqlite.MOUNT_PATH}
+    if (report := view.facts.report) is not None:
+        found |= {
+            "version": report.version[:32],
+            "sizeBytes": report.size_bytes,
+            "freeBytes": report.free_bytes,
+            "checkedAt": report.checked_at,
+        }
+    return without_none(found)
+
+
+def _effective(view: SqliteView) -> Object:
+    defaults = view.blueprint.defaults
+    key = defaults.backup_keys.get(defaults.backup_store or "")
+    effective = {
+        "engine": defaults.engine,
+        "image": view.blueprint.image,
+        "healthCheck": {
+            "intervalMilliseconds": defaults.health_interval_milliseconds,
+            "timeoutMilliseconds": defaults.health_timeout_milliseconds,
+        },
+        "syncIntervalMilliseconds": defaults.sync_interval_milliseconds,
+        "deletionPolicy": defaults.deletion_policy,
+        "backupStore": defaults.backup_store,
+        "backupKeySecret": key.name if key is not None else None,
+    }
+    return without_none(effective)

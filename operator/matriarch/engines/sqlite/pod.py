@@ -1,0 +1,88 @@
+"""Entry point of a SQLite cluster's Pod. Controllers write this module's name into Pods.
+
+The process creates the database, watches it, and serves the newest report and the readiness probe over HTTP.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import logging
+import os
+import signal
+import socket
+import sys
+import threading
+import time
+from http import HTTPStatus
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+from matriarch.common.errors import MatriarchError
+from matriarch.common.jsonclass import encode
+from matriarch.decide.sqlite.report import PORT, READY_PATH, STATUS_PATH, Report
+from matriarch.engines.sqlite.pod_monitor import Monitor
+from matriarch.engines.sqlite.pod_volume import create_database
+
+log = logging.getLogger(__name__)
+
+POLL_INTERVAL = 2.0  # seconds
+
+
+class StatusServer(ThreadingHTTPServer):
+    """Serves `report`. An empty address means all addresses, of both IP families where the node has them."""
+
+    report: Report | None = None
+
+    def __init__(self, address: str) -> None:
+        super().__init__((address, PORT), _Handler, bind_and_activate=False)
+        self.socket.close()
+        both = not address and socket.has_dualstack_ipv6()
+        family = socket.AF_INET6 if both else socket.AF_INET
+        self.socket = socket.create_server((address, PORT), family=family, dualstack_ipv6=both)
+
+
+class _Handler(BaseHTTPRequestHandler):
+    server: StatusServer
+    timeout = 5
+
+    def do_GET(self) -> None:
+        report = self.server.report
+        if self.path not in (STATUS_PATH, READY_PATH):
+            self.send_error(HTTPStatus.NOT_FOUND)
+        elif report is None or (self.path == READY_PATH and report.fault is not None):
+            self.send_error(HTTPStatus.SERVICE_UNAVAILABLE)
+        else:
+            self.send_response(HTTPStatus.OK)
+            self.send_header("Content-Type", "application/json")
+            self.end_headers()
+            self.wfile.write(json.dumps(encode(report)).encode())
+
+    def log_message(self, *_: object) -> None:
+        """Log no requests: the probes alone would fill the log."""
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description="Watch the database file of a SQLite cluster.")
+    parser.add_argument("path", type=Path)
+    parser.add_argument("--create", action="store_true", help="create the database if its directory is missing")
+    arguments = parser.parse_args()
+    logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
+    monitor = Monitor(arguments.path)
+    # As PID 1, the process would ignore SIGTERM. It is safe to end at any point.
+    signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
+    if arguments.create:
+        try:
+            create_database(arguments.path)
+        except MatriarchError as error:
+            sys.exit(str(error))
+    server = StatusServer("")
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    log.info("watching %s", arguments.path)
+    while True:
+        server.report = monitor.poll()
+        time.sleep(POLL_INTERVAL)
+
+
+if __name__ == "__main__":
+    main()

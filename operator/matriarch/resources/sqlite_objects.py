@@ -1,0 +1,118 @@
+"""Build the PVC, the Pod and the Secret of a SQLite cluster."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+
+from matriarch.decide.sqlite import report
+from matriarch.resources import names, sqlite
+from matriarch.resources.blueprint import Blueprint, Object
+from matriarch.resources.claim import claim
+from matriarch.resources.pod import USER, container_resources, placement
+
+CONTAINER = "sqlite"
+IDENTIFIER = "matriarch.dev/system-identifier"
+"""Annotation on the PVC. It names the folder of the backups, so a cluster that adopts the volume continues there."""
+_REQUESTS = {"cpu": "10m", "memory": "48Mi"}
+_NAME_LABEL = {"app.kubernetes.io/name": "sqlite"}
+
+
+def claim_annotations(b: Blueprint, identifier: str, claim_uid: str) -> dict[str, str]:
+    """Return what the PVC records for the time after the DatabaseCluster is deleted.
+
+    The deletion policy counts only on the PVC with `claim_uid`. A copy that a backup tool has restored has another UID,
+    and is waiting for its DatabaseCluster.
+    """
+    return {
+        **names.KEPT,
+        names.ENGINE: "sqlite",
+        IDENTIFIER: identifier,
+        names.DELETION_POLICY: b.defaults.deletion_policy,
+        names.POLICY_OF: claim_uid,
+    }
+
+
+def new_claim(b: Blueprint, identifier: str) -> Object:
+    made = claim(b, sqlite.claim_name(b.name))
+    made["metadata"]["labels"] |= _NAME_LABEL
+    made["metadata"]["annotations"] = claim_annotations(b, identifier, "")
+    return made
+
+
+def app_secret(b: Blueprint) -> Object:
+    """Build the Secret with `DATABASE_URL`. Like the volume, it outlives the DatabaseCluster."""
+    metadata = b.metadata(names.app_secret(b.name), owned=False)
+    metadata["labels"] |= _NAME_LABEL
+    values = {"DATABASE_URL": sqlite.DATABASE_URL, "uri": sqlite.DATABASE_URL, "path": sqlite.DATABASE_PATH}
+    data = {key: base64.b64encode(value.encode()).decode() for key, value in values.items()}
+    return {"apiVersion": "v1", "kind": "Secret", "type": "Opaque", "metadata": metadata, "data": data}
+
+
+def pod(b: Blueprint, *, create_database: bool, prefer_node: str | None = None) -> Object:
+    """Build the Pod to create. Without `create_database`, it reports an empty volume instead of filling it."""
+    made = _pod(b)
+    made["metadata"]["annotations"][names.POD_HASH] = pod_hash(b)
+    if create_database:
+        made["spec"]["containers"][0]["command"].append("--create")
+    if prefer_node is not None:
+        node = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [prefer_node]}]}
+        preferred = [{"weight": 100, "preference": node}]
+        made["spec"]["affinity"]["nodeAffinity"] = {"preferredDuringSchedulingIgnoredDuringExecution": preferred}
+    return made
+
+
+def pod_hash(b: Blueprint) -> str:
+    """Hash everything whose change needs a new Pod."""
+    restart = b.cluster.metadata.annotations.get(names.RESTART, "")
+    text = json.dumps([_pod(b)["spec"], restart, b.cluster.spec.service_account_annotations], sort_keys=True)
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
+
+
+def _pod(b: Blueprint) -> Object:
+    instance = sqlite.claim_name(b.name)
+    metadata = b.metadata(instance, instance=instance)
+    metadata["labels"] |= _NAME_LABEL | names.NO_MESH
+    metadata["annotations"] = dict(names.NO_MESH_ANNOTATIONS)
+    spec = {
+        "serviceAccountName": names.backup_account(b.name),
+        "automountServiceAccountToken": False,
+        "enableServiceLinks": False,
+        "securityContext": {
+            "runAsNonRoot": True,
+            "runAsUser": USER,
+            "runAsGroup": USER,
+            "fsGroup": USER,
+            "fsGroupChangePolicy": "OnRootMismatch",
+            "seccompProfile": {"type": "RuntimeDefault"},
+        },
+        "containers": [_container(b)],
+        "volumes": [{"name": "tmp", "emptyDir": {}}],
+        **placement(b),
+    }
+    made = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+    sqlite.attach_volume(made, b.name)
+    return made
+
+
+def _container(b: Blueprint) -> Object:
+    return {
+        "name": CONTAINER,
+        "image": b.image,
+        "imagePullPolicy": "IfNotPresent",
+        "command": ["python", "-m", "matriarch.engines.sqlite.pod", sqlite.DATABASE_PATH],
+        "ports": [{"name": "status", "containerPort": report.PORT, "protocol": "TCP"}],
+        "readinessProbe": {
+            "httpGet": {"path": report.READY_PATH, "port": report.PORT},
+            "periodSeconds": 2,
+            "timeoutSeconds": 2,
+        },
+        "resources": container_resources(b, _REQUESTS),
+        "securityContext": {
+            "allowPrivilegeEscalation": False,
+            "readOnlyRootFilesystem": True,
+            "capabilities": {"drop": ["ALL"]},
+        },
+        "volumeMounts": [{"name": "tmp", "mountPath": "/tmp"}],  # noqa: S108 - an emptyDir private to this Pod
+    }
