@@ -224,7 +224,9 @@ def _blocked(facts: ClusterSnapshot) -> Verdict | None:
 
 def _lease_is_missing(facts: ClusterSnapshot) -> bool:
     """Return whether there is no Lease despite evidence of earlier data. Nothing may be initialized in that case."""
-    shown = any(i.claim is not None for i in facts.instances) or bool(facts.memory.system_identifier)
+    shown = any(i.claim is not None and not i.claim.sqlite for i in facts.instances) or bool(
+        facts.memory.system_identifier
+    )
     return facts.lease is None and not facts.lease_problem and shown
 
 

@@ -25,6 +25,7 @@ log = logging.getLogger(__name__)
 
 CHECK_INTERVAL = 3600.0  # seconds
 RECHECK_INTERVAL = 60.0  # seconds, after a check that failed
+BUSY_TIMEOUT = 1.0  # seconds
 _LISTED = 10  # replaced files in one report
 _RESTORE = "Restore in place with inPlace.skipSafetyBackup: true."
 
@@ -67,7 +68,7 @@ class Monitor:
         try:
             with (
                 maintenance_lock(self.path, self.stop, timeout=0),
-                database.open_database(self.path, stop=self.stop, busy_timeout=1) as connection,
+                database.open_database(self.path, stop=self.stop, busy_timeout=BUSY_TIMEOUT) as connection,
             ):
                 try:
                     connection.drop_modules(None)  # virtual tables may need the application's tokenizer

@@ -1,0 +1,107 @@
+"""The Backups, BackupSchedules and Restores of a SQLite cluster against a real API server."""
+
+from __future__ import annotations
+
+import pytest
+
+from matriarch.common.reasons import Reason
+from matriarch.jobs.result import Result
+from matriarch.kube.client import Object
+from matriarch.resources import sqlite
+from tests.apiserver.backup_world import S3, World, backup_result, begun, condition, task
+from tests.apiserver.sqlite_world import create, get, reconcile, start_pod
+
+RESTORED = Result(ok=True, task="restore", reason=Reason.COMPLETED, message="Done.")
+FILE = "backup-2026-03-01T02:00:00.000Z-k3vq7m2xw4.{}.gz.enc"
+STORE = {"store": {"s3": S3["s3"]}}
+
+
+@pytest.fixture(autouse=True)
+async def notes(world: World) -> None:
+    await world.credentials()
+    await create(world)
+
+
+async def complete(world: World, name: str) -> Object:
+    """Finish the Job of a Backup that has begun, and return the Backup."""
+    backup = await world.look("Backup", name)
+    await world.finish(await get(world, "Job", backup["status"]["job"]), backup_result(backup["status"]["backupName"]))
+    return await world.look("Backup", name)
+
+
+async def restore(world: World, source: Object, target: str = "notes", **spec: object) -> Object:
+    await world.make("Restore", "undo", {"source": source, "target": {"cluster": target}, **spec})
+    return await world.look("Restore", "undo")
+
+
+async def verified(world: World, file: str) -> Object:
+    await world.finish((await world.jobs("verify"))[0], backup_result(file, task="verify"))
+    return await world.look("Restore", "undo")
+
+
+def claims(job: Object) -> list[str]:
+    volumes = job["spec"]["template"]["spec"]["volumes"]
+    return [v["persistentVolumeClaim"]["claimName"] for v in volumes if "persistentVolumeClaim" in v]
+
+
+async def test_a_backup_mounts_the_volume_and_records_nothing_of_postgresql(world: World) -> None:
+    _, job = await begun(world, cluster="notes")
+    assert (task(job).sqlite_file, task(job).server, claims(job)) == (sqlite.DATABASE_PATH, None, ["notes-1"])
+    status = (await complete(world, "by-hand"))["status"]
+    assert (status["phase"], status["backupName"].endswith(".db.gz.enc")) == ("Complete", True)
+    assert not {"lsn", "timeline", "postgresVersion"} & set(status)
+
+
+@pytest.mark.parametrize("option", [{"method": "physical"}, {"format": "directory"}], ids=str)
+async def test_postgresqls_backup_options_are_refused(world: World, option: Object) -> None:
+    await world.make("Backup", "by-hand", {"cluster": "notes", **option})
+    assert condition(await world.look("Backup", "by-hand"), "Failed") == ("True", "UnsupportedByEngine")
+    await world.make("BackupSchedule", "nightly", {"cluster": "notes", "cron": "0 2 * * *", **option})
+    assert condition(await world.look("BackupSchedule", "nightly"), "Stalled") == ("True", "InvalidSchedule")
+    assert await world.jobs() == []
+
+
+async def test_the_safety_backup_waits_until_no_pod_mounts_the_volume(world: World) -> None:
+    await world.make("Pod", "application", (await get(world, "Pod", "notes-1"))["spec"])
+    await restore(world, STORE, inPlace={"confirm": "notes"})
+    assert condition(await verified(world, FILE.format("db")), "Ready") == ("False", "DatabaseInUse")
+    assert await world.kube.list("Backup", world.namespace) == []
+
+    await world.kube.delete("Pod", world.namespace, "application")
+    await complete(world, (await world.look("Restore", "undo"))["status"]["safetyBackup"])
+    await world.look("Restore", "undo")
+    (job,) = await world.jobs("restore")
+    assert claims(job) == ["notes-1"]
+    await world.finish(job, RESTORED)
+    assert condition(await world.look("Restore", "undo"), "Complete") == ("True", "Complete")
+    assert "ttlSecondsAfterFinished" in (await world.jobs("restore"))[0]["spec"]
+
+
+async def test_a_new_cluster_from_a_store_gets_its_secret_after_its_data(world: World) -> None:
+    await restore(world, STORE, "copy")
+    await verified(world, FILE.format("db"))
+    assert (await reconcile(world, "copy"))["spec"] == {"engine": "sqlite", "storage": {"size": "2Gi"}}
+    await start_pod(world, "copy")
+    assert condition(await reconcile(world, "copy"), "Ready") == ("False", "Restoring")
+    assert await world.kube.get("Secret", world.namespace, "copy-app") is None
+
+    await world.look("Restore", "undo")
+    await world.finish((await world.jobs("restore"))[0], RESTORED)
+    await world.look("Restore", "undo")
+    assert condition(await reconcile(world, "copy"), "Ready") == ("True", "AllInstancesReady")
+    assert await world.kube.get("Secret", world.namespace, "copy-app") is not None
+
+
+@pytest.mark.parametrize(("target", "extension"), [("notes", "sql"), ("orders", "db")])
+async def test_a_backup_of_the_other_engine_is_refused(world: World, target: str, extension: str) -> None:
+    await world.cluster("orders")
+    await restore(world, STORE, target, inPlace={"confirm": target})
+    assert condition(await verified(world, FILE.format(extension)), "Failed") == ("True", "WrongEngine")
+    assert await world.kube.list("Backup", world.namespace) == []
+
+
+async def test_a_recovery_target_is_refused(world: World) -> None:
+    await begun(world, cluster="notes")
+    await complete(world, "by-hand")
+    found = await restore(world, {"backup": {"name": "by-hand"}}, "copy", recoveryTarget={"to": "latest"})
+    assert condition(found, "Failed") == ("True", "UnsupportedByEngine")
