@@ -49,9 +49,9 @@ def compare(store: Store, opened: OpenedManifest, path: Path, tracker: ProgressT
 
 
 def _read_contents(connection: apsw.Connection, tracker: ProgressTracker) -> _Contents:
-    objects = connection.execute(
-        "SELECT type, name, sql, rootpage FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'"
-    ).fetchall()
+    objects = list(
+        connection.execute("SELECT type, name, sql, rootpage FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'")
+    )
     # Shadow tables are included, because they hold the data of virtual tables.
     names = [name for kind, name, _, root in objects if kind == "table" and root]
     tracker.step("Comparing", tables_total=len(names))

@@ -100,7 +100,7 @@ def is_empty(connection: apsw.Connection) -> bool:
 
 def table_names(connection: apsw.Connection) -> list[str]:
     """Return the user's tables, without SQLite's own, virtual tables, and the shadow tables of FTS and R*Tree."""
-    tables = connection.execute("SELECT name, rootpage FROM sqlite_schema WHERE type = 'table'").fetchall()
+    tables = list(connection.execute("SELECT name, rootpage FROM sqlite_schema WHERE type = 'table'"))
     shadows = {f"{name}_{suffix}" for name, root in tables if not root for suffix in _SHADOW_SUFFIXES}
     return sorted(name for name, root in tables if root and name not in shadows and not name.startswith("sqlite_"))
 
