@@ -138,7 +138,9 @@ def _store_copy(
     dek, encryption = None, None
     if task.encryption and request.key is not None:
         dek = Dek.generate()
-        encryption = Encryption(suite=SUITE, dek=dek.id, slots=(request.key.wrap(dek),))
+        encryption = Encryption(
+            suite=SUITE, dek=dek.id, slots=(manifest_reader.wrap_for_store(store, request.key, dek),)
+        )
     codec: Literal["none", "gzip"] = "gzip" if task.compression else "none"
     file = name.file(compressed=task.compression, encrypted=task.encryption, sqlite=True)
     key, origin = f"logical/{file}", _origin(request.cluster)
