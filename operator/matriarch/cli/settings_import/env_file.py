@@ -1,0 +1,142 @@
+"""Parse `.env` files as dotenv libraries, shells and Windows editors write them. Pure.
+
+Only BACKUP_* and REPLICATION_* lines must be valid, because the rest of the file belongs to the application. Messages
+name the line and never quote it, since it may hold a secret.
+"""
+
+from __future__ import annotations
+
+import codecs
+import json
+import re
+from collections import ChainMap
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+
+from matriarch.cli.settings_import.settings import PREFIXES, bad_value
+
+_ASSIGNMENT = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?([A-Za-z_][\w.-]*)[^\S\n]*(?:=|:(?=\s))([^\S\n]*)")
+_END = r"[^\S\n]*;?[^\S\n]*(?:#.*)?$"
+_QUOTED = {
+    '"': re.compile(r'"((?:[^"\\]|\\[\s\S])*)"' + _END, re.MULTILINE),
+    "'": re.compile(r"'([^']*)'" + _END, re.MULTILINE),
+    "`": re.compile(r"`([^`]*)`" + _END, re.MULTILINE),
+    "\u201c": re.compile("\u201c([^\u201d]*)\u201d" + _END, re.MULTILINE),  # typographic quotes
+    "\u2018": re.compile("\u2018([^\u2019]*)\u2019" + _END, re.MULTILINE),
+}
+_JSON_START = re.compile(r"[\"]?(?=\[\s*[{\]])")
+_SUBSTITUTION = re.compile(r"\\(?P<escaped>[\"\\$n])|\$\{(?P<name>\w+)(?::?-(?P<default>[^}]*))?\}|\$[({]")
+_UNDECODABLE = re.compile("[\0\ufffd]")
+
+
+@dataclass(frozen=True, slots=True)
+class _Assignment:
+    line: int
+    name: str
+    value: str | None  # None if it cannot be parsed
+    quote: str = ""
+
+
+def parse_env_files(
+    files: Iterable[tuple[str, bytes]], environment: Mapping[str, str]
+) -> tuple[dict[str, str], list[str]]:
+    """Return the BACKUP_* and REPLICATION_* variables in the named contents, and warnings. The last value wins.
+
+    `${NAME}` is replaced from earlier lines, then from `environment`. Raises Refused (BadValue).
+    """
+    variables: dict[str, str] = {}
+    warnings = []
+    for path, content in files:
+        for found in _assignments(_decode(content)):
+            name = found.name.upper() if found.name.upper().startswith(PREFIXES) else found.name
+            where = f"{path}, line {found.line}"
+            value = _expand(found, ChainMap(variables, dict(environment)))
+            if name.startswith(PREFIXES):
+                _require_value(found, value, f"{where}: {name}")
+                if variables.get(name, value) != value:
+                    warnings.append(f"{where} overrides an earlier value of {name}.")
+                if not found.quote and "#" in (found.value or ""):
+                    warnings.append(
+                        f"{where}: the # in {name} is part of the value. A comment needs a space before it."
+                    )
+            if value is not None:
+                variables[name] = value
+    return {name: value for name, value in variables.items() if name.startswith(PREFIXES)}, warnings
+
+
+def _require_value(found: _Assignment, value: str | None, what: str) -> None:
+    if found.value is None:
+        raise bad_value(f"{what} cannot be read. Write NAME=VALUE, and close any quote at the end of the value.")
+    if value is None:
+        raise bad_value(
+            f"{what} refers to an unset variable or runs a command. Write the value itself, in single quotes if it "
+            "contains a $."
+        )
+    if _UNDECODABLE.search(value):
+        raise bad_value(f"{what} is not valid UTF-8. Save the file as UTF-8.")
+
+
+def _decode(content: bytes) -> str:
+    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        encoding = "utf-16"
+    elif 0 in content[:2]:
+        encoding = "utf-16-be" if content[0] == 0 else "utf-16-le"
+    else:
+        encoding = "utf-8"
+    # Files that were joined with `cat` have byte order marks in the middle.
+    return re.sub("\r\n?", "\n", content.decode(encoding, "replace").replace("\ufeff", ""))
+
+
+def _assignments(text: str) -> Iterator[_Assignment]:
+    start, line = 0, 1
+    while start < len(text):
+        end = _line_end(text, start)
+        if match := _ASSIGNMENT.match(text, start):
+            value, quote, end = _read_value(text, match.end(), after_space=bool(match[2]))
+            yield _Assignment(line, match[1], value, quote)
+        elif setting := re.match(r"[^#]*?\b((?:BACKUP|REPLICATION)_\w+)", text[start:end]):
+            yield _Assignment(line, setting[1], None)
+        line += text.count("\n", start, end) + 1
+        start = end + 1
+
+
+def _read_value(text: str, start: int, *, after_space: bool) -> tuple[str | None, str, int]:
+    """Return the value that begins at `start`, its quote character, and the end of its last line."""
+    quote, end = text[start : start + 1], _line_end(text, start)
+    if quote in _QUOTED and (match := _QUOTED[quote].match(text, start)):
+        return match[1], quote, match.end()
+    if match := _JSON_START.match(text, start):  # A JSON list, without quotes or with unescaped ones inside.
+        try:
+            _, json_end = json.JSONDecoder().raw_decode(text, match.end())
+        except (ValueError, RecursionError):
+            return None, "", end
+        return text[match.end() : json_end], "'", _line_end(text, json_end)
+    if quote in _QUOTED:
+        return None, "", end
+    if after_space and quote == "#":
+        return "", "", end
+    return re.split(r"\s#", text[start:end], maxsplit=1)[0].strip(), "", end
+
+
+def _line_end(text: str, start: int) -> int:
+    end = text.find("\n", start)
+    return len(text) if end < 0 else end
+
+
+def _expand(found: _Assignment, variables: Mapping[str, str]) -> str | None:
+    """Resolve escapes and references. Return None if that is impossible, so that no reference becomes a passphrase."""
+    if found.value is None or found.quote not in ("", '"'):
+        return found.value
+
+    def substitute(match: re.Match[str]) -> str:
+        if escaped := match["escaped"]:
+            return escaped.replace("n", "\n") if found.quote else match[0]
+        value: str | None = variables.get(match["name"] or "") or match["default"]
+        return variables[match["name"] or ""] if value is None else value
+
+    try:
+        if whole := re.fullmatch(r"\$([A-Za-z_]\w*)", found.value):
+            return variables[whole[1]]
+        return _SUBSTITUTION.sub(substitute, found.value)
+    except KeyError:
+        return None

@@ -1,0 +1,103 @@
+"""Translate REPLICATION_* variables into a cluster's `instances` and `replication`. Pure."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from matriarch.cli.settings_import.settings import Object, Settings, bad_value, quoted
+
+NAMES = frozenset(
+    f"REPLICATION_{name}"
+    for name in (
+        "ENABLED", "MODE", "SYNC_INTERVAL", "CONFLICT_RESOLUTION", "NODES", "HEALTH_CHECK", "HEALTH_INTERVAL",
+        "HEALTH_TIMEOUT",
+    )
+)  # fmt: skip
+_PRIMARY_ROLES, _REPLICA_ROLES = ("master", "primary"), ("slave", "replica", "standby", "secondary")
+_MAX_INSTANCES = 9
+
+
+def translate_replication(cluster: str, settings: Settings) -> Object:
+    """Return the fields of the cluster's spec. They are empty if the replication mode has no equivalent."""
+    untranslated = settings.notes.untranslated
+    if not settings.is_on("REPLICATION_ENABLED"):
+        if others := [name for name in settings.names("REPLICATION_") if name in NAMES - {"REPLICATION_ENABLED"}]:
+            untranslated.append(f"{', '.join(others)}: REPLICATION_ENABLED is off.")
+        return {"instances": 1}
+    mode = settings.text("REPLICATION_MODE", "primary-replica")
+    if mode.lower().replace("_", "-") not in ("primary-replica", "master-slave"):
+        untranslated.append(
+            f"All REPLICATION_* settings: the mode must be primary-replica (master-slave), not {quoted(mode)}."
+        )
+        return {}
+    if "REPLICATION_CONFLICT_RESOLUTION" in settings.given:
+        untranslated.append("REPLICATION_CONFLICT_RESOLUTION: only the primary accepts writes, so none conflict.")
+    if not settings.is_on("REPLICATION_HEALTH_CHECK"):
+        untranslated.append("REPLICATION_HEALTH_CHECK: health checks cannot be turned off.")
+    sync = settings.number("REPLICATION_SYNC_INTERVAL", 30_000, 1000, 3_600_000, "milliseconds")
+    interval = settings.number("REPLICATION_HEALTH_INTERVAL", 10_000, 1000, 600_000, "milliseconds")
+    timeout = settings.number(
+        "REPLICATION_HEALTH_TIMEOUT", min(5000, interval), 100, min(60_000, interval), "milliseconds"
+    )
+    replication: Object = {
+        "mode": "primary-replica",
+        "syncIntervalMilliseconds": sync,
+        "healthCheck": {"intervalMilliseconds": interval, "timeoutMilliseconds": timeout},
+    }
+    if "REPLICATION_NODES" not in settings.given:
+        settings.notes.defaulted.append("REPLICATION_NODES is not set, so it does not set the number of instances.")
+        return {"replication": replication}
+    nodes = _parse_nodes(settings.given["REPLICATION_NODES"])
+    instances = {f"{cluster}-{number}": node for number, node in enumerate(nodes, start=1)}
+    for instance, node in instances.items():
+        if left_out := [name for name in node if name not in ("id", "role", "priority")]:
+            untranslated.append(
+                f"REPLICATION_NODES: {', '.join(map(quoted, left_out))} of node {quoted(str(node.get('id', '')))}. "
+                f"It becomes the new instance {instance}; no data is copied from it (see docs/import.md)."
+            )
+    if priorities := _priorities(instances):
+        replication["priorities"] = priorities
+    return {"instances": len(nodes), "replication": replication}
+
+
+def _parse_nodes(text: str) -> list[Object]:
+    """Return the nodes with numeric priorities, the primary first."""
+    try:
+        nodes = json.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise bad_value(f"REPLICATION_NODES is not valid JSON ({error}). Fix it and try again.") from None
+    if not (isinstance(nodes, list) and 1 <= len(nodes) <= _MAX_INSTANCES and all(isinstance(n, dict) for n in nodes)):
+        raise bad_value(f'REPLICATION_NODES must list 1 to {_MAX_INSTANCES} objects, such as [{{"role": "master"}}].')
+    for number, node in enumerate(nodes, start=1):
+        node["role"] = str(node.get("role", "replica")).lower()
+        if node["role"] not in (*_PRIMARY_ROLES, *_REPLICA_ROLES):
+            raise bad_value(f"The role of node {number} in REPLICATION_NODES must be master or slave.")
+        if (priority := node.pop("priority", None)) is not None:
+            if not re.fullmatch(r"-?\d{1,9}", str(priority)):
+                raise bad_value(f"The priority of node {number} in REPLICATION_NODES must be a whole number.")
+            node["priority"] = int(priority)
+    if sum(node["role"] in _PRIMARY_ROLES for node in nodes) > 1:
+        raise bad_value("REPLICATION_NODES has several masters, but this mode has one. Make the others slaves.")
+    return sorted(nodes, key=lambda node: node["role"] not in _PRIMARY_ROLES)
+
+
+def _priorities(instances: Mapping[str, Object]) -> list[Object]:
+    """Reverse the order, because a higher priority wins here. All stay above 100, the default of other instances."""
+    given = {instance: node["priority"] for instance, node in instances.items() if "priority" in node}
+    worst_first = sorted(set(given.values()), reverse=True)
+    return [{"instance": name, "priority": 110 + 10 * worst_first.index(value)} for name, value in given.items()]
+
+
+def fit_to_cluster(change: Object, existing: Mapping[str, Any]) -> tuple[Object, list[str]]:
+    """Return the part of `change` that is safe for an existing cluster's spec, and notes about the rest."""
+    if existing.get("engine") == "sqlite" and change:
+        kept = {k: v for k, v in change.get("replication", {}).items() if k not in ("mode", "priorities")}
+        return {"replication": kept} if kept else {}, ["The replication mode and nodes: SQLite has no replicas."]
+    count = existing.get("instances", 1)
+    if change.get("instances", count) < count:
+        note = f"instances: {change['instances']}. The cluster keeps its {count}: an import never removes instances."
+        return {name: value for name, value in change.items() if name != "instances"}, [note]
+    return change, []

@@ -1,0 +1,72 @@
+"""Typed access to the imported variables, with a record of what was defaulted or left out."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from matriarch.common.errors import Refused
+
+Object = dict[str, Any]
+
+PREFIXES = ("BACKUP_", "REPLICATION_")
+_BOOLEANS = {"true": True, "1": True, "yes": True, "on": True, "false": False, "0": False, "no": False, "off": False}
+
+
+@dataclass(slots=True)
+class Notes:
+    """What the user should know about a translation. No entry contains a secret."""
+
+    defaulted: list[str] = field(default_factory=list)
+    untranslated: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+
+class Settings:
+    """The variables. An empty one counts as unset. The accessors raise Refused (BadValue) for an invalid value."""
+
+    def __init__(self, variables: Mapping[str, str]) -> None:
+        self.given = {name: v.strip() for name, v in variables.items() if name.startswith(PREFIXES) and v.strip()}
+        self.notes = Notes()
+
+    def names(self, prefix: str) -> list[str]:
+        return sorted(name for name in self.given if name.startswith(prefix))
+
+    def text(self, name: str, default: str) -> str:
+        if name not in self.given:
+            self.notes.defaulted.append(f"{name}={default}")
+        return self.given.get(name, default)
+
+    def matching(self, name: str, pattern: str, expected: str) -> str | None:
+        value = self.given.get(name)
+        if value is not None and not re.fullmatch(pattern, value):
+            raise bad_value(f"{name} must be {expected}, not {quoted(value)}.")
+        return value
+
+    def is_on(self, name: str) -> bool:
+        value = self.text(name, "true")
+        if value.lower() not in _BOOLEANS:
+            raise bad_value(f"{name} must be true or false, not {quoted(value)}.")
+        return _BOOLEANS[value.lower()]
+
+    def number(self, name: str, default: int, least: int, most: int, unit: str) -> int:
+        value = self.text(name, str(default))
+        if not (value.isdecimal() and len(value) < 20 and least <= int(value) <= most):
+            raise bad_value(f"{name} must be a number of {unit} from {least} to {most}, not {quoted(value)}.")
+        return int(value)
+
+
+def quoted(value: str) -> str:
+    """Quote a value for a message, unless it may contain another setting or the credentials of a URL."""
+    return repr(value) if len(value) <= 80 and not re.search(r"[=\n{]|.@", value) else "the given value"
+
+
+def bad_value(message: str) -> Refused:
+    return Refused(message, reason="BadValue")
+
+
+def manifest(kind: str, name: str, **content: Any) -> Object:
+    version = "v1" if kind == "Secret" else "matriarch.dev/v1alpha1"
+    return {"apiVersion": version, "kind": kind, "metadata": {"name": name}, **content}
