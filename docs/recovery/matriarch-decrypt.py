@@ -11,6 +11,7 @@
                                                                            directory format OUT/before.sql
                                                                            and OUT/DATABASE/
                                                                          physical → OUT is a data directory
+                                                                         SQLite   → OUT/backup.db
     python3 matriarch-decrypt.py wal     KEY store OUT                 extract the WAL archive into OUT
     python3 matriarch-decrypt.py object  KEY FILE  > plain             decrypt one object without decompressing it
     python3 matriarch-decrypt.py bundle  BUNDLE                        show the contents of a recovery bundle
@@ -134,7 +135,7 @@ class Passphrase:
     id = "passphrase"
 
     def __init__(self, line):
-        self.text = unicodedata.normalize("NFC", line.lstrip().removeprefix("passphrase:").strip())
+        self.text = unicodedata.normalize("NFC", " ".join(line.lstrip().removeprefix("passphrase:").split()))
         # Exactly 32 bytes are a raw key, even with the prefix, so another spelling may have been used as one.
         lines = [text + end for text in (line, line.rstrip(), f"passphrase:{self.text}") for end in ("", "\n", "\r\n")]
         spellings = [text.encode(encoding) for text in lines for encoding in ("utf-8", "utf-8-sig", "utf-16")]
@@ -400,8 +401,10 @@ def chain(found):
 
 
 def restore_logical(store, manifest, out):
-    """Write OUT/backup.sql or the files of the directory format. If `out` is None, only verify them."""
+    """Write OUT/backup.sql, OUT/backup.db or the directory format's files. If `out` is None, only verify them."""
     body = manifest["body"]
+    if body.get("sqlite") is not None:
+        return write_object(store, manifest, body["object"], out and out / "backup.db")
     if body.get("directory") is None:
         return write_object(store, manifest, body["object"], out and out / "backup.sql")
     size = write_object(store, manifest, body["object"], out and out / "before.sql")
@@ -861,7 +864,8 @@ def run(given):
         for manifest in reversed(found):
             body = manifest["body"] or {"finished": "?", "kind": "?", "name": manifest["name"]}
             state = manifest["error"] or ("authentic, Suspect: damaged pages" if suspect(manifest) else "authentic")
-            print(f"{body['finished']}  {body['kind']:8}  {body['name']}  {state}")
+            kind = "sqlite" if body.get("sqlite") else body["kind"]
+            print(f"{body['finished']}  {kind:8}  {body['name']}  {state}")
     elif given.what == "backup":
         manifest = choose(found, given.id, given.accept_suspect)
         try:

@@ -43,6 +43,7 @@ What you need: this file, its passphrase (or the private key it is sealed for), 
 4. A logical backup, into any new server:
    python3 matriarch-decrypt.py backup BUNDLE store sql --id ID
    psql -X -v ON_ERROR_STOP=1 -d postgres -f sql/backup.sql
+   For SQLite, the first of these commands writes the database file, sql/backup.db.
    A physical one, with the archived WAL after it:
    python3 matriarch-decrypt.py wal    BUNDLE store wal
    python3 matriarch-decrypt.py backup BUNDLE store data --id ID --wal wal

@@ -81,15 +81,15 @@ def read_line(content: bytes, *, origin: str) -> str | None:
     except UnicodeDecodeError:
         problem = "is not valid UTF-8. Save it as UTF-8"
     else:
-        if len(text_of(line).splitlines()) == 1:
+        if text_of(line) and len(line.strip().splitlines()) == 1:
             return line
         problem = f"must be one line of text after `{PREFIX}`"
     raise Refused(f"{origin} contains a passphrase that {problem}.", reason=Reason.BAD_KEY)
 
 
 def text_of(line: str) -> str:
-    """Return the passphrase in a line. Surrounding spaces and the way that accents were typed make no difference."""
-    return unicodedata.normalize("NFC", line.lstrip().removeprefix(PREFIX).strip())
+    """Return the passphrase in a line. The way that spaces and accents were typed makes no difference."""
+    return unicodedata.normalize("NFC", " ".join(line.lstrip().removeprefix(PREFIX).split()))
 
 
 def spellings(line: str) -> set[bytes]:

@@ -53,7 +53,10 @@ def opens(key: Kek, *slots: dict[str, str]) -> bool:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-@pytest.mark.parametrize("text", [LINE + "\r\n", f"\n {LINE} \n\n", LINE.replace(":", ": ").replace("é", "e\u0301")])
+@pytest.mark.parametrize(
+    "text",
+    [LINE + "\r\n", LINE.replace(" ", "\u00a0 "), f"\n {LINE} \n\n", LINE.replace(":", ": ").replace("é", "e\u0301")],
+)
 def test_the_way_of_saving_makes_no_difference(text: str, encoding: str) -> None:
     assert opens(parse(text, encoding), parse(LINE).wrap(DEK))
 
