@@ -7,21 +7,25 @@ PostgreSQL afterwards.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from matriarch.common.progress import ProgressTracker
 from matriarch.engines.postgresql.server import Session
 from matriarch.move import datetimes, target
-from matriarch.move.conversion import converter_for
+from matriarch.move.columns import convert_column
+from matriarch.move.conversion import ColumnType, converter_for
 from matriarch.move.copy_format import Checksum, encode_rows
 from matriarch.move.findings import Findings, Key, Notice, Problem
 from matriarch.move.plan import TablePlan
-from matriarch.move.source import Row, Source
+from matriarch.move.source import Source
+from matriarch.move.target import TargetColumn
 from matriarch.move.values import ConversionError, Value
 
-_BATCH_BYTES = 1 << 20  # A batch costs one round trip for each column that the server parses.
+_BATCH_BYTES = 512 << 10  # A batch costs one round trip for each column that the server parses.
 
+_Columns = Mapping[str, Sequence[Value | None]]
 _Reject = Callable[[int, Problem, str], None]  # reports the value at a position in the batch
 
 
@@ -39,10 +43,10 @@ class Check:
         dates = {name: _DateSurvey() for name, column in plan.columns.items() if column.type.name in datetimes.TYPES}
         for batch in self.source.read_batches(plan.name, selected, large=plan.large_columns, batch_bytes=_BATCH_BYTES):
             values = dict(zip(selected, zip(*batch, strict=True), strict=False))
-            texts = [
-                await self._convert(plan, name, values[name], self._rejecter(plan, name, selected, batch))
-                for name in plan.columns
-            ]
+            texts = []
+            for name, column in plan.columns.items():
+                reject = partial(self._reject, plan, name, values)
+                texts.append(await self._convert(column, values[name], reject, as_printed=with_checksum))
             for name, survey in dates.items():
                 survey.add(values[name])
             if with_checksum:
@@ -56,40 +60,36 @@ class Check:
                 self.findings.add(notice, plan.name, name, message)
         return checksum
 
-    def _rejecter(self, plan: TablePlan, column: str, selected: list[str], batch: list[Row]) -> _Reject:
-        def reject(position: int, problem: Problem, message: str) -> None:
-            key = {name: batch[position][selected.index(name)] for name in plan.source.key}
-            self.findings.add(problem, plan.name, column, message, key)
-
-        return reject
+    def _reject(
+        self, plan: TablePlan, column: str, batch: _Columns, position: int, problem: Problem, message: str
+    ) -> None:
+        self.findings.add(
+            problem, plan.name, column, message, {name: batch[name][position] for name in plan.source.key}
+        )
 
     async def _convert(
-        self, plan: TablePlan, name: str, values: Sequence[Value | None], reject: _Reject
-    ) -> list[str | None]:
-        """Return one column of a batch as PostgreSQL will print it, with None in place of a rejected value."""
-        column = plan.columns[name]
-        convert = converter_for(column.type)
-        try:
-            texts = [None if value is None else convert(value) for value in values]
-        except ConversionError:
-            texts = [None] * len(values)
-            for position, value in enumerate(values):
-                try:
-                    texts[position] = None if value is None else convert(value)
-                except ConversionError as error:
-                    reject(position, error.problem, str(error))
-        if column.not_null and None in values:
+        self, column: TargetColumn, values: Sequence[Value | None], reject: _Reject, *, as_printed: bool
+    ) -> Iterable[str | None]:
+        """Return the texts of one column of a batch, with None in place of a rejected value."""
+        if column.not_null and not all(values):
             for position, value in enumerate(values):
                 if value is None:
                     reject(position, Problem.NULL_NOT_ALLOWED, "the value is NULL, but the column is NOT NULL")
-        if not column.type.parsed_by_server:
-            return texts
+        try:
+            texts = convert_column(column.type, values)
+        except ConversionError:
+            texts = list(_convert_each(column.type, values, reject))
+        if column.type.validated_by_server or (as_printed and column.type.parsed_by_server):
+            return await self._parse_on_server(column.type, list(texts), reject)
+        return texts
+
+    async def _parse_on_server(self, kind: ColumnType, texts: list[str | None], reject: _Reject) -> list[str | None]:
         distinct = [text for text in set(texts) if text is not None]
-        printed = dict(zip(distinct, await target.parse_values(self.session, column.type, distinct), strict=True))
+        printed = dict(zip(distinct, await target.parse_values(self.session, kind, distinct), strict=True))
         if None in printed.values():
             for position, text in enumerate(texts):
                 if text is not None and printed[text] is None:
-                    reject(position, Problem.INVALID_VALUE, f"PostgreSQL does not accept it as {column.type.sql}")
+                    reject(position, Problem.INVALID_VALUE, f"PostgreSQL does not accept it as {kind.sql}")
         return [None if text is None else printed[text] for text in texts]
 
     def check_constraints(self, plan: TablePlan, plans: Sequence[TablePlan]) -> None:
@@ -112,6 +112,16 @@ class Check:
     def _report(self, problem: Problem, plan: TablePlan, columns: list[str], message: str, keys: Iterator[Key]) -> None:
         for key in keys:
             self.findings.add(problem, plan.name, ",".join(columns), message, key)
+
+
+def _convert_each(kind: ColumnType, values: Sequence[Value | None], reject: _Reject) -> Iterator[str | None]:
+    convert = converter_for(kind)
+    for position, value in enumerate(values):
+        try:
+            yield None if value is None else convert(value)
+        except ConversionError as error:
+            reject(position, error.problem, str(error))
+            yield None
 
 
 class _DateSurvey:

@@ -21,7 +21,7 @@ from matriarch.move.values import ConversionError, InvalidText, Value, wrong_typ
 
 Converter = Callable[[Value], str]
 
-_INTEGER_BITS = {"int2": 16, "int4": 32, "int8": 64}
+INTEGER_BITS = {"int2": 16, "int4": 32, "int8": 64}
 _INTEGER = re.compile(r"0|-?[1-9][0-9]{0,30}")
 _NUMBER = re.compile(r"[-+]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][-+]?[0-9]{1,3})?")
 _STRING_TYPES = ("text", "varchar", "bpchar")
@@ -40,20 +40,25 @@ class ColumnType:
 
     @property
     def parsed_by_server(self) -> bool:
-        """Whether only PostgreSQL can tell if a converted value is valid, and how it prints it."""
-        exact = (*_INTEGER_BITS, *_STRING_TYPES, *datetimes.TYPES, "bool", "bytea", "numeric", "enum")
+        """Whether PostgreSQL may print a converted value differently."""
+        exact = (*INTEGER_BITS, *_STRING_TYPES, *datetimes.TYPES, "bool", "bytea", "numeric", "enum")
         return self.domain or self.name not in exact
+
+    @property
+    def validated_by_server(self) -> bool:
+        """Whether PostgreSQL may still reject a converted value."""
+        return self.parsed_by_server and (self.domain or self.name not in ("float4", "float8"))
 
     @property
     def is_small(self) -> bool:
         """Whether a valid value takes only a few bytes."""
-        return self.name in (*_INTEGER_BITS, *datetimes.TYPES, "bool", "float4", "float8")
+        return self.name in (*INTEGER_BITS, *datetimes.TYPES, "bool", "float4", "float8")
 
 
 def converter_for(target: ColumnType) -> Converter:
     name, modifier = target.name, target.modifier
-    if name in _INTEGER_BITS:
-        return _integer_converter(_INTEGER_BITS[name])
+    if name in INTEGER_BITS:
+        return _integer_converter(INTEGER_BITS[name])
     if name in datetimes.TYPES:
         return datetimes.converter_for(name, digits=6 if modifier < 0 else modifier)
     if name in _STRING_TYPES and modifier >= 0:

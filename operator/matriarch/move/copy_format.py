@@ -2,30 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass, field
+from typing import Any
 
 # Exactly the characters that COPY TO escapes, so that a row has the same bytes in both directions.
 _ESCAPES = (("\\", "\\\\"), ("\n", "\\n"), ("\r", "\\r"), ("\t", "\\t"), ("\b", "\\b"), ("\f", "\\f"), ("\v", "\\v"))
 
 
-def encode_rows(columns: Sequence[Sequence[str | None]]) -> bytes:
+def encode_rows(columns: Iterable[Iterable[str | None]]) -> bytes:
     """Encode one or more rows, given column by column. No value may contain NUL."""
     lines = list(map("\t".join, zip(*map(_escape, columns), strict=True)))
     lines.append("")
     return "\n".join(lines).encode()
 
 
-def _escape(values: Sequence[str | None]) -> list[str]:
+def _escape(column: Iterable[str | None]) -> list[str]:
+    values: list[Any] = list(column)
+    has_nulls = not all(values) and None in values
     # Escaping a whole column at once is faster than escaping each value.
-    texts = [value or "" for value in values]
+    texts = [value or "" for value in values] if has_nulls else values
     joined = escaped = "\0".join(texts)
     for character, escape in _ESCAPES:
         if character in escaped:
             escaped = escaped.replace(character, escape)
     if escaped is not joined:
         texts = escaped.split("\0")
-    if None in values:
+    if has_nulls:
         return ["\\N" if value is None else text for value, text in zip(values, texts, strict=True)]
     return texts
 

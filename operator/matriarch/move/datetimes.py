@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import date, datetime, timedelta
 from functools import lru_cache
+from typing import Any
 
 from matriarch.move.findings import Problem
 from matriarch.move.values import ConversionError, Value, wrong_type
@@ -24,6 +25,9 @@ _DATE_TIME = re.compile(
         \ ? (?: Z | UTC | ([-+]) ([01]\d|2[0-3]) (?: :? ([0-5]\d) )? )?          # the offset""",
     re.ASCII | re.VERBOSE,
 )
+_ADAPTER_FORM = "0000-00-00T00:00:00.000+00:00"
+_DIGITS_TO_ZERO = str.maketrans("123456789", "000000000")
+_MILLISECONDS = range(-62_135_596_800_000, 253_402_300_800_000)  # the years 1 to 9999
 # Lookup tables convert milliseconds faster than `datetime` does.
 _MINUTES = [f" {minute // 60:02}:{minute % 60:02}:" for minute in range(24 * 60)]
 _SECONDS = [f"{second:02}" for second in range(60)]
@@ -67,6 +71,23 @@ def converter_for(type_name: str, *, digits: int) -> Callable[[Value], str]:
         "time": to_time,
     }
     return converters[type_name]
+
+
+def convert_uniform(stored_as: type, values: Sequence[Any]) -> Iterable[str] | None:
+    """Convert lazily for a `timestamp(3)`, or return None unless all values are valid and in one of Prisma's forms."""
+    if stored_as is int:
+        in_range = min(values) in _MILLISECONDS and max(values) in _MILLISECONDS
+        return map(_from_milliseconds, values) if in_range else None
+    if stored_as is not str:
+        return None
+    joined, count = "\n".join([*values, ""]), len(values)
+    if joined.translate(_DIGITS_TO_ZERO) != f"{_ADAPTER_FORM}\n" * count or joined.count("+00:00") != count:
+        return None
+    try:
+        list(map(datetime.fromisoformat, values))
+    except ValueError:  # such as 30 February
+        return None
+    return (f"{value[:10]} {value[11:19]}{value[19:23].rstrip('.0')}" for value in values)
 
 
 def forms_of(values: Sequence[Value | None]) -> set[Form]:

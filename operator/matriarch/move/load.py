@@ -16,7 +16,7 @@ import asyncpg
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.engines.postgresql.server import Session
-from matriarch.move.conversion import converter_for
+from matriarch.move.columns import convert_column
 from matriarch.move.copy_format import encode_rows
 from matriarch.move.findings import format_key
 from matriarch.move.plan import TablePlan
@@ -70,14 +70,13 @@ async def prepare_tables(session: Session, plans: Sequence[TablePlan]) -> list[s
 
 async def copy_table(session: Session, source: Source, plan: TablePlan, tracker: ProgressTracker) -> int:
     """Copy the table's rows, and return how many PostgreSQL stored. Raises Refused if a row violates a constraint."""
-    converters = [converter_for(column.type) for column in plan.columns.values()]
+    types = [column.type for column in plan.columns.values()]
 
     async def chunks() -> AsyncIterator[bytes]:
         rows = 0
         batches = source.read_batches(plan.name, list(plan.columns), large=plan.large_columns, batch_bytes=_BATCH_BYTES)
         for batch in batches:
-            columns = zip(converters, zip(*batch, strict=True), strict=False)
-            yield encode_rows([[None if v is None else convert(v) for v in values] for convert, values in columns])
+            yield encode_rows(map(convert_column, types, zip(*batch, strict=True)))
             rows += len(batch)
             tracker.note = f"{plan.name}, {rows:,} rows"
             await asyncio.sleep(0)  # Let progress and Ctrl-C through.

@@ -201,9 +201,9 @@ class _Move:
             for table in tables:
                 if await load.copy_table(self.session, self.source, table.plan, self.tracker) != table.checksum.rows:
                     raise _differs(table.plan)
-        with self._phase("analyze"):  # before the foreign keys, whose validation needs statistics for a good plan
-            await self.session.execute(f"ANALYZE {identifiers}")
         with self._phase("constraints"):
+            # A small sample is enough to plan the validation of the keys. Autovacuum takes a full one after the commit.
+            await self.session.execute(f"SET LOCAL default_statistics_target = 10; ANALYZE {identifiers}")
             for statement in restore_statements:
                 await self.session.execute(statement)
         if self.options.verify:

@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.move import datetimes
+from matriarch.move.columns import convert_column
 from matriarch.move.conversion import ColumnType, converter_for
 from matriarch.move.findings import Problem
 from matriarch.move.values import ConversionError, InvalidText
@@ -81,6 +82,7 @@ REFUSED = [
     (TIMESTAMP_3, "2024-02-29 12:34:56.7891", Problem.LOST_PRECISION),
     (TIMESTAMP, "2024-02-29 12:34:56.1234567", Problem.LOST_PRECISION),
     (TIMESTAMP_3, "2023-02-29 00:00:00", Problem.INVALID_VALUE),
+    (TIMESTAMP_3, "2023-02-29T00:00:00.000+00:00", Problem.INVALID_VALUE),
     (TIMESTAMP_3, "now", Problem.INVALID_VALUE),
     (TIMESTAMP_3, "2024-02-29-01", Problem.INVALID_VALUE),
     (TIMESTAMP_3, 2460370.02, Problem.WRONG_TYPE),
@@ -93,6 +95,7 @@ REFUSED = [
 @pytest.mark.parametrize(("target", "value", "text"), CONVERTED)
 def test_converted(target, value, text):
     assert converter_for(target)(value) == text
+    assert list(convert_column(target, [None, value, value])) == [None, text, text]
 
 
 @pytest.mark.parametrize(("target", "value", "problem"), REFUSED)
@@ -100,6 +103,27 @@ def test_refused(target, value, problem):
     with pytest.raises(ConversionError) as caught:
         converter_for(target)(value)
     assert caught.value.problem is problem
+    with pytest.raises(ConversionError):
+        convert_column(target, [value, None])
+
+
+ADAPTER_DATES = st.builds(
+    "{}-02-{}T{}:00:10.{}+0{}:00".format,
+    *map(st.sampled_from, (("0000", "2023", "2024"), (28, 29), (23, 24), ("000", "100", "123"), (0, 0, 1))),
+)
+UNIFORM = (st.integers(-(2**33), 2**50), st.floats(allow_nan=False), st.text("a\0"), st.binary(), ADAPTER_DATES)
+
+
+@given(st.one_of([st.lists(st.none() | values, min_size=1, max_size=4) for values in UNIFORM]))
+def test_a_batch_converts_like_its_single_values(values):
+    for target in {target for target, _, _ in CONVERTED}:
+        try:
+            expected = [None if value is None else converter_for(target)(value) for value in values]
+        except ConversionError:
+            with pytest.raises(ConversionError):
+                convert_column(target, values)
+        else:
+            assert list(convert_column(target, values)) == expected
 
 
 @given(st.integers(-(2**63), 2**63 - 1) | st.floats(allow_nan=False) | st.text() | st.binary())

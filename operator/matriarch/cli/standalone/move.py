@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import time
 from collections.abc import Iterator
@@ -32,6 +33,7 @@ def move(
     path = sqlite_path(source_url if ":" in source_url else f"file:{source_url}")
     server = Server.from_url(target_url)
     tracker = ProgressTracker()
+    gc.set_threshold(100_000)  # Batches of rows have no cycles, but each would trigger several collections.
     with _open_report(report, path) as report_file, open_source(path) as source:
         findings = Findings(report_file)
 
